@@ -295,6 +295,8 @@ pub struct AlertLog {
     pub records: Vec<AlertRecord>,
     /// The targets whose last delivery failed.
     pub failures: BTreeMap<String, AlertFailure>,
+    /// The names of the Compose projects of each node that has any. A new leader cannot ask a lost node.
+    pub projects: BTreeMap<NodeId, String>,
 }
 
 impl AlertLog {
@@ -335,6 +337,7 @@ impl Alerts {
     /// Returns what a client with `scope` may read. No client reads the secrets of targets.
     pub fn visible(&self, scope: &ReadScope, now: Timestamp) -> Self {
         let mut visible = self.clone();
+        visible.log.projects.clear();
         visible.silences.retain(|it| now < it.until && scope.includes(it.filter.stack.as_deref()));
         for target in visible.targets.values_mut() {
             *target = AlertTarget::new(target.kind, &target.origin());

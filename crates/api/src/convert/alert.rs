@@ -31,7 +31,7 @@ messages! {
 
     AlertFilter as "filter" { kind: Optional<Text>, node, stack, service }
 
-    AlertLog as "alerts" { term, records: List<Message>, failures: Map<Same, Message> }
+    AlertLog as "alerts" { term, records: List<Message>, failures: Map<Same, Message>, projects: Map<Text, Same> }
 
     AlertFailure as "failure" { since: Time, error }
 

@@ -8,7 +8,7 @@ use api::daemon::{GetProjectAlertsRequest, ProjectAlerts};
 use explain::Snapshot;
 use manager::worker_input::alerts::{LINE_MAX, REPORTED_MAX, bound, validate_report};
 use manager::worker_input::sanitize_line;
-use model::{Alert, AlertKind, NodeConditions, NodeId, NodeState};
+use model::{Alert, AlertKind, AlertLog, NodeConditions, NodeId, NodeState};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -23,6 +23,8 @@ const REQUESTS_MAX: usize = 64;
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 /// How many intervals pass between two requests to a node that has no projects.
 const IDLE_INTERVALS: u32 = 12;
+/// The shortest time between two changes of a node's stored names. Each is a write to the Raft log.
+const STORE_PAUSE: Duration = Duration::from_secs(30);
 
 /// Returns the current problems of this node's projects.
 pub async fn report_projects(cluster: &ClusterNode) -> Result<ProjectAlerts, Status> {
@@ -51,6 +53,7 @@ struct Member {
     /// `None` while they are unknown.
     alerts: Option<Vec<Alert>>,
     names: String,
+    stored_at: Option<Instant>,
 }
 
 impl Projects {
@@ -66,7 +69,7 @@ impl Projects {
             let is_ready = node.state == NodeState::Ready;
             member.alerts.take_if(|alerts| !is_ready || (!alerts.is_empty() && age > REPORT_LIFETIME));
 
-            let is_idle = member.names.is_empty() && member.alerts.is_some();
+            let is_idle = member.names.is_empty() && member.alerts.is_some() && snapshot.leader != Some(node.id);
             let pause = if is_idle { interval * IDLE_INTERVALS } else { interval };
             if is_ready && !member.is_busy && age >= pause {
                 due.push((member.asked_at, node.id));
@@ -84,11 +87,23 @@ impl Projects {
         }
     }
 
+    /// Copies the reported names of projects to `log`, and drops those of removed nodes.
+    pub fn store_names(&mut self, log: &mut AlertLog) {
+        for (id, member) in &mut self.members {
+            let has_changed = log.projects.get(id).map_or("", String::as_str) != member.names;
+            if has_changed && member.alerts.is_some() && member.stored_at.is_none_or(|at| at.elapsed() >= STORE_PAUSE) {
+                log.projects.insert(*id, member.names.clone());
+                member.stored_at = Some(Instant::now());
+            }
+        }
+        log.projects.retain(|id, names| !names.is_empty() && self.members.contains_key(id));
+    }
+
     /// Adds the reported problems to `found`, and names the projects of lost nodes.
-    pub fn add_to(&self, found: &mut Vec<Alert>) {
+    pub fn add_to(&self, found: &mut Vec<Alert>, log: &AlertLog) {
         for alert in found.iter_mut().filter(|alert| alert.kind == AlertKind::Node) {
-            if let Some(member) = self.member_of(alert).filter(|member| !member.names.is_empty()) {
-                alert.text.insert_str(0, &format!("Compose projects on this node: {}.\n", member.names));
+            if let Some(names) = alert.node_id().and_then(|id| log.projects.get(&id)) {
+                alert.text.insert_str(0, &format!("Compose projects on this node: {names}.\n"));
             }
         }
         found.extend(self.members.values().filter_map(|member| member.alerts.as_ref()).flatten().cloned());
@@ -131,4 +146,26 @@ async fn ask(connection: Connection, node: NodeId) -> Result<ProjectAlerts, Stat
 
     let response = tokio::time::timeout(TIMEOUT, daemon.get_project_alerts(GetProjectAlertsRequest {})).await;
     Ok(response.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_leader_names_the_projects_of_a_node_that_it_never_reached() {
+        let node = NodeId::from_random(1);
+        let leader = |member: Member| Projects { members: [(node, member)].into(), ..Projects::default() };
+        let mut log = AlertLog::default();
+        leader(Member { alerts: Some(Vec::new()), names: "shop".into(), ..Member::default() }).store_names(&mut log);
+
+        let mut next = leader(Member::default());
+        let mut found = vec![Alert::new(AlertKind::Node, &format!("@{node}"), String::new(), String::new())];
+        next.store_names(&mut log);
+        next.add_to(&mut found, &log);
+        assert_eq!(found[0].text, "Compose projects on this node: shop.\n");
+
+        Projects::default().store_names(&mut log);
+        assert!(log.projects.is_empty());
+    }
 }

@@ -148,7 +148,8 @@ impl Sender {
         let observer = self.observer.take().unwrap_or_else(|| Observer::new(self.manager.cluster_reader()));
         let (observer, mut found) = observer.find(local).await?;
         self.projects.refresh(&observer.snapshot, &self.connection, interval(round.settings));
-        self.projects.add_to(&mut found);
+        self.projects.store_names(&mut self.outbox.tracker.log);
+        self.projects.add_to(&mut found, &self.outbox.tracker.log);
 
         let log = &self.outbox.tracker.log;
         let may_persist =
@@ -171,6 +172,7 @@ impl Sender {
         let state = self.manager.store().snapshot();
         if self.term.replace(term).is_none_or(|last| last != term && state.alerts.log.term > last) {
             self.outbox = Outbox::resume(state.alerts.log.clone());
+            self.projects = Projects::default();
         }
     }
 
