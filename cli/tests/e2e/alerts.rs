@@ -42,6 +42,11 @@ fn failing_project_is_reported_once_across_a_restart_and_swarm_init() {
     node.wait_for("the alert is silenced", || lists(&node, "service:silenced:"));
     assert!(inbox.statuses("service").is_empty());
 
+    for (names, warns) in [("--service typo", true), ("--stack typo", true), ("--stack app", false)] {
+        let output = node.orca(&words(&format!("alert silence create --kind job --for 1h {names}")));
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("no service"), warns, "{names}");
+    }
+
     node.ok(&["alert", "silence", "rm", silence.trim()]);
     node.wait_for("the delivery is recorded", || lists(&node, "service:firing:ops"));
     node.wait_for("the broken target is reported", || inbox.text().contains("alert target broken fail"));

@@ -7,10 +7,11 @@ use model::{AlertChange, AlertFilter, AlertKind, AlertSilence};
 use serde_json::json;
 use template::Value;
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
+use crate::output::options;
 
 /// Hold back alerts for a limited time
 #[derive(Debug, clap::Subcommand)]
@@ -71,6 +72,13 @@ pub async fn run(host: &DaemonTarget, command: SilenceCommand) -> Result<()> {
                 AlertChange::CreateSilence { filter: filter.clone(), duration, comment: comment.unwrap_or_default() };
             let alerts = client::alerts::change(&mut client, change).await?;
 
+            // The silence exists by now, so a failed check must not hide its ID.
+            if matches!(has_known_names(&mut client, &filter).await, Ok(false)) {
+                options::warn(&format!(
+                    "no service of the cluster or of this node's Compose projects matches {filter}; check the full name"
+                ));
+            }
+
             let created = alerts.silences.iter().rfind(|silence| silence.filter == filter);
             created.map_or(Ok(()), |silence| format::write(&format!("{}\n", silence.id)))
         }
@@ -83,6 +91,21 @@ pub async fn run(host: &DaemonTarget, command: SilenceCommand) -> Result<()> {
             format::write(&format!("{id}\n"))
         }
     }
+}
+
+/// Returns whether a service has the names in `filter`. The projects of other nodes are unknown.
+async fn has_known_names(client: &mut Client, filter: &AlertFilter) -> Result<bool> {
+    if filter.stack.is_none() && filter.service.is_none() {
+        return Ok(true);
+    }
+
+    let mut known = services::list_all(client, None).await?;
+    if let Some(mut projects) = client.project_manager().await? {
+        known.extend(services::list_all(&mut projects, None).await?);
+    }
+
+    known.retain(|it| filter.stack.is_none() || filter.stack.as_deref() == it.spec.owning_stack());
+    Ok(known.iter().any(|it| filter.service.as_ref().is_none_or(|name| *name == it.spec.name)))
 }
 
 fn row(silence: &AlertSilence) -> Value {
