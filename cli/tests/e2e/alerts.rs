@@ -78,7 +78,7 @@ fn full_disk_is_reported_although_raft_cannot_write() {
 
     let ballast = node.data_dir().join("ballast");
     fill_disk(&ballast);
-    node.wait_for("the disk is reported", || inbox.text().contains("cannot write"));
+    node.wait_for("the disk is reported", || inbox.text().contains("has a full disk"));
 
     std::fs::remove_file(ballast).unwrap();
     node.wait_for("the delivery is recorded afterwards", || {

@@ -76,7 +76,7 @@ impl NodeConditions {
             (disk_pressure, "DiskPressure", "the data directory is low on space or inodes; see `orca system df` there"),
             (memory_pressure, "MemoryPressure", "little memory is available; see `orca stats` there"),
             (mesh_unreachable, "MeshUnreachable", "no other node responds over UDP; run `orca network doctor`"),
-            (raft_stalled, "RaftLogStalled", "the Raft log has no disk space, which risks the quorum; free some space"),
+            (raft_stalled, "RaftLogStalled", "the disk is full, so the node cannot save changes; free some space"),
             (disk_failed, "DiskFailed", "writes to the data directory hang or fail; see `dmesg` there"),
             (assignments_failed, ASSIGNMENTS_FAILED, "changes do not take effect on the node; see its daemon's log"),
             (peer_unreachable, PEER_UNREACHABLE, "the link to another node is broken; run `orca network doctor`"),

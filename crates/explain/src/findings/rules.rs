@@ -80,7 +80,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
 pub fn disk<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
     let (severity, what) = match snapshot.conditions(node) {
         conditions if conditions.disk_failed => (Critical, "cannot write to its disk"),
-        conditions if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
+        conditions if conditions.raft_stalled => (Critical, "has a full disk"),
         conditions if conditions.disk_pressure => (Warning, "is low on disk space"),
         _ => return None,
     };

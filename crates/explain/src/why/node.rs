@@ -22,8 +22,11 @@ impl Explainer<'_> {
         let mut listed = BTreeSet::new();
         let moved = tasks().filter_map(|task| {
             let next = self.successor(task).filter(|next| listed.insert(next.id))?;
-            let destination = self.state.node_of(next).map_or_else(|| "(not scheduled yet)".into(), Node::name);
-            Some((next.id, format!("{} moved to {destination} {}", short_name(task), self.ago(next.meta.created_at))))
+            let text = match self.state.node_of(next) {
+                Some(to) => format!("{} moved to {} {}", short_name(task), to.name(), self.ago(next.meta.created_at)),
+                None => format!("{} is waiting for a node", short_name(task)),
+            };
+            Some((next.id, text))
         });
 
         let stranded = remaining.iter().filter(|_| node.state == NodeState::Down).map(|task| {
