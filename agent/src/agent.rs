@@ -292,6 +292,7 @@ impl Agent {
         if safe_mode {
             tracing::warn!("{}", model::NodeConditions::SAFE_MODE);
         } else {
+            loops.spawn(containers.clone().watch_plugin_mounts());
             loops.spawn(node.captures.clone().run());
             loops.spawn(tag_replicator(&node).run_tag_sync());
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));

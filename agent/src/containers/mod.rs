@@ -8,6 +8,7 @@ mod confinement;
 mod copies;
 mod create;
 mod data_locations;
+mod dead_mounts;
 mod drain;
 mod driver;
 pub(crate) mod failed_disk;

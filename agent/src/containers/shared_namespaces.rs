@@ -109,7 +109,6 @@ impl State {
         let mut found = Vec::new();
         // Do not restart a container that was asked to stop.
         let keeps_running = |entry: &Entry| !entry.machine.is_stopping() && !entry.machine.is_stopped();
-        let runs_once = |it: &ContainerRecord| it.is_one_off() || it.auto_remove || it.spec.origin().is_some();
         let stays = |entry: &Entry| keeps_running(entry) && !runs_once(&entry.record);
         for entry in self.entries.with_key(&IndexKey::SharesNamespace).filter(|entry| stays(entry)) {
             let Some(run) = current_run(entry) else { continue };
@@ -153,7 +152,12 @@ impl State {
     }
 }
 
-fn current_run(entry: &Entry) -> Option<RunId> {
+/// Returns whether a restart would repeat a command that is meant to run once.
+pub(super) fn runs_once(record: &ContainerRecord) -> bool {
+    record.is_one_off() || record.auto_remove || record.spec.origin().is_some()
+}
+
+pub(super) fn current_run(entry: &Entry) -> Option<RunId> {
     match entry.machine.state() {
         ContainerState::Running { pid, started_at } => Some((pid, started_at)),
         _ => None,

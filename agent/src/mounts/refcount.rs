@@ -179,7 +179,7 @@ pub(super) fn mount_table() -> Result<Vec<(PathBuf, String)>> {
 
 /// Returns `point` as it appears in the mount table. Only its parent is canonicalized, because the mount itself may
 /// belong to an unresponsive file server.
-fn mount_table_path(point: &Path) -> PathBuf {
+pub(super) fn mount_table_path(point: &Path) -> PathBuf {
     match (point.parent(), point.file_name()) {
         (Some(parent), Some(name)) => canonical(parent).join(name),
         _ => point.to_path_buf(),

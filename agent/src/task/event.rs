@@ -25,6 +25,8 @@ pub enum Event {
     InterruptSaved,
     /// A user sent a termination signal. The container may take any time to exit and is not restarted.
     UserSignaled,
+    /// A mount of the current run has died. The container restarts, unless it is being stopped.
+    MountLost,
     /// A user started the container.
     Run,
     /// A user restarted the container.

@@ -252,6 +252,7 @@ impl StateMachine {
             Event::Interrupt => self.interrupt(),
             Event::InterruptSaved => self.on_interrupt_saved(),
             Event::UserSignaled => self.on_user_signal(),
+            Event::MountLost => self.on_mount_lost(),
             // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
             Event::Run => self.handle_start_request(),
@@ -367,6 +368,15 @@ impl StateMachine {
         }
         if self.policy.standalone && self.task_state.is_terminal() {
             self.task_state = TaskState::Ready;
+        }
+    }
+
+    fn on_mount_lost(&mut self) {
+        let is_ending = self.is_stopping() || self.user_signaled || self.interruption.is_some();
+        if matches!(self.state, ContainerState::Running { .. }) && self.should_run() && !is_ending {
+            self.rerun = true;
+            // No user waits for this start, so the restart policy retries it if it fails.
+            self.attempts = 1;
         }
     }
 

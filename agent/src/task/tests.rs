@@ -330,6 +330,7 @@ fn events() -> impl Strategy<Value = Event> {
                 [usize::from(how)]
             .clone(),
         }),
+        Just(Event::MountLost),
         Just(Event::Removed),
         Just(Event::RemoveFailed("x".into())),
         Just(Event::Tick),

@@ -116,14 +116,15 @@ mod rclone {
     use super::*;
 
     #[test]
-    fn compose_project_writes_to_a_remote() {
+    fn compose_project_writes_to_a_remote_and_survives_a_crash_of_the_plugin() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().display();
         fs::create_dir(dir.path().join("remote")).unwrap();
         let node = start_node(dir.path());
         let serve =
             format!("serve docker --base-dir {root}/mounts --cache-dir {root}/cache --socket-addr {root}/rclone.sock");
-        let _plugin = Process(node.host_command("rclone").args(words(&serve)).spawn().unwrap());
+        let start = || Process(node.host_command("rclone").args(words(&serve)).spawn().unwrap());
+        let plugin = start();
         node.wait_for("info lists the plugin", || node.ok(&words("info -f {{.Plugins.Volume}}")).contains("rclone"));
 
         let project = format!(
@@ -136,6 +137,17 @@ mod rclone {
         node.ok(&["exec", "shop-app-1", "sh", "-c", "echo hello >/d/file"]);
         node.ok(&words(&format!("cp shop-app-1:/d/file {root}/copy")));
         assert_eq!(fs::read_to_string(dir.path().join("copy")).unwrap(), "hello\n");
+
+        let can_read = || node.orca(&words("exec shop-app-1 cat /d/file")).status.success();
+        drop(plugin);
+        node.wait_for("why names the driver", || {
+            node.ok(&words("why shop-app")).contains("driver rclone does not respond")
+        });
+        assert!(!can_read());
+
+        fs::remove_file(dir.path().join("rclone.sock")).unwrap();
+        let _plugin = start();
+        node.wait_for("the container has a new mount", can_read);
         node.ok(&words("down -v"));
 
         assert_eq!(fs::read_to_string(dir.path().join("remote/file")).unwrap(), "hello\n");

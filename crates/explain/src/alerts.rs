@@ -238,4 +238,15 @@ mod tests {
         };
         assert_ne!(key(1), key(2));
     }
+
+    #[test]
+    fn missing_volume_driver_is_named_in_an_alert() {
+        let mut host = Node { state: NodeState::Ready, ..node(1, "n1") };
+        host.description.missing_volume_plugins.insert("san".into());
+        let mut snapshot = Snapshot::default();
+        snapshot.state.put_node(host);
+
+        assert_eq!(kinds(&snapshot), [AlertKind::Condition]);
+        assert!(find(&snapshot)[0].text.contains("driver san does not respond"));
+    }
 }

@@ -295,6 +295,8 @@ pub struct NodeDescription {
     pub authority: Vec<u8>,
     /// The volume plugins that respond on the node.
     pub volume_plugins: BTreeSet<String>,
+    /// The volume plugins that do not respond, although containers have mounted their volumes.
+    pub missing_volume_plugins: BTreeSet<String>,
     /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
     /// The IDs of those volumes that a service task has started on.

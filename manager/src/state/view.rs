@@ -145,6 +145,7 @@ impl State {
             generic: all.generic,
             authority: all.authority,
             volume_plugins: all.volume_plugins,
+            missing_volume_plugins: all.missing_volume_plugins,
             volumes: all.volumes,
             volume_ids: all.volume_ids,
             port_conflicts: all.port_conflicts,

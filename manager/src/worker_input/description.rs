@@ -115,6 +115,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         generic,
         authority,
         volume_plugins,
+        missing_volume_plugins,
         volumes,
         project_backups,
         volume_ids,
@@ -159,6 +160,11 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),
         authority: if authority.len() <= CA_DIGEST_LEN { authority } else { Vec::new() },
         volume_plugins: volume_plugins.into_iter().filter(|name| is_name(name)).take(VOLUME_PLUGINS_MAX).collect(),
+        missing_volume_plugins: missing_volume_plugins
+            .into_iter()
+            .filter(|name| is_name(name))
+            .take(VOLUME_PLUGINS_MAX)
+            .collect(),
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
         project_backups: take_bytes(project_backups, PROJECT_BACKUPS_MAX / divisor, project_backup_size).collect(),

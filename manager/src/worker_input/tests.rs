@@ -180,6 +180,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         labels: texts().zip(texts()).collect(),
         generic: texts().zip(0..).collect(),
         authority: long.into_bytes(),
+        missing_volume_plugins: (0..20_000).map(|number| format!("{number:0200}")).collect(),
         volume_plugins: (0..20_000).map(|number| format!("{number:0200}")).collect(),
         proxy: model::proxy::ProxyStatus { error: "x".repeat(4 << 20) },
         port_conflicts: (0..5_000).map(|number| (model::ServiceId::from_random(number), "x".repeat(1000))).collect(),

@@ -100,6 +100,13 @@ impl Plugins {
         }
     }
 
+    /// Deactivates the plugins that no longer respond.
+    pub async fn probe_active(self: &Arc<Self>) {
+        for driver in self.names() {
+            self.probe(&driver).await;
+        }
+    }
+
     /// Asks the plugins for their volumes, and waits briefly. A slow plugin keeps its last list until it responds.
     pub async fn refresh(self: &Arc<Self>) {
         let mut waits = Vec::new();

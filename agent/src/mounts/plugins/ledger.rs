@@ -30,7 +30,6 @@ struct Entry {
     holder: String,
     #[serde(skip)]
     is_used: bool,
-    #[serde(skip)]
     path: Option<String>,
     #[serde(skip)]
     refusals: u32,
@@ -67,9 +66,14 @@ impl Ledger {
         self.entries.lock().values().any(|entry| entry.is_used && entry.volume == *volume)
     }
 
-    /// Returns where a volume was mounted for this daemon.
+    /// Returns where a volume was mounted.
     pub fn path(&self, volume: &PluginVolume) -> Option<String> {
         self.entries.lock().values().filter(|entry| entry.volume == *volume).find_map(|entry| entry.path.clone())
+    }
+
+    /// Returns the drivers of the volumes that have a holder.
+    pub fn used_drivers(&self) -> BTreeSet<String> {
+        self.entries.lock().values().filter(|entry| entry.is_used).map(|entry| entry.volume.driver.clone()).collect()
     }
 
     /// Returns the volumes that need an `Unmount`.
@@ -97,23 +101,34 @@ impl Ledger {
         let id = hex::encode(random::bits256()?);
         let entry = Entry { volume: volume.clone(), holder, is_used: false, path: None, refusals: 0 };
         let content = json!(entry).to_string();
-
-        let dir = self.dir.clone();
-        let file = dir.join(&id);
-        blocking("recording a mount", move || {
-            make_dir(&dir)?;
-            write_atomic(&file, content.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &file))
-        })
-        .await?;
+        self.write(&id, content).await?;
 
         self.entries.lock().insert(id.clone(), entry);
         Ok(id)
     }
 
-    fn confirm(&self, id: &str, path: &str) {
-        if let Some(entry) = self.entries.lock().get_mut(id) {
+    async fn write(&self, id: &str, content: String) -> Result<()> {
+        let dir = self.dir.clone();
+        let file = dir.join(id);
+        blocking("recording a mount", move || {
+            make_dir(&dir)?;
+            write_atomic(&file, content.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &file))
+        })
+        .await
+    }
+
+    /// Marks an entry as used, and stores its path, where a later daemon may have to detach a dead mount.
+    async fn confirm(&self, id: &str, path: &str) {
+        let content = {
+            let mut entries = self.entries.lock();
+            let Some(entry) = entries.get_mut(id) else { return };
             entry.is_used = true;
             entry.path = Some(path.to_owned());
+            json!(entry).to_string()
+        };
+
+        if let Err(error) = self.write(id, content).await {
+            tracing::warn!(%error, "failed to record the path of a plugin's mount");
         }
     }
 
@@ -153,7 +168,10 @@ impl Plugins {
                 _ = stopped => Err(Error::NodeStopping),
             }
         });
-        futures::executor::block_on(task).map_err(|_| Error::Thread(WHAT))?
+        let path = futures::executor::block_on(task).map_err(|_| Error::Thread(WHAT))??;
+
+        self.dead_mounts.check_replaced(name, &path)?;
+        Ok(path)
     }
 
     async fn try_mount(self: Arc<Self>, volume: PluginVolume, spec: VolumeSpec, holder: String) -> Result<PathBuf> {
@@ -179,7 +197,7 @@ impl Plugins {
             return Err(volume.error(Failure::Refused("it returned no absolute mount point".into())));
         }
 
-        self.ledger.confirm(&id, path);
+        self.ledger.confirm(&id, path).await;
         Ok(path.into())
     }
 
@@ -224,7 +242,13 @@ impl Plugins {
     pub(super) async fn unmount_unused(&self, endpoint: &Endpoint, volume: &PluginVolume) -> Outcome<()> {
         for id in self.ledger.unused_ids(volume) {
             let arguments = json!({ "Name": volume.name, "ID": id });
-            match endpoint.call("VolumeDriver.Unmount", arguments, TIMEOUT).await {
+            let unmounted = endpoint.call("VolumeDriver.Unmount", arguments, TIMEOUT).await;
+            let path = self.ledger.entries.lock().get(&id).and_then(|entry| entry.path.clone());
+            if let Some(path) = path {
+                self.dead_mounts.detach(path).await;
+            }
+
+            match unmounted {
                 Ok(_) => {}
                 Err(Failure::Refused(reason)) => {
                     // With a plugin that only counts calls, retries could take the volume from another container.

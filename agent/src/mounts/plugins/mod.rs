@@ -2,9 +2,11 @@
 //!
 //! - `discovery`, `protocol`: find and call a plugin
 //! - `catalog`: which plugins respond, and which volumes they have
+//! - `dead_mounts`: finds and detaches the mounts of a plugin that has crashed
 //! - `ledger`: gives each `Mount` its `Unmount`, also across crashes
 
 mod catalog;
+mod dead_mounts;
 mod discovery;
 mod ledger;
 mod protocol;
@@ -26,6 +28,7 @@ use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result};
 use protocol::{Endpoint, Failure, field, within};
 
+pub use dead_mounts::is_dead_in_container;
 pub use discovery::SOCKET_DIR;
 
 /// Docker's limit for `Create` and `Mount`, which may have to attach a disk.
@@ -40,6 +43,7 @@ pub struct Plugins {
     /// The plugins that respond, by name.
     active: Mutex<BTreeMap<String, catalog::Plugin>>,
     ledger: ledger::Ledger,
+    dead_mounts: dead_mounts::DeadMounts,
     locks: KeyedLocks<PluginVolume, tokio::sync::Mutex<()>>,
     is_stopping: watch::Sender<bool>,
 }
@@ -104,6 +108,7 @@ impl Plugins {
             directories: discovery::directories(),
             active: Mutex::default(),
             ledger: ledger::Ledger::open(volumes.join(".plugin-mounts")),
+            dead_mounts: dead_mounts::DeadMounts::default(),
             locks: KeyedLocks::default(),
             is_stopping: watch::Sender::new(false),
         }
@@ -133,7 +138,13 @@ impl Plugins {
             }
 
             let names = self.names();
-            description.send_if_modified(|it| std::mem::replace(&mut it.volume_plugins, names.clone()) != names);
+            let missing = &self.ledger.used_drivers() - &names;
+            description.send_if_modified(|it| {
+                let has_changed = it.volume_plugins != names || it.missing_volume_plugins != missing;
+                it.volume_plugins = names;
+                it.missing_volume_plugins = missing;
+                has_changed
+            });
         }
     }
 

@@ -224,3 +224,22 @@ fn failed_restart_ends_a_swarm_task() {
     policy.restart.ends_unhealthy = true;
     assert_eq!(failed_restart(policy).machine.task_state(), TaskState::Failed);
 }
+
+#[test]
+fn lost_mount_restarts_the_container_and_a_failed_start_is_retried() {
+    let mut harness = Harness::running(policy(RestartCondition::OnFailure));
+    harness.step(Event::MountLost);
+    assert!(harness.machine.is_stopping());
+    assert_eq!(harness.exited(0), [Action::Start { generation: 2 }]);
+
+    fail_start(&mut harness);
+    assert_eq!(harness.after(100 * SECOND), [Action::Start { generation: 3 }]);
+}
+
+#[test]
+fn lost_mount_does_not_undo_a_stop() {
+    let mut harness = Harness::running(policy(RestartCondition::Always));
+    harness.step(Event::Stop(StopOptions::default()));
+    harness.step(Event::MountLost);
+    assert_eq!(harness.exited(0), []);
+}

@@ -89,6 +89,7 @@ messages! {
         generic,
         authority,
         volume_plugins: List<Same>,
+        missing_volume_plugins: List<Same>,
         volumes: List<Same>,
         project_backups: List<Message>,
         volume_ids: Map<Same, Text>,

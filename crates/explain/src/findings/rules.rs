@@ -65,6 +65,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
         _ if conditions.safe_mode => (Critical, "is in safe mode"),
         _ if conditions.assignments_failed => (Critical, "cannot apply its assignments"),
         _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
+        _ if node.missing_volume_plugins().next().is_some() => (Critical, "has a volume driver that does not respond"),
         _ if conditions.peer_unreachable => (Warning, "cannot reach another node"),
         _ if conditions.cloned => (Warning, "has a clone"),
         _ if conditions.memory_pressure => (Warning, "is low on memory"),

@@ -61,6 +61,12 @@ impl Explainer<'_> {
             lines.push(format!("The node has the condition {name}: {message}."));
         }
 
+        for driver in node.missing_volume_plugins() {
+            lines.push(format!(
+                "Volume driver {driver} does not respond. Start it, and Orca restarts containers that lost a mount."
+            ));
+        }
+
         if node.has_failed_disk() {
             lines.push("The node gets no new tasks until its disk works again.".into());
         } else if node.has_failed_assignments() {

@@ -55,6 +55,15 @@ impl Explainer<'_> {
             lines.push(format!("Manager {} is in safe mode. While it leads, no task is created.", node.name()));
         }
 
+        let missing_drivers = state.tasks_of(service.id).filter(serves).filter_map(|task| {
+            let node = state.node_of(task)?;
+            let driver = node
+                .missing_volume_plugins()
+                .find(|name| task.spec.container.volume_plugins().any(|it| it == *name))?;
+            Some(format!("{} may have lost a volume: driver {driver} does not respond on {}.", task.name, node.name()))
+        });
+        lines.extend(missing_drivers.take(self.limit));
+
         let observers = state.nodes().filter(|node| node.description.conditions.peer_unreachable);
         let broken_links = observers.filter_map(|node| {
             let peers = state.tasks_of(service.id).filter(serves).filter_map(|task| state.node_of(task));

@@ -208,6 +208,7 @@ prop_compose! {
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
             proxy: model::proxy::ProxyStatus { error },
+            missing_volume_plugins: plugins.iter().skip(1).cloned().collect(),
             volume_plugins: plugins.into_iter().collect(),
             project_backups: vec![model::ProjectBackup {
                 volume: "data".into(), service: "db".into(), project: Some("shop".into()),
