@@ -139,6 +139,7 @@ impl DirtySet {
         }
 
         self.mark_node_changes(before, after, &mut touched);
+        self.mark_standby_changes(before, after);
         self.mark_network_changes(before, after);
         // A secret or config needs garbage collection only if it is superseded or belongs to a stack. Others are kept
         // even when unused.
@@ -221,6 +222,18 @@ impl DirtySet {
         if has_left {
             let waiting = after.services.values().filter(|service| crate::state::succession::may_be_successor(service));
             self.services.extend(waiting.map(|service| service.id));
+        }
+    }
+
+    /// Marks the slots that a standby may no longer keep on a drained node.
+    fn mark_standby_changes(&mut self, before: &State, after: &State) {
+        for item in before.standbys.diff(&after.standbys) {
+            let old = match item {
+                DiffItem::Update { old: (_, old), new: (_, new) } if old.volumes != new.volumes => old,
+                DiffItem::Remove(_, old) => old,
+                DiffItem::Add(..) | DiffItem::Update { .. } => continue,
+            };
+            after.source_tasks(old).for_each(|task| self.add_slot(task.service, task.slot_key()));
         }
     }
 

@@ -24,6 +24,8 @@ pub struct Standby {
     pub since: Timestamp,
     /// When the source went down or lost the data. [`Timestamp::NEVER`] while it is available.
     pub lost_at: Timestamp,
+    /// When a move of the volumes last failed, or [`Timestamp::NEVER`].
+    pub move_failed_at: Timestamp,
     /// Whether a task without a lease may be writing on the source, although the managers have given it up.
     pub is_unfenced: bool,
     /// Why the volumes are not protected as configured, for example because no node suits. See [`Self::error`].
@@ -106,6 +108,7 @@ impl Standby {
             copies: Vec::new(),
             since,
             lost_at: Timestamp::NEVER,
+            move_failed_at: Timestamp::NEVER,
             is_unfenced: false,
             problem: String::new(),
             waiting: String::new(),

@@ -97,6 +97,7 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
             current.failed("one of the two nodes has left the cluster".into())
         }
         (Copying | Verifying | Releasing, Some(Failed)) => current.failed(error.to_owned()),
+        (Copying, _) if has_lost_target(state, current) => current.failed("the target is down or unreachable".into()),
         (Copying, Some(Done)) => {
             let (source, target) =
                 source.zip(target).filter(|(source, target)| [source.state, target.state] == [NodeState::Ready; 2])?;
@@ -131,6 +132,13 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
         (Cleaning, _) if source.is_none() || outcome == Some(Done) => current.next(Complete),
         _ => return None,
     })
+}
+
+/// Returns whether volumes with a standby must stop waiting for their target, which is down or was replaced as holder.
+fn has_lost_target(state: &State, current: &VolumeMove) -> bool {
+    let Some(standby) = state.standby_of_move(current) else { return false };
+    let is_replaced = current.standby.is_some_and(|id| standby.live_copies().all(|copy| copy.report.id != id));
+    is_replaced || state.nodes.get(&current.target).is_some_and(|node| node.state == NodeState::Down)
 }
 
 fn activate(current: &VolumeMove) -> VolumeMove {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    Availability, ClusterVolume, MoveId, MovePhase, Node, NodeId, Standby, StandbyCopy, StandbyId, StandbyPromotion,
-    Task, Timestamp, VolumeClaims, VolumeId, VolumeMove,
+    Availability, ClusterVolume, MoveId, MoveOutcome, MovePhase, Node, NodeId, Standby, StandbyCopy, StandbyId,
+    StandbyPromotion, Timestamp, VolumeClaims, VolumeId, VolumeMove,
 };
 
 use super::{Plan, failover};
@@ -21,6 +21,9 @@ const UNSUITABLE_GRACE: Duration = Duration::from_secs(60);
 const ERROR_GRACE: Duration = Duration::from_secs(600);
 /// The most holders that try at a time. If all of them fail, the cause is probably on the source.
 const MAX_COPIES: usize = 3;
+/// How long a drain waits after a failed move. Each further failure doubles it, because a move may restart the tasks.
+const MOVE_RETRY: Duration = Duration::from_secs(10);
+const MAX_MOVE_RETRY: Duration = Duration::from_secs(3600);
 
 const AUTOMATIC: StandbyPromotion = StandbyPromotion { is_automatic: true, is_source_off: false };
 
@@ -118,7 +121,12 @@ impl Round<'_> {
         }
         standby.lost_at = Timestamp::NEVER;
         standby.waiting.clear();
-        if moving.is_some() { None } else { self.maintain(standby) }
+
+        let Some(phase) = moving.map(|it| it.phase) else { return self.maintain(standby) };
+        if phase == MovePhase::Copying {
+            standby.problem = self.replace_holders(standby).unwrap_or_default();
+        }
+        None
     }
 
     /// Keeps all copies, whatever the services now ask for, and fails over if that is safe.
@@ -156,7 +164,12 @@ impl Round<'_> {
         let problem = self.replace_holders(standby).or_else(|| missing_lease(&self.state, standby));
         standby.problem = problem.unwrap_or_default();
         standby.needs = placement::needs(&self.state, standby);
-        self.leave_drained_node(standby).or_else(|| self.set_aside(standby))
+
+        let leaving = self.leave_drained_node(standby).unwrap_or_else(|reason| {
+            standby.problem = format!("the tasks stay on their drained node until the volumes can move: {reason}");
+            None
+        });
+        leaving.or_else(|| self.set_aside(standby))
     }
 
     /// Adds a holder if none works, and retires the others once one does. Returns what is wrong, if anything.
@@ -168,7 +181,7 @@ impl Round<'_> {
 
         for copy in standby.copies.iter_mut().filter(|copy| !copy.is_retired) {
             let Some(holder) = self.state.nodes.get(&copy.holder) else { continue };
-            let unsuitable = placement::check_holder(&self.state, &before, holder).err();
+            let unsuitable = holder_problem(&self.state, &before, holder);
             let is_overdue = is_overdue(copy, holder, unsuitable.is_some(), self.now, &mut self.timers);
 
             needs_holder &= is_overdue;
@@ -191,25 +204,29 @@ impl Round<'_> {
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
-    /// Moves the volumes off a drained node. Like any move, it is not repeated after a failure.
-    fn leave_drained_node(&mut self, standby: &Standby) -> Option<VolumeMove> {
+    /// Moves the volumes off a drained node, if possible to their standby. An error says why they cannot move yet.
+    fn leave_drained_node(&mut self, standby: &Standby) -> Result<Option<VolumeMove>, String> {
         let state = &self.state;
-        let source = state.nodes.get(&standby.source).filter(|it| it.spec.availability == Availability::Drain)?;
-        let name = standby.volumes.keys().next()?;
-        let last = state.moves.iter().rfind(|it| it.source == source.id && it.volumes.contains_key(name));
+        let is_drained = state.nodes.get(&standby.source).is_some_and(|it| it.spec.availability == Availability::Drain);
+        let Some(name) = standby.volumes.keys().next().filter(|_| is_drained) else { return Ok(None) };
 
-        // The drain decides whose turn it is, within the budgets of the services.
-        let is_evicted = |task: &&Task| {
-            state.tasks_in_slot(task.service, task.slot_key()).all(|it| !it.is_live() || it.node.is_none())
-        };
-        let tasks = placement::tasks(state, standby);
-        let is_due = tasks.is_empty() || tasks.iter().any(is_evicted);
-        if !is_due || last.is_some_and(|it| it.phase == MovePhase::Failed) {
-            return None;
+        // The replicas of a service take turns, because they share its budget.
+        let mut related = state
+            .standbys
+            .values()
+            .filter(|it| it.source == standby.source && !it.services.is_disjoint(&standby.services));
+        if related.any(|it| state.move_of_standby(it).is_some()) {
+            return Ok(None);
         }
 
-        let holder = placement::promotable(state, standby).ok()?.holder;
-        prepare(state, MoveId::from_random(self.ids.next_id()), name, source.id, Some(holder)).ok()
+        let earlier = state.moves.iter().rev().filter(|it| it.volumes.contains_key(name));
+        let failures = earlier.take_while(|it| it.phase == MovePhase::Failed).count();
+        let wait = (1..failures).fold(MOVE_RETRY, |wait, _| MAX_MOVE_RETRY.min(wait * 2));
+        if standby.move_failed_at.is_set() && !self.timers.has_elapsed(standby.move_failed_at, wait, self.now) {
+            return Err("the last move failed and will be repeated; see `orca volume ls --cluster`".into());
+        }
+
+        prepare(state, MoveId::from_random(self.ids.next_id()), name, standby.source, None).map(Some)
     }
 
     /// Makes a former source that has joined again as another node set its outdated copies aside.
@@ -224,6 +241,15 @@ impl Round<'_> {
             placement::promotion(standby, MoveId::from_random(self.ids.next_id()), standby.source, AUTOMATIC);
         Some(VolumeMove { source, volumes, phase: MovePhase::Cleaning, ..promoted })
     }
+}
+
+/// Returns why `holder` is unsuitable. The target of a move does not refresh its copy, so the move has to make progress.
+fn holder_problem(state: &State, standby: &Standby, holder: &Node) -> Option<String> {
+    let Some(moving) = state.move_of_standby(standby).filter(|it| it.target == holder.id) else {
+        return placement::check_holder(state, standby, holder).err();
+    };
+    let is_retrying = moving.report_of(holder).is_some_and(|it| it.outcome == MoveOutcome::Retrying);
+    is_retrying.then(|| "the move to it was interrupted".into())
 }
 
 /// Updates since when a copy has been failing, and returns whether another node should take over.

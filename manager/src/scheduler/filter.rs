@@ -42,7 +42,7 @@ pub fn rejection_reason(
         return Some("project is pinned to another node".into());
     }
 
-    let availability = placement.map_or(node.spec.availability, |placement| placement.availability(node));
+    let availability = state.availability_for(task, node);
     if availability != Availability::Active {
         return Some(format!("availability is {availability}"));
     }

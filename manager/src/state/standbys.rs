@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{
-    ContainerSpec, Failover, MovePhase, Node, NodeId, NodeState, Service, SlotVolume, Standby, Task, VolumeMove,
+    Availability, ContainerSpec, Failover, MovePhase, Node, NodeId, NodeState, Service, SlotVolume, Standby, Task,
+    VolumeMove,
 };
 
 use super::State;
@@ -53,6 +54,22 @@ impl State {
             Err("no longer has the data")
         } else {
             Ok(node)
+        }
+    }
+
+    /// Returns the availability of `node` for `task`. A drain moves volumes that have a standby, and only that move
+    /// stops their tasks. The node stays active for them until it has succeeded.
+    pub fn availability_for(&self, task: &Task, node: &Node) -> Availability {
+        let Some(service) = self.services.get(&task.service) else { return node.spec.availability };
+        let awaits_move = |wanted: SlotVolume<'_>| {
+            let volume = self.volumes.bound(&wanted).filter(|it| it.node == node.id);
+            let standby = volume.and_then(|it| self.standby_of(&it.name, node.id));
+            standby.is_some_and(|it| self.available_source(it).is_ok())
+        };
+
+        match service.placement_for(task.spec_version).availability(node) {
+            Availability::Drain if SlotVolume::of_task(service, task).any(awaits_move) => Availability::Active,
+            availability => availability,
         }
     }
 

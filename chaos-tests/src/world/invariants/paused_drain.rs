@@ -19,7 +19,8 @@ impl Invariant for PausedDrain {
             // A task may stay while it waits for its replacement or for the availability budget.
             let is_replacement = |other: &Task| other.id != task.id && other.is_live();
             let is_moving = state.tasks_in_slot(service.id, task.slot_key()).any(is_replacement);
-            if is_paused && !is_moving && stays && task.spec_version != service.spec_version {
+            let awaits_volumes = state.standbys.values().any(|it| state.source_tasks(it).any(|own| own.id == task.id));
+            if is_paused && !is_moving && !awaits_volumes && stays && task.spec_version != service.spec_version {
                 return Err(format!("a paused update keeps {} on a drained node", task.name));
             }
         }

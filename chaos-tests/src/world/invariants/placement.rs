@@ -36,7 +36,11 @@ pub fn fits(state: &State, node: &Node, task: &Task) -> bool {
 
 /// Returns why `task` must not be placed on `node`, or `None` if the node is eligible.
 pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> {
-    if node.spec.availability != Availability::Active || node.state != NodeState::Ready {
+    let has_standby = state.services.get(&task.service).is_some_and(|service| {
+        state.standbys.values().any(|it| it.source == node.id && it.services.contains(&service.spec.name))
+    });
+    let awaits_move = has_standby && node.spec.availability == Availability::Drain;
+    if node.spec.availability != Availability::Active && !awaits_move || node.state != NodeState::Ready {
         return Some(format!("{:?} and {:?}", node.spec.availability, node.state));
     }
     if node.is_stopping() {

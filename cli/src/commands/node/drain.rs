@@ -126,14 +126,11 @@ impl Drain {
         Ok(cluster.copies.into_iter().filter(|copy| copy.node == self.node.id).collect())
     }
 
-    /// Moves the volumes that have a working standby copy, or `all` that services use.
+    /// Moves the volumes that have a standby, or `all` that services use.
     async fn move_volumes(&mut self, all: bool) -> Result<()> {
         let cluster = persistently(async || ClusterVolumes::fetch_on(&mut self.client, &[self.node.id]).await).await?;
         let node = self.node.id;
-        let has_standby = |copy: &ClusterVolume| {
-            let newest = cluster.standby_of(copy).filter(|it| !it.lost_at.is_set()).and_then(|it| it.newest());
-            newest.is_some_and(|it| !it.failing_since.is_set())
-        };
+        let has_standby = |copy: &ClusterVolume| cluster.standby_of(copy).is_some_and(|it| !it.lost_at.is_set());
         let used = cluster.copies.iter().filter(|it| it.node == node && !it.users.is_empty() && it.may_have_data);
 
         let mut moved = BTreeSet::new();

@@ -18,6 +18,7 @@ messages! {
         copies: List<Message>,
         since: Time,
         lost_at: Time,
+        move_failed_at: Time,
         is_unfenced,
         problem,
         waiting,

@@ -16,7 +16,7 @@ fn swarm() -> TestCluster {
     world
 }
 
-fn set_availability(world: &mut TestCluster, number: u128, availability: Availability) {
+pub(super) fn set_availability(world: &mut TestCluster, number: u128, availability: Availability) {
     let known = world.state.nodes[&node(number)].clone();
     let spec = NodeSpec { availability, ..known.spec };
     run(world, Command::UpdateNode { node: known.id, spec, expected_version: known.meta.version });

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use model::{
-    Availability, Failover, MoveId, MoveOutcome, MovePhase, MoveReport, NodeSpec, Standby, StandbyMode, StandbyPolicy,
+    Availability, Failover, MoveId, MoveOutcome, MovePhase, MoveReport, Standby, StandbyMode, StandbyPolicy,
     StandbyPromotion, StandbyReport, VolumeMove, VolumePolicy,
 };
 
+use super::restore::set_availability;
 use super::*;
 use crate::assignment::assignments;
 use crate::scheduler::may_unblock;
@@ -191,9 +192,7 @@ fn copy_is_deleted_only_while_the_source_has_the_data() {
 #[test]
 fn drain_moves_the_volumes_to_their_standby() {
     let mut world = protected(Failover::Manual);
-    let spec = NodeSpec { availability: Availability::Drain, ..NodeSpec::default() };
-    let expected_version = world.state.nodes[&node(1)].meta.version;
-    run(&mut world, Command::UpdateNode { node: node(1), spec, expected_version });
+    set_availability(&mut world, 1, Availability::Drain);
 
     let moving = last_move(&world);
     assert_eq!(moving.standby, Some(fresh_report(&world, 2).id));
@@ -217,4 +216,33 @@ fn holder_learns_no_identity_and_reports_only_on_its_own_copy() {
     assert_eq!(stored.as_of, standby(&world).since);
     assert_eq!(stored.volumes.len(), 2);
     assert!(!may_unblock(&before, &world.state));
+}
+
+#[test]
+fn drain_stops_no_task_until_its_volumes_have_a_target() {
+    let mut world = protected(Failover::Manual);
+    let running = world.task("db").id;
+    set_state(&mut world, 3, NodeState::Down);
+    set_state(&mut world, 2, NodeState::Down);
+    set_availability(&mut world, 1, Availability::Drain);
+    assert!(standby(&world).problem.contains("drained node"));
+
+    set_state(&mut world, 3, NodeState::Ready);
+    assert_eq!(last_move(&world).target, node(3));
+    assert_eq!(world.live("db")[0].id, running);
+}
+
+#[test]
+fn drain_restarts_the_tasks_after_a_failed_move_and_tries_again() {
+    let mut world = protected(Failover::Manual);
+    set_availability(&mut world, 1, Availability::Drain);
+    let VolumeMove { id, step, .. } = last_move(&world);
+    let done = MoveReport { id, step, outcome: MoveOutcome::Done, bytes: 0, error: String::new() };
+    describe(&mut world, 2, |it| it.move_reports = vec![done]);
+    assert_eq!(nodes(&world, "db"), [None]);
+
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!(world.state.volume_move(id).unwrap().phase, MovePhase::Failed);
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+    assert_eq!(last_move(&world).target, node(3));
 }

@@ -44,6 +44,7 @@ impl Draft<'_> {
 
         let mut next = Standby { revision: revision + 1, ..next.clone() };
         if let Some(current) = current {
+            next.move_failed_at = current.move_failed_at;
             next.is_unfenced |= current.is_unfenced && self.state.available_source(&next).is_err();
             for copy in &mut next.copies {
                 let Some(known) = current.copies.iter().find(|it| it.report.id == copy.report.id) else { continue };
@@ -134,6 +135,7 @@ impl Draft<'_> {
             MovePhase::Stopping if is_promotion => self.give_up_unleased_tasks(&standby),
             MovePhase::Cleaning if was_activating => self.follow_move(standby, next),
             MovePhase::Failed if is_promotion && was_activating => self.undo_promotion(standby, next),
+            MovePhase::Failed => self.store_standby(Standby { move_failed_at: self.now, ..standby }),
             _ => {}
         }
         Ok(())
