@@ -103,6 +103,7 @@ impl ServiceSpec {
             || self.placement.node != after.placement.node
             || self.force_update != after.force_update
             || self.singleton != after.singleton
+            || self.has_failover_lease() != after.has_failover_lease()
             || self.container_ports() != after.container_ports()
             || !after.required_ports().is_subset(&self.required_ports())
     }

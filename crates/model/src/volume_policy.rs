@@ -1,6 +1,7 @@
 //! How the data of a volume is protected: `x-orca-backup` and `x-orca-standby`.
 //!
-//! A policy is part of each service that mounts the volume, outside its container, so a change replaces no task.
+//! A policy is part of each service that mounts the volume, outside its container, so a change replaces no task
+//! unless it adds or removes a lease.
 
 mod check;
 mod settings;
@@ -162,6 +163,15 @@ impl crate::ServiceSpec {
         let mut policies = std::mem::take(&mut self.volume_policies);
         policies.retain(|name, policy| *policy != VolumePolicy::default() && self.mounts_volume(name));
         self.volume_policies = policies;
+    }
+
+    /// Returns whether the service's own policies put its long-running tasks under a lease. A job gets one with its
+    /// next run.
+    pub(crate) fn has_failover_lease(&self) -> bool {
+        let mut standbys = self.volume_policies.values().filter_map(|policy| policy.standby);
+        standbys.any(|it| it.failover == Failover::Auto)
+            && !self.mode.is_job()
+            && self.container.mounts.iter().any(|mount| mount.writable_volume().is_some())
     }
 
     /// Returns whether the container mounts the volume with this unexpanded name.

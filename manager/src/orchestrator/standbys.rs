@@ -299,7 +299,12 @@ fn outdated(state: &State, standby: &Standby, node: &Node) -> VolumeClaims {
 
 fn missing_lease(state: &State, standby: &Standby) -> Option<String> {
     let task = state.unleased_writer(standby).filter(|_| standby.settings.is_automatic)?;
-    let name = &state.services.get(&task.service)?.spec.name;
+    let service = state.services.get(&task.service)?;
+    if service.update.as_ref().is_some_and(|it| it.state.is_in_progress()) {
+        return None;
+    }
+
+    let name = &service.spec.name;
     Some(format!(
         "failover is not automatic yet, because service {name} has a task without a lease: run \
          `orca service update --force {name}`"

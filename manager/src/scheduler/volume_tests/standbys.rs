@@ -117,7 +117,11 @@ fn failover_waits_and_says_why() {
     };
 
     check(Failover::Manual, "manual", |_| ());
-    check(Failover::Manual, "without a lease", |world| world.update("db", |spec| protect(spec, Failover::Auto)));
+    check(Failover::Manual, "without a lease", |world| {
+        // The archiver keeps its task.
+        world.update("db", |spec| protect(spec, Failover::Auto));
+        world.finish();
+    });
     check(Failover::Auto, "max_loss", |world| world.now = world.now.plus(Duration::from_secs(301)));
     check(Failover::Auto, "on purpose", |world| describe(world, 1, |it| it.is_exiting = true));
     check(Failover::Auto, "on purpose", |world| describe(world, 1, |it| it.conditions.stopping = true));
@@ -245,4 +249,14 @@ fn drain_restarts_the_tasks_after_a_failed_move_and_tries_again() {
     assert_eq!(world.state.volume_move(id).unwrap().phase, MovePhase::Failed);
     assert_eq!(nodes(&world, "db"), [Some(node(1))]);
     assert_eq!(last_move(&world).target, node(3));
+}
+
+#[test]
+fn change_of_failover_adds_and_removes_the_lease() {
+    let mut world = protected(Failover::Manual);
+    for failover in [Failover::Auto, Failover::Manual] {
+        world.update("db", |spec| protect(spec, failover));
+        world.finish();
+        assert_eq!(world.live("db")[0].fencing_token.is_some(), failover == Failover::Auto);
+    }
 }
