@@ -44,7 +44,14 @@ pub fn group(state: &State, name: &str, node: &Node) -> Option<Group> {
     let mut volumes = volume_move::group(state, name, node);
     // A template can put a worker's hostname into a name, which becomes a path on the holder.
     volumes.retain(|name, _| model::check_object_name("volume", name).is_ok());
-    volumes.retain(|name, _| state.volumes.get(name, node.id).is_some_and(|it| it.id.is_some()));
+    // The data of a stack that was removed and deployed again has only its released identity until a task starts.
+    volumes.retain(|name, id| {
+        id.is_some()
+            && state
+                .volumes
+                .get(name, node.id)
+                .is_some_and(|it| it.id.is_some() || it.released_id == *id && state.is_volume_in_use(it))
+    });
 
     let settings = settings(state, &volumes, node.id)?;
     let records = volumes.keys().filter_map(|name| state.volumes.get(name, node.id));

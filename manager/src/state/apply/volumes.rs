@@ -40,6 +40,9 @@ impl Draft<'_> {
             let abandoned = self.state.volumes.abandoned(name, node).and_then(|it| it.id).filter(|_| !task.is_live());
             if let Some(id) = status.volumes.get(name).filter(|id| Some(**id) != abandoned) {
                 self.confirm_volume(volume, *id);
+                if status.state == TaskState::Running {
+                    self.add_to_description(node, name, *id);
+                }
             } else if status.state == TaskState::Running {
                 // A node identifies every local volume before a task starts, so this volume is on shared storage.
                 self.drop_volume(name, node);
@@ -50,6 +53,17 @@ impl Draft<'_> {
                 self.drop_volume(name, node);
             }
         }
+    }
+
+    /// Notes that a node has a volume. A task's status can arrive before the description that lists the volume, which
+    /// would count as missing until then.
+    fn add_to_description(&mut self, node: NodeId, name: &str, id: VolumeId) {
+        let outdated = self.state.nodes.get(&node).filter(|it| !it.description.volume_ids.contains_key(name));
+        let Some(mut node) = outdated.cloned() else { return };
+
+        node.description.volumes.insert(name.to_owned());
+        node.description.volume_ids.insert(name.to_owned(), id);
+        self.put_node(node);
     }
 
     /// Records the identity of a volume. From now on, tasks start only on data with that identity.
