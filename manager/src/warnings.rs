@@ -15,6 +15,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
             DiffItem::Add(_, new) => {
                 warnings.extend(overlap(&new.spec));
                 warnings.extend(failover_lease(after, new));
+                warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings.extend(foreign_writer(after, &new.spec));
@@ -26,6 +27,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(failover_lease(after, new).filter(|_| failover_lease(before, old).is_none()));
+                warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(scale_down(before, old, new));
                 warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
                 warnings.extend(missing_auth_service(after, old, new));
@@ -70,6 +72,17 @@ fn dropped_volume_policies(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> 
         }
     }
     warnings
+}
+
+/// Warns about standby copies that become stale before their next transfer.
+fn stale_standbys(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let policies = spec.volume_policies.iter();
+    policies.filter(|(_, policy)| policy.standby.is_some_and(|it| it.loss_limit() <= it.interval)).map(|(name, _)| {
+        format!(
+            "the standby copy of volume {name} becomes stale between transfers, and a stale copy is not promoted \
+             automatically; set max_loss to at least twice the interval"
+        )
+    })
 }
 
 /// Warns that `failover: auto` makes a service depend on the managers (ADR 119).
@@ -231,6 +244,17 @@ mod tests {
                 Some(text) => assert!(overlap(&db).unwrap().contains(text)),
                 None => assert_eq!(overlap(&db), None),
             }
+        }
+    }
+
+    #[test]
+    fn max_loss_within_one_interval_warns() {
+        let default = model::StandbyPolicy::default();
+        for (max_loss, expected) in [(None, 0), (Some(default.interval), 1)] {
+            let mut db = rolling("db", |_| ());
+            db.volume_policies.entry("data".into()).or_default().standby =
+                Some(model::StandbyPolicy { max_loss, ..default });
+            assert_eq!(stale_standbys(&db).count(), expected);
         }
     }
 

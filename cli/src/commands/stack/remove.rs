@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::secrets::{self, Kind};
 use compose::Progress;
 use compose::lifecycle::Lifecycle;
+use model::{NodeId, NodeState, Task, TaskState};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
-use crate::output::{format, reporter};
+use crate::output::{format, options, reporter};
 
 /// Arguments of `orca stack rm`.
 #[derive(Debug, clap::Args)]
@@ -42,7 +43,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let session = reporter::session(&client);
-        let before = session.watch(&stack).await?.next().await?;
+        let mut before = session.watch(&stack).await?.next().await?;
         let since = client::services::remove_stack(&client, &stack, Vec::new()).await?;
         for service in &services {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
@@ -51,13 +52,32 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             format::write(&format!("Removing {object}\n"))?;
         }
 
+        let tasks = before.tasks.clone();
         if args.detach != Some(true) {
+            // Nothing confirms the removal of these containers.
+            let down = down_nodes(&mut client, &tasks).await;
+            before.tasks.retain(|task| task.node.is_none_or(|node| !down.contains_key(&node)));
+
             let lifecycle = Lifecycle::new(&session, &stack);
             let mut progress = Progress::new(&session);
             compose::down::wait_until_gone(lifecycle, &before, &keys, since, &mut progress).await?;
         }
+
+        for node in down_nodes(&mut client, &tasks).await.values() {
+            options::warn(&format!("node {node} is down, so containers of {stack} may run there until it reconnects"));
+        }
     }
     Ok(())
+}
+
+/// Returns the names of the down nodes on which `tasks` may still run. A failed request must not fail the removal.
+async fn down_nodes(client: &mut Client, tasks: &[Task]) -> BTreeMap<NodeId, String> {
+    let may_run = |task: &&Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
+    let used = BTreeSet::from_iter(tasks.iter().filter(may_run).filter_map(|task| task.node));
+
+    let nodes = client.control.nodes().await.unwrap_or_default();
+    let down = nodes.iter().filter(|node| node.state == NodeState::Down && used.contains(&node.id));
+    down.map(|node| (node.id, node.name())).collect()
 }
 
 /// Returns the kind and name of the secrets, configs and networks with the stack's label. They remain when services are

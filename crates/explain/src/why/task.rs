@@ -108,9 +108,12 @@ impl Explainer<'_> {
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");
             for name in task.volumes.keys().filter(|_| task.is_live()) {
-                add(&format!(
-                    "volume {name} is on that node: bring the node back, or start without the data: `orca volume rm --cluster --accept-data-loss {name}`"
-                ));
+                let standby = task.node.and_then(|node| self.state.standbys().find(|it| it.covers(name, node)));
+                let choice = match standby.and_then(|it| it.newest()) {
+                    Some(_) => "use the standby copy: `orca volume promote",
+                    None => "start without the data: `orca volume rm --cluster --accept-data-loss",
+                };
+                add(&format!("volume {name} is on that node: bring the node back, or {choice} {name}`"));
             }
         }
 
