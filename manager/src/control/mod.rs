@@ -27,7 +27,7 @@ mod stack_diff;
 mod stacks;
 mod unlock_key;
 mod users;
-mod volumes;
+pub(crate) mod volumes;
 mod watch;
 mod write_budget;
 

@@ -78,8 +78,19 @@ pub async fn start_move(api: &ControlApi, request: MoveVolumeRequest) -> Result<
 
 /// Starts the move to a volume's standby copy. It loses data only if the source is unavailable.
 pub async fn promote(api: &ControlApi, request: PromoteVolumeRequest) -> Result<PromoteVolumeResponse, Status> {
+    let (response, commands) = requested_promotion(&api.store.snapshot(), request)?;
+    if !commands.is_empty() {
+        api.propose_all(commands).await?;
+    }
+    Ok(response)
+}
+
+/// Returns the response to a request, and the commands that must be applied first.
+pub fn requested_promotion(
+    state: &State,
+    request: PromoteVolumeRequest,
+) -> Result<(PromoteVolumeResponse, Vec<Command>), Status> {
     let PromoteVolumeRequest { name, source, dry_run, accept_data_loss, is_source_off } = request;
-    let state = api.store.snapshot();
     let source = parse(&source)?;
     let standby = state.standby_of(&name, source);
     let is_lost = standby.is_some_and(|it| state.available_source(it).is_err());
@@ -88,21 +99,22 @@ pub async fn promote(api: &ControlApi, request: PromoteVolumeRequest) -> Result<
         it.promotion.is_some() || it.standby.is_some() && (!is_lost || it.phase >= MovePhase::Releasing)
     };
     if let Some(started) = state.move_of(&name, source).filter(is_requested) {
-        return Ok(PromoteVolumeResponse { volume_move: Some(started.clone().into()), ..Default::default() });
+        let response = PromoteVolumeResponse { volume_move: Some(started.clone().into()), ..Default::default() };
+        return Ok((response, Vec::new()));
     }
 
     let refused = |reason: String| Status::failed_precondition(format!("cannot promote volume {name}: {reason}"));
     let standby =
         standby.ok_or_else(|| refused("it has no standby; `x-orca-standby` in a stack creates one".into()))?;
-    let copy = promotable(&state, standby).map_err(refused)?;
+    let copy = promotable(state, standby).map_err(refused)?;
     let id = MoveId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
     let new = if is_lost {
         promotion(standby, id, copy.holder, StandbyPromotion { is_automatic: false, is_source_off })
     } else {
-        prepare(&state, id, &name, source, Some(copy.holder)).map_err(refused)?
+        prepare(state, id, &name, source, Some(copy.holder)).map_err(refused)?
     };
 
-    let loss = describe_loss(&state, standby, copy.report.as_of).unwrap_or_default();
+    let loss = describe_loss(state, standby, copy.report.as_of).unwrap_or_default();
     let is_unfenced = state.is_unfenced(standby);
     if !dry_run {
         if is_lost && !accept_data_loss {
@@ -113,9 +125,10 @@ pub async fn promote(api: &ControlApi, request: PromoteVolumeRequest) -> Result<
                 "a task may still be writing on {node}. Switch it off, and add --node-is-off"
             )));
         }
-        api.propose_all(start(&state, standby, new.clone())).await?;
     }
-    Ok(PromoteVolumeResponse { volume_move: Some(new.into()), loss, is_unfenced })
+
+    let commands = if dry_run { Vec::new() } else { start(state, standby, new.clone()) };
+    Ok((PromoteVolumeResponse { volume_move: Some(new.into()), loss, is_unfenced }, commands))
 }
 
 /// States the loss window of a copy from the time `as_of`. Returns `None` if the source is available.

@@ -8,7 +8,7 @@ use crate::assignment::assignments;
 use crate::state::{ForceNewCluster, State};
 
 /// Returns a swarm in which `db` has its volume on the first node. The ninth node is a worker.
-fn swarm() -> TestCluster {
+pub(super) fn swarm() -> TestCluster {
     let mut world = TestCluster::joined();
     report_volumes(&mut world, 1, &[]);
     deploy(&mut world, [with_volumes("db", 1, &["data"])]);
@@ -23,7 +23,7 @@ pub(super) fn set_availability(world: &mut TestCluster, number: u128, availabili
 }
 
 /// Restores `backup`, lets the first node report its tasks, and returns them.
-fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
+pub(super) fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
     let tasks = held_task::report(&assignments(&world.state, node(1)), |_| false);
     let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
     let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };

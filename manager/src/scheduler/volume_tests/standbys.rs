@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use api::control::PromoteVolumeRequest;
 use model::{
     Availability, Failover, MoveId, MoveOutcome, MovePhase, MoveReport, Standby, StandbyMode, StandbyPolicy,
     StandbyPromotion, StandbyReport, VolumeMove, VolumePolicy,
 };
 
-use super::restore::set_availability;
+use super::restore::{restore, set_availability, swarm};
 use super::*;
 use crate::assignment::assignments;
+use crate::control::volumes::requested_promotion;
 use crate::scheduler::may_unblock;
 use crate::scheduler::standby::promotion;
 
@@ -259,4 +261,55 @@ fn change_of_failover_adds_and_removes_the_lease() {
         world.finish();
         assert_eq!(world.live("db")[0].fencing_token.is_some(), failover == Failover::Auto);
     }
+}
+
+/// Requests a promotion that may lose data, and returns the stated loss.
+fn request_promotion(world: &mut TestCluster) -> String {
+    let source = node(1).to_string();
+    let request = PromoteVolumeRequest { name: "data".into(), source, accept_data_loss: true, ..Default::default() };
+    let (response, commands) = requested_promotion(&world.state, request).unwrap();
+    commands.into_iter().for_each(|command| run(world, command));
+    response.loss
+}
+
+#[test]
+fn promotion_with_a_healthy_source_is_one_ordinary_move() {
+    let mut world = protected(Failover::Manual);
+    for _ in 0..2 {
+        assert_eq!(request_promotion(&mut world), "");
+        assert_eq!(world.state.moves.len(), 1);
+    }
+
+    let moving = last_move(&world);
+    assert_eq!((moving.phase, moving.promotion), (MovePhase::Copying, None));
+    assert_eq!(moving.standby, Some(fresh_report(&world, 2).id));
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+}
+
+#[test]
+fn holder_that_is_lost_during_a_move_is_replaced() {
+    let mut world = protected(Failover::Manual);
+    request_promotion(&mut world);
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!(last_move(&world).phase, MovePhase::Failed);
+    assert_eq!(modes(&world, 3), [StandbyMode::Refresh]);
+}
+
+#[test]
+fn restored_state_keeps_the_copy_and_does_not_fail_over() {
+    let mut world = swarm();
+    world.update("db", |spec| protect(spec, Failover::Auto));
+    world.finish();
+    transfer(&mut world, 9);
+    assert!(world.state.unleased_writer(standby(&world)).is_none());
+
+    let backup = world.state.clone();
+    restore(&mut world, &backup);
+    report_volumes(&mut world, 9, &[]);
+    world.apply([Command::RebuildTasks { node: node(9), tasks: Vec::new() }]);
+    set_state(&mut world, 1, NodeState::Down);
+
+    assert!(world.state.moves.is_empty());
+    assert!(standby(&world).waiting.contains("without a lease"), "{}", standby(&world).waiting);
+    assert_eq!(modes(&world, 9), [StandbyMode::Keep]);
 }
