@@ -43,6 +43,7 @@ pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::{check_user, resolve_user, user_database};
 pub use volume_moves::is_moved_with_volume;
+pub use volume_sets::{BEFORE_RESTORE, SetMember};
 pub use volume_snapshots::{Snapshot, Staging};
 pub use volume_standbys::{StandbyFiles, StandbyState, StandbyVolume};
 pub use volumes::{VolumeRecord, Volumes, anonymous_name, is_anonymous_name};

@@ -150,9 +150,9 @@ impl Volumes {
     }
 
     /// Reads the IDs of all volumes, and registers the volumes that are on disk but not in the database. Returns their
-    /// records, which have no labels.
+    /// records, which have no labels unless they come from an interrupted restore. Such a restore is finished first.
     pub fn rediscover(&self) -> Vec<VolumeRecord> {
-        let mut found = Vec::new();
+        let mut found = self.finish_sets();
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
             let Ok(name) = entry.file_name().into_string() else { continue };
             if self.get(&name).is_none() && has_local_data(&self.mountpoint(&name)) {

@@ -20,7 +20,7 @@ use crate::{Error, Result, clock, random};
 pub(super) const SNAPSHOTS: &str = "snapshots";
 /// The prefix of a directory `.swap-<INODE>-<SNAPSHOT>` whose files are exchanged with the volume's. If its `_data` has
 /// that inode number, it holds the volume's previous files.
-const SWAP_PREFIX: &str = ".swap-";
+pub(super) const SWAP_PREFIX: &str = ".swap-";
 
 /// A copy of a volume's files at one point in time.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl Staging {
     }
 
     /// Makes the files durable, and returns the directory to rename.
-    fn flush(&self) -> Result<&Path> {
+    pub(super) fn flush(&self) -> Result<&Path> {
         rustix::fs::syncfs(&self.disk).map_err(Error::io("sync", &self.path))?;
         Ok(&self.path)
     }
@@ -117,13 +117,13 @@ impl Volumes {
     }
 
     fn unused_staging(&self) -> Result<Staging> {
+        self.staging_at(self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)))
+    }
+
+    pub(super) fn staging_at(&self, path: PathBuf) -> Result<Staging> {
         make_dir(&self.root)?;
         let disk = fs::File::open(&self.root).map_err(Error::io("open", &self.root))?;
-        Ok(Staging {
-            path: self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)),
-            disk,
-            omissions: Omissions::default(),
-        })
+        Ok(Staging { path, disk, omissions: Omissions::default() })
     }
 
     /// Creates an empty staging directory.

@@ -16,7 +16,7 @@ use tonic::{Status, Streaming};
 
 use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
-use crate::mounts::{Snapshot, Staging, VolumeRecord};
+use crate::mounts::{BEFORE_RESTORE, Snapshot, Staging, VolumeRecord};
 use crate::node::Node;
 use crate::offload::block_on;
 use crate::{Error, Result, capture, clock};
@@ -87,7 +87,7 @@ pub async fn restore_volume_snapshot(
         // Report a wrong name before asking the user to stop anything.
         let snapshot = node.volumes.snapshot(&volume, &name)?;
         let locked = block_on(node.containers.lock_unmounted_volume(&volume))?;
-        let previous = node.volumes.replace(&volume, &node.volumes.stage_copy(&snapshot.data)?, "before-restore-")?;
+        let previous = node.volumes.replace(&volume, &node.volumes.stage_copy(&snapshot.data)?, BEFORE_RESTORE)?;
         node.events.record(EventType::Volume, "restore", &volume, &[("snapshot", name)]);
         finish_replacement(node, &volume, locked, previous)
     })
@@ -221,7 +221,7 @@ pub(super) struct Replacement {
     pub name: String,
     pub staging: Staging,
     /// The labels of the volume if it has to be created.
-    labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// If the volume moves away meanwhile, the replacement must fail instead of creating another one.
     existed: bool,
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{Run, abandoned};
 use crate::Error;
 use crate::containers::ExclusiveVolume;
-use crate::mounts::Staging;
+use crate::mounts::{BEFORE_RESTORE, SetMember, Staging};
 use crate::node::Node;
 use crate::offload::{block_on, blocking};
 use crate::server::volume_backup::{Replacement, announce_replacement};
@@ -48,9 +48,10 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
 
     run.step("Replacing the files");
     let locks = unless_abandoned(run, lock_all(node, volumes))?;
-    let set = Vec::from_iter(replacements.iter().map(|it| (it.name.as_str(), &it.staging)));
+    let members = replacements.iter().map(|it| SetMember { name: &it.name, staging: &it.staging, labels: &it.labels });
+    let set = Vec::from_iter(members);
     node.volumes.replace_together(&set, |index| {
-        results[index].replaced = replacements[index].apply(node, "before-restore-")?.unwrap_or_default();
+        results[index].replaced = replacements[index].apply(node, BEFORE_RESTORE)?.unwrap_or_default();
         Ok(())
     })?;
     drop(locks);
@@ -58,7 +59,7 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
     for volume in volumes {
         node.events.record(EventType::Volume, "restore", &volume.name, &[]);
     }
-    announce_replacement(node, &Vec::from_iter(set.iter().map(|(name, _)| *name)).join(", "))?;
+    announce_replacement(node, &Vec::from_iter(set.iter().map(|it| it.name)).join(", "))?;
     Ok(RunResult { volumes: results, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })
 }
 
