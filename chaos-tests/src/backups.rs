@@ -6,6 +6,8 @@
 //! - the backups from before the attack outlive it by a week
 //! - once the faults have ended, no backup is overdue, and nothing remains of expired and interrupted ones
 
+pub mod rebuild;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ struct Simulation {
     /// The leader's clock.
     now: Timestamp,
     state: State,
+    /// The node with the volume.
+    node: NodeId,
     /// The snapshots in the target.
     stored: BTreeSet<String>,
 }
@@ -87,6 +91,7 @@ impl Simulation {
             ids: IdSource::new(3),
             now: Timestamp::from_date(2027, 1, 1, 600),
             state: State::default(),
+            node: NodeId::from_random(4),
             stored: [UNKNOWN.to_owned()].into(),
         };
         let target = StoredTarget {
@@ -113,7 +118,7 @@ impl Simulation {
             project_backups: vec![ProjectBackup { volume: "data".into(), service: "db".into(), project: None, policy }],
             ..NodeDescription::default()
         };
-        self.commit(Command::RegisterNode { node: NodeId::from_random(4), description })
+        self.commit(Command::RegisterNode { node: self.node, description })
     }
 
     fn step(&mut self, has_faults: bool) -> Result<(), String> {
@@ -175,7 +180,8 @@ impl Simulation {
             is_damaged: false,
             grace,
         };
-        self.update(|it| records::add(it, backup, &source.policy, source.id, true))
+        let may_expire = self.state.backups.may_prune(&source.policy.target);
+        self.update(|it| records::add(it, backup, &source.policy, source.id, may_expire))
     }
 
     fn prune(&mut self) -> Result<(), String> {
@@ -185,7 +191,8 @@ impl Simulation {
     }
 
     fn record(&self) -> Result<BackupRepository, String> {
-        self.state.backups.all().next().cloned().ok_or_else(|| "the volume has no repository".to_owned())
+        let own = self.state.backups.all().find(|it| !it.upkeep.is_inherited);
+        own.cloned().ok_or_else(|| "the volume has no repository".to_owned())
     }
 
     fn update(&mut self, change: impl FnOnce(&mut BackupRepository)) -> Result<(), String> {

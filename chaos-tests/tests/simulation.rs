@@ -53,6 +53,17 @@ fn good_backups_stay_and_the_rest_is_pruned() {
 }
 
 #[test]
+fn rebuild_waits_for_restores_and_for_the_confirmation() {
+    use chaos_tests::backups::rebuild::{Mutant, run};
+
+    assert_eq!(parallel_filter_map(4, |seed| Some((seed, run(seed, None).err()?))), []);
+    for (mutant, reason) in [(Mutant::ForgetsLostVolumes, "assigned before"), (Mutant::NoHold, "expired before")] {
+        let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
+    }
+}
+
+#[test]
 fn route_certificates_are_ordered_once_and_stay_in_service() {
     use chaos_tests::certificates::{Mutant, run};
 

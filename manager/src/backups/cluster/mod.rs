@@ -10,7 +10,7 @@
 mod choice;
 mod images;
 mod load;
-pub(super) mod plan;
+pub mod plan;
 mod report;
 mod save;
 
