@@ -62,7 +62,8 @@ async fn check_blank(servers: &mut [Server], request: &Request, frontend: &impl 
             return Ok(());
         }
         let reason = "it is not blank: it has containers or volumes, or is in a cluster. Use another server, or erase \
-                      it with `orca system reset`. To continue a rebuild, list the servers in the same order";
+                      it: run `orca system reset`, move its data directory away, and start its daemon. \
+                      To continue a rebuild, list the servers in the same order";
         Err(Failure::new(server.name(), "check", reason))
     };
     all(servers.iter().map(verdict).collect())?;

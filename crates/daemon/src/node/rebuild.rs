@@ -75,7 +75,8 @@ impl ClusterNode {
 
         let Some((finding, _)) = findings.into_iter().find(|(_, applies)| *applies) else { return Ok(()) };
         Err(Status::failed_precondition(format!(
-            "this node is not blank: it {finding}. Rebuild on new servers, or erase it with `orca system reset`"
+            "this node is not blank: it {finding}. Rebuild on new servers, or erase it: run `orca system reset`, \
+             move its data directory away, and start its daemon"
         )))
     }
 

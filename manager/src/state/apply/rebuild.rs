@@ -35,8 +35,9 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     let NewCluster { id, identity, node, until, mut plan } = new;
     let cluster = saved.cluster.as_deref().ok_or(ApplyError::NotInSwarm)?;
     if saved.nodes.contains_key(&node) {
-        let reason = "it was part of the cluster in the backup; run `orca system reset` on it first".to_owned();
-        return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason });
+        let reason = "it was part of the cluster in the backup; to give it a new ID, run `orca system reset` on it, \
+                      move its data directory away, and start its daemon";
+        return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
     let version = saved.version + 1;
