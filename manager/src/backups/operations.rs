@@ -250,7 +250,10 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     let store = confine(session, &guard, ids, Access::ReadOnly, stays)?;
     let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
 
-    if !session.commit(restore.changes()).await? {
+    // They share one entry, because a client stops following a rebuild as soon as the last volume is restored.
+    let mut changes = restore.changes();
+    changes.extend(restore.omission(&session.state(), result.warning.as_deref()));
+    if !session.commit(changes).await? {
         return Err(Status::aborted("the volumes have changed during the restore: run the command again"));
     }
     let record = |it: &mut BackupRepository| {

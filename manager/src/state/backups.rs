@@ -63,6 +63,8 @@ pub enum BackupChange {
     },
     /// Sets [`Rebuild::awaited_nodes`].
     AwaitNodes(u32),
+    /// Adds what a restore has left out to [`Rebuild::notes`].
+    NoteOmission(String),
     /// Gives up the lost copy of `user`, and binds its slots to the restored copy on `node`.
     Rebind {
         volume: String,

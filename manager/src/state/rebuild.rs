@@ -14,6 +14,8 @@ use super::State;
 
 /// The number of names in one note.
 const NAMES_MAX: usize = 100;
+/// The number of notes from which incomplete restores share one.
+const NOTES_MAX: usize = 200;
 
 /// The origin of a rebuilt cluster, and its plan.
 #[derive(Debug, Clone, PartialEq)]
@@ -42,6 +44,19 @@ impl Rebuild {
         if !names.is_empty() {
             let rest = if names.len() > NAMES_MAX { " and more" } else { "" };
             self.notes.push(format!("{text}: {}{rest}.", Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ")));
+        }
+    }
+
+    /// Adds a note with a node's `warning` about the files that a restore has left out.
+    pub(super) fn note_omission(&mut self, warning: &str) {
+        let note = if self.notes.len() < NOTES_MAX {
+            format!("A restore is incomplete: {warning}.")
+        } else {
+            "Further restores are incomplete. The leader's log names them.".to_owned()
+        };
+
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
         }
     }
 

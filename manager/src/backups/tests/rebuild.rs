@@ -106,6 +106,23 @@ fn replicas_wait_for_their_own_copies_and_never_share_one() {
 }
 
 #[test]
+fn omitted_files_are_in_the_status_of_the_rebuild() {
+    let mut world = deployed(database(&["data"]));
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 0);
+    join(&mut world, 11);
+
+    let restore = settle(&mut world, Duration::ZERO).restores.pop().unwrap();
+    let mut changes = restore.changes();
+    changes.extend(restore.omission(&world.state, Some("volume data: a file is too large")));
+    commit(&mut world, changes);
+
+    let notes = crate::backups::cluster::status(&world.state).unwrap().notes;
+    assert_eq!(notes.last().unwrap(), "A restore is incomplete: volume data: a file is too large.");
+    assert_eq!(restore.omission(&world.state, Some("a later restore")), None);
+}
+
+#[test]
 fn fewer_nodes_meet_all_constraints_and_rename_volumes() {
     let mut spec = database(&["data-{{.Node.ID}}"]);
     spec.placement.constraints = vec![format!("node.id=={}", node(3)).parse().unwrap()];

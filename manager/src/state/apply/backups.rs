@@ -33,6 +33,10 @@ impl Draft<'_> {
                 self.await_nodes(*count);
                 Ok(())
             }
+            BackupChange::NoteOmission(warning) => {
+                self.change_rebuild(|rebuild| rebuild.note_omission(warning));
+                Ok(())
+            }
             BackupChange::Rebind { volume, user, node } => self.bind_restored_copy(volume, user, *node),
         }
     }

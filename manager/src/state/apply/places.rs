@@ -13,7 +13,7 @@ use crate::state::Event;
 use crate::state::rebuild::{Place, Rebuild, is_backup_of};
 
 impl Draft<'_> {
-    fn change_rebuild(&mut self, change: impl FnOnce(&mut Rebuild)) {
+    pub(super) fn change_rebuild(&mut self, change: impl FnOnce(&mut Rebuild)) {
         if let Some(rebuild) = &mut self.state.backups.rebuild {
             change(Arc::make_mut(rebuild));
             self.events.insert(Event::BackupTargets);

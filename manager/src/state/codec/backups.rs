@@ -43,6 +43,7 @@ impl From<BackupChange> for wire::BackupChange {
                 Change::Restored(wire::Restored { repository: repository.to_string(), volume, node: node.to_string() })
             }
             BackupChange::AwaitNodes(count) => Change::AwaitNodes(count),
+            BackupChange::NoteOmission(warning) => Change::NoteOmission(warning),
             BackupChange::Rebind { volume, user: VolumeUser { service, slot }, node } => {
                 Change::Rebind(wire::Rebind { volume, service, slot, node: node.to_string() })
             }
@@ -64,6 +65,7 @@ impl TryFrom<wire::BackupChange> for BackupChange {
                 Self::Restored { repository: parse(repository)?, volume, node: parse(node)? }
             }
             Change::AwaitNodes(count) => Self::AwaitNodes(count),
+            Change::NoteOmission(warning) => Self::NoteOmission(warning),
             Change::Rebind(wire::Rebind { volume, service, slot, node }) => {
                 Self::Rebind { volume, user: VolumeUser { service, slot }, node: parse(node)? }
             }
