@@ -1,7 +1,7 @@
 //! Reduces the error of a backup or standby to a fixed sentence. Pure.
 //!
 //! These errors arrive from nodes as text, and may quote hooks and file names. Such a quote can at worst select the
-//! wrong sentence.
+//! wrong sentence. `tools/tidy/src/causes.rs` checks that each phrase still occurs in an error.
 
 /// A class of errors.
 #[derive(Debug, Clone, Copy)]

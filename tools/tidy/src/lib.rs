@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used)]
 
+mod causes;
 mod cycles;
 mod licences;
 mod manifests;
@@ -73,6 +74,11 @@ fn only_the_renderer_moves_the_cursor() {
 #[test]
 fn format_strings_have_no_variable_widths() {
     assert_no_violations(&widths::violations());
+}
+
+#[test]
+fn phrases_of_causes_occur_in_errors() {
+    assert_no_violations(&causes::violations());
 }
 
 #[test]
