@@ -10,6 +10,7 @@ use api::node::{ListContainersRequest, ResetRequest};
 use api::swarm::GetSwarmRequest;
 use docker_types::convert;
 use docker_types::types::SwarmInfo;
+use model::AlertChange;
 use tonic::{Code, Status};
 
 use crate::error::{Error, Result};
@@ -55,8 +56,22 @@ pub async fn stop(client: &mut Connection) -> Result<Vec<String>> {
 ///
 /// The node must have left its swarm, or the swarm's services are removed too.
 pub async fn reset(client: &mut Connection) -> Result<Vec<String>> {
+    forget_targets(client).await?;
     remove_services(client).await?;
     Ok(client.node.reset(ResetRequest {}).await?.into_inner().left_behind)
+}
+
+/// Forgets the alert and backup targets, so that the emptied state is neither reported nor saved. Deletes no backup.
+async fn forget_targets(client: &mut Connection) -> Result<()> {
+    let alerts = crate::alerts::list(client).await?;
+    for name in alerts.targets.keys() {
+        crate::alerts::change(client, AlertChange::RemoveTarget(name.clone())).await?;
+    }
+
+    for target in crate::backups::targets(client).await? {
+        crate::backups::remove_target(client, target.name, true).await?;
+    }
+    Ok(())
 }
 
 /// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the
