@@ -92,6 +92,16 @@ impl Baseline {
                 progress.done(&task.name, done);
             }
         }
+        report_awaited_volumes(view, keys, progress);
+    }
+}
+
+/// Shows which containers wait for a volume. Unlike the other waits for a node, this one may need the user.
+fn report_awaited_volumes(view: &ProjectState, keys: &[String], progress: &mut Progress) {
+    for task in view.tasks_of_keys(keys).filter(|task| task.is_live() && task.node.is_none()) {
+        if let Some(reason) = view.waiting.get(&task.id).filter(|reason| reason.contains("volume ")) {
+            progress.working(&task.name, &format!("Waiting: {reason}"));
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Backup, BackupFailure, BackupRepository, Timestamp};
+use model::{Backup, BackupFailure, BackupOperation, BackupRepository, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -113,11 +113,16 @@ fn rows(repository: &BackupRepository, location: &str, now: Timestamp) -> Vec<Js
     for failure in &repository.failures {
         rows.push(row(&format!("{} failed", failure.operation), Some(failure.at), None, &failure.error));
     }
+
+    // A node's error proves no damage, so only a verification settles it.
+    let doubt = repository.failure(BackupOperation::Restore).filter(|it| it.at > repository.verified_at);
     for backup in repository.backups.iter().rev() {
         let status = if backup.is_damaged {
             "damaged"
         } else if backup.is_incomplete {
             "incomplete"
+        } else if doubt.is_some_and(|failure| backup.at <= failure.at) {
+            "unverified"
         } else {
             "ok"
         };

@@ -105,6 +105,11 @@ impl NodeArg {
             });
         }
 
+        // The record of a lost copy outlives its node.
+        if !cluster.nodes.contains_key(&copy.node) {
+            return Ok(client);
+        }
+
         if !is_trusted(copy) {
             let reason = format!(
                 "{0} has a volume named {volume} that no service uses: add `--node {0}` or `--node self`",

@@ -17,7 +17,14 @@ impl Explainer<'_> {
     /// Describes the last good backup in a repository, followed by its problems.
     pub fn repository(&self, repository: &BackupRepository) -> Vec<String> {
         let subject = format!("backup of {} in target {}", backup_subject(repository), repository.target);
-        let last = match repository.last_good() {
+
+        // After a rebuild, the earlier backups of a copy are in the repository of the lost cluster.
+        let of_copy = self.state.repositories().filter(|it| {
+            (&it.volume, &it.owner, &it.target, &it.stack)
+                == (&repository.volume, &repository.owner, &repository.target, &repository.stack)
+        });
+        let inherited = || of_copy.filter_map(BackupRepository::last_good).max_by_key(|backup| backup.at);
+        let last = match repository.last_good().or_else(inherited) {
             Some(last) => format!("The last good {subject} was made {} ({}).", self.ago(last.at), utc(last.at)),
             None => format!("There is no good {subject}."),
         };
