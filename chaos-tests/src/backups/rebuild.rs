@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use manager::backups::plan::Activity;
 use manager::backups::{cluster, records};
 use manager::leader;
 use manager::state::backups::{BackupChange, StoredTarget};
@@ -113,7 +114,7 @@ impl Simulation {
 
     /// Runs the planned restore, and returns whether it has succeeded.
     fn try_restore(&mut self) -> Result<bool, String> {
-        let mut next = cluster::plan::plan(&self.state, self.node, &BTreeSet::new(), self.now, &mut self.ids);
+        let mut next = cluster::plan::plan(&self.state, self.node, &Activity::default(), self.now, &mut self.ids);
         let restore = next.restores.pop().ok_or("no restore is planned")?;
         if self.random.chance(30) {
             restore.changes().into_iter().try_for_each(|change| self.commit(Command::ChangeBackups(change)))?;

@@ -31,7 +31,7 @@ pub async fn follow(client: &mut Connection, mut report: impl FnMut(&RebuildStat
     let mut working_at = Instant::now();
     loop {
         let reason = match status(client).await {
-            Ok(status) if status.places.iter().any(|place| place.successor.is_some()) => {
+            Ok(status) if status.awaited_nodes > 1 || status.places.iter().any(|place| place.successor.is_some()) => {
                 report(&status);
                 if !status.volumes.iter().any(|volume| volume.is_restoring) {
                     return Ok(status);

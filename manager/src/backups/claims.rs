@@ -24,8 +24,8 @@ pub enum Claimant {
     Upkeep,
     /// An automatic backup of the cluster.
     Cluster,
-    /// The restore of volumes that were lost before a rebuild.
-    Rebuild,
+    /// The restore of volumes that were lost before a rebuild, on this node.
+    Rebuild(NodeId),
     Admin,
     /// The deployer with this name.
     Deployer(String),
@@ -81,6 +81,8 @@ impl Claims {
             activity.defers_upkeep |= *claimant == Claimant::Upkeep;
             if let Claimant::Schedule(node) = claimant {
                 activity.nodes.push(*node);
+            } else if let Claimant::Rebuild(node) = claimant {
+                activity.restoring.extend(repositories.iter().map(|id| (*id, *node)));
             }
         }
         activity

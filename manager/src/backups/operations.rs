@@ -17,7 +17,7 @@ use super::records::{self, DAY, VERIFY_INTERVAL};
 use super::restore::Restore;
 use super::session::Session;
 use super::sources::Source;
-use super::{nodes, requests, targets};
+use super::{cluster, nodes, requests, targets};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -48,6 +48,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
     let guard = Guard::open(session, &first.policy.target).await?;
     for id in ids {
+        cluster::announce(session, *id).await?;
         prepare(session, &guard, *id).await?;
     }
 
@@ -165,7 +166,9 @@ fn backup_order(
     }
 
     let is_scheduled = set.iter().any(|item| item.kind != BackupKind::Manual);
-    Ok(BackupOrder { volumes, is_scheduled, unix_seconds: at.unix_seconds(), tags: vec![format!("orca-backup={id}")] })
+    let kind = if is_scheduled { BackupKind::Scheduled } else { BackupKind::Manual };
+    let tags = vec![format!("orca-backup={id}"), format!("orca-kind={kind}")];
+    Ok(BackupOrder { volumes, is_scheduled, unix_seconds: at.unix_seconds(), tags })
 }
 
 /// Returns the store for a node: the repositories `ids`, while they are recorded and `is_allowed` holds.

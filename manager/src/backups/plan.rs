@@ -37,6 +37,8 @@ pub struct Activity {
     pub busy: BTreeSet<RepositoryId>,
     /// The node of each scheduled backup in progress.
     pub nodes: Vec<NodeId>,
+    /// The node to which a rebuild is restoring each repository.
+    pub restoring: BTreeMap<RepositoryId, NodeId>,
     /// Whether no verification or pruning may start.
     pub defers_upkeep: bool,
 }

@@ -26,7 +26,7 @@ mod rolling;
 mod scheduled;
 mod slots;
 mod standbys;
-mod task;
+pub(crate) mod task;
 #[cfg(test)]
 mod tests;
 mod update;

@@ -205,10 +205,19 @@ pub(super) fn check_target(state: &State, volumes: &VolumeClaims, source: &Node,
         }
     }
 
+    check_room(state, tasks(state, volumes, source), target)
+}
+
+/// Checks that `target` can run all of `arriving` in addition to its own tasks.
+pub(crate) fn check_room<'a>(
+    state: &'a State,
+    arriving: impl Iterator<Item = &'a Task>,
+    target: &'a Node,
+) -> Result<(), String> {
     let mut free = AvailableResources::new(state, target);
     let mut placed = Vec::new();
     placed.extend(state.tasks_on(target.id).filter(|it| !it.status.state.is_terminal()).map(|it| it.service));
-    for task in tasks(state, volumes, source) {
+    for task in arriving {
         let replicas = placed.iter().filter(|service| **service == task.service).count();
         // The serving revision follows its data to any node that the candidate's constraints allow.
         let newest = state.services.get(&task.service).filter(|service| service.spec.placement.unmet(target).is_none());

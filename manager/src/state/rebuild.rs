@@ -104,6 +104,11 @@ impl State {
         keys.filter_map(|(name, node)| self.volumes.get(name, *node))
     }
 
+    /// Returns whether nodes may still take the places of lost ones.
+    pub(super) fn has_open_rebuild(&self) -> bool {
+        self.is_unconfirmed() || self.lost_volumes().next().is_some()
+    }
+
     fn place_of(&self, copy: &ClusterVolume) -> Option<&Place> {
         self.backups.rebuild.as_ref()?.places.iter().find(|place| place.node.id == copy.node)
     }
@@ -163,7 +168,10 @@ impl State {
             Some(repository) if repository.failure(BackupOperation::Restore).is_some() => {
                 format!("the restore of volume {name} of {hostname} has failed: `orca backup ls {name}` shows why")
             }
-            Some(_) => format!("volume {name} of {hostname} awaits its restore onto a node that suits its services"),
+            Some(_) => format!(
+                "volume {name} of {hostname} awaits its restore onto a node that suits its services and has room for \
+                 their tasks"
+            ),
         }
     }
 }

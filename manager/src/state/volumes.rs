@@ -112,7 +112,7 @@ impl Volumes {
         volume
     }
 
-    pub(super) fn insert(&mut self, volume: ClusterVolume) {
+    pub(crate) fn insert(&mut self, volume: ClusterVolume) {
         let name = volume.name.clone();
         let node = volume.node;
         self.remove(&name, node);

@@ -140,6 +140,7 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
         for volume in &planned.volumes {
             let Some(at) = volume.saved_at else { continue };
             let (text, step) = match status.volumes.iter().find(|it| title(it) == title(volume)) {
+                None if status.skipped.iter().any(|it| title(it) == title(volume)) => ("Skipped", StepStatus::Done),
                 None => ("Done", StepStatus::Done),
                 Some(now) if now.error.is_some() => ("Error", StepStatus::Failed),
                 Some(now) if now.is_restoring => ("Restoring", StepStatus::Working),
@@ -167,6 +168,9 @@ fn summary(status: &RebuildStatus) -> String {
     let mut lines = vec![format!("Rebuilt cluster {} from its backup of {}.", status.source, date(status.saved_at))];
     lines.extend(status.places.iter().map(|place| match &place.successor {
         Some(successor) => format!("{successor} takes the place of {}.", place.hostname),
+        None if status.awaited_nodes > 0 => {
+            format!("The place of {} ({}) is taken when all nodes have joined.", place.hostname, role(place.is_manager))
+        }
         None => format!("The place of {} is vacant: join a {} to take it.", place.hostname, role(place.is_manager)),
     }));
 

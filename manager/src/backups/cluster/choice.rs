@@ -136,7 +136,7 @@ fn unrecorded(repository: &BackupRepository, snapshot: &Snapshot) -> Option<Back
         id: tag(snapshot, "orca-backup=")?,
         at: time_of(snapshot),
         snapshot: snapshot.id.clone(),
-        kind: BackupKind::Scheduled,
+        kind: tag(snapshot, "orca-kind=").unwrap_or(BackupKind::Scheduled),
         files: snapshot.files,
         bytes: snapshot.bytes,
         added_bytes: 0,

@@ -1,6 +1,6 @@
 //! Backs up the cluster itself, and rebuilds it from such a backup (ADR 122).
 //!
-//! - `plan`: when the cluster is backed up, and where lost volumes are restored. Pure
+//! - `plan`, `forecast`: when the cluster is backed up, and where lost volumes are restored. Pure
 //! - `save`, `images`: write a backup
 //! - `load`, `choice`: find and read a backup, on a node that is in no cluster yet
 //! - `report`: the status and the notes of a rebuild
@@ -8,6 +8,7 @@
 //! A snapshot has the files [`STATE_FILE`] and [`CONTENTS_FILE`], and one for each blob of an image.
 
 mod choice;
+mod forecast;
 mod images;
 mod load;
 pub mod plan;
@@ -15,12 +16,14 @@ mod report;
 mod save;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::backup::Outcome;
 use backup::job::ReadStream;
 use backup::{Password, SharedStore};
 use bytes::Bytes;
-use model::{BackupKind, BackupOperation, RepositoryId, Timestamp, UnlockKey};
+use model::{BackupKind, BackupOperation, BackupRepository, RepositoryId, Timestamp, UnlockKey};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -43,6 +46,9 @@ const DIRECTORY: &str = "clusters";
 const STATE_FILE: &str = "state";
 /// An [`api::backup::ClusterContents`].
 const CONTENTS_FILE: &str = "contents";
+/// How long a volume's first backup waits for that of the cluster. The latter may have large images, or be queued
+/// behind a verification that waits for the volume.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the key of [`STATE_FILE`], which keeps `restic restore` from writing secrets in the clear. The repository's
 /// own key slows down guessing.
@@ -80,9 +86,9 @@ impl Reader {
 /// Starts the backups of the cluster and the restores that are due. Returns when the next one is.
 pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status> {
     let claims = &session.runner.claims;
-    let busy = claims.activity().busy;
+    let activity = claims.activity();
     let mut ids = id_source().map_err(|error| to_status(&error))?;
-    let plan = plan::plan(&session.state(), session.runner.store.node(), &busy, now(), &mut ids);
+    let plan = plan::plan(&session.state(), session.runner.store.node(), &activity, now(), &mut ids);
 
     // If the queue is full, the end of an operation causes another plan.
     for id in plan.backups {
@@ -90,12 +96,36 @@ pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status>
         session.spawn(claim, back_up(session.clone(), vec![id], BackupKind::Scheduled));
     }
     for restore in plan.restores {
-        let Ok(claim) = claims.claim(Claimant::Rebuild, repositories_of(&restore)) else { break };
+        let Ok(claim) = claims.claim(Claimant::Rebuild(restore.node), repositories_of(&restore)) else { break };
         session.spawn(claim, restore_lost(session.clone(), restore));
     }
 
     session.commit(plan.changes).await?;
     Ok(plan.wake_at)
+}
+
+/// Backs the cluster up before the repository `id` is created, because a rebuild finds only those that its state names.
+pub(super) async fn announce(session: &Session, id: RepositoryId) -> Result<(), Status> {
+    // This backup is not the user's, and may outlast the request.
+    let session = Session::new(session.runner.clone(), String::new())?;
+    let mut ids = id_source().map_err(|error| to_status(&error))?;
+    let missing = plan::missing_repositories(&session.state(), session.runner.store.node(), &mut ids);
+    session.commit(missing).await?;
+
+    let volume = session.repository(id)?;
+    let Some(own) = plan::unaware_of(&session.state(), &volume) else { return Ok(()) };
+    let claim = session.runner.claims.claim(Claimant::Cluster, [own].into())?;
+    let saving = session.spawn(claim, back_up_if_unaware(session.clone(), volume));
+
+    // A failure is recorded and retried, and must not leave the volume without a backup too.
+    let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, saving).await;
+    Ok(())
+}
+
+/// Checks again, so that the volumes that have waited together share one backup of the cluster.
+async fn back_up_if_unaware(session: Session, volume: Arc<BackupRepository>) -> Result<Outcome, Status> {
+    let ids = Vec::from_iter(plan::unaware_of(&session.state(), &volume));
+    back_up(session, ids, BackupKind::Scheduled).await
 }
 
 fn repositories_of(restore: &Restore) -> BTreeSet<RepositoryId> {

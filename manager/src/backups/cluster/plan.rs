@@ -1,6 +1,6 @@
 //! Decides when the cluster is backed up, and where the lost volumes of a rebuild are restored. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{
@@ -9,9 +9,11 @@ use model::{
 };
 
 use super::DIRECTORY;
-use crate::backups::plan::{FIRST_RETRY, HOUR, retry_at};
+use super::forecast::Forecast;
+use crate::backups::plan::{Activity, FIRST_RETRY, HOUR, retry_at};
 use crate::backups::records::DAY;
 use crate::backups::restore::Restore;
+use crate::scheduler::volume_move::check_room;
 use crate::state::backups::BackupChange;
 use crate::state::{IdSource, State};
 
@@ -31,19 +33,25 @@ pub struct Plan {
     pub wake_at: Option<Timestamp>,
 }
 
-/// Computes the next steps of the leader `own`. Operations use the repositories in `busy`.
-pub fn plan(state: &State, own: NodeId, busy: &BTreeSet<RepositoryId>, now: Timestamp, ids: &mut IdSource) -> Plan {
+/// Computes the next steps of the leader `own`.
+pub fn plan(state: &State, own: NodeId, activity: &Activity, now: Timestamp, ids: &mut IdSource) -> Plan {
     let mut plan = Plan { changes: missing_repositories(state, own, ids), ..Plan::default() };
-    for repository in repositories(state).filter(|it| !busy.contains(&it.id)) {
+    for repository in repositories(state).filter(|it| !activity.busy.contains(&it.id)) {
         plan.back_up(state, repository, now);
     }
-    plan.restore(state, busy, now);
+    plan.restore(state, activity, now);
     plan
 }
 
 /// Returns the cluster's repository in each target.
 pub fn repositories(state: &State) -> impl Iterator<Item = &BackupRepository> {
     state.backups.all().filter(|it| it.owner == BackupOwner::Cluster)
+}
+
+/// Returns the cluster's repository in the target of `volume`, if its last backup may lack that new repository.
+pub fn unaware_of(state: &State, volume: &BackupRepository) -> Option<RepositoryId> {
+    let own = repositories(state).find(|it| it.target == volume.target)?;
+    (volume.upkeep.key_id.is_empty() && own.upkeep.saved_version < volume.version).then_some(own.id)
 }
 
 /// Returns the changes that give each target a repository for the cluster.
@@ -111,13 +119,13 @@ impl Plan {
         }
     }
 
-    fn restore(&mut self, state: &State, busy: &BTreeSet<RepositoryId>, now: Timestamp) {
+    fn restore(&mut self, state: &State, activity: &Activity, now: Timestamp) {
         // The copies of one volume take turns, so that two of them never choose the same node.
-        let working = busy.iter().filter_map(|id| state.backups.repositories.get(id));
+        let working = activity.busy.iter().filter_map(|id| state.backups.repositories.get(id));
         let mut names = BTreeSet::from_iter(working.filter(|it| it.upkeep.is_inherited).map(|it| it.volume.clone()));
 
-        for group in groups(state) {
-            let Some(node) = destination(state, &group) else { continue };
+        for (group, node) in destinations(state, &activity.restoring) {
+            let Some(node) = node else { continue };
             let chosen =
                 |copy: &&ClusterVolume| Some((state.name_after_rebuild(copy, node), state.backup_of_lost(copy)?));
             let mut volumes = Vec::from_iter(group.iter().filter_map(chosen));
@@ -141,7 +149,7 @@ fn has_new_target(state: &State, repository: &BackupRepository) -> bool {
 }
 
 /// Returns the lost copies, in groups that must end up on one node.
-pub fn groups(state: &State) -> Vec<Vec<&ClusterVolume>> {
+fn groups(state: &State) -> Vec<Vec<&ClusterVolume>> {
     let mut groups: Vec<Vec<&ClusterVolume>> = Vec::new();
     for copy in state.lost_volumes() {
         let is_related = |other: &&ClusterVolume| other.node == copy.node && !other.users.is_disjoint(&copy.users);
@@ -152,16 +160,56 @@ pub fn groups(state: &State) -> Vec<Vec<&ClusterVolume>> {
     groups
 }
 
-/// Chooses the node for a group: the successor of its old node if that suits, or else the one with the fewest volumes.
-pub fn destination<'a>(state: &'a State, group: &[&ClusterVolume]) -> Option<&'a Node> {
-    if state.backups.rebuild.as_ref()?.awaited_nodes > 0 {
-        return None;
+/// Returns each group with its node, if it has a backup and a node suits it. `restoring` has the restores in progress.
+pub fn destinations<'a>(
+    state: &'a State,
+    restoring: &BTreeMap<RepositoryId, NodeId>,
+) -> Vec<(Vec<&'a ClusterVolume>, Option<&'a Node>)> {
+    let mut all = Vec::from_iter(groups(state).into_iter().map(|group| {
+        let node = group.iter().find_map(|copy| state.nodes.get(restoring.get(&state.backup_of_lost(copy)?.id)?));
+        (group, node)
+    }));
+    if all.is_empty() || state.backups.rebuild.as_ref().is_some_and(|it| it.awaited_nodes > 0) {
+        return all;
     }
+
+    // Lower slots come first, because scaling down keeps them.
+    all.sort_by_cached_key(|(group, node)| {
+        let slot = group.iter().flat_map(|copy| &copy.users).map(|user| user.slot).min();
+        (node.is_none(), slot, group.iter().all(|copy| state.successor_of(copy).is_none()))
+    });
+
+    let mut forecast = Forecast::new(state);
+    for (group, node) in &mut all {
+        if node.is_none() && group.iter().any(|copy| state.backup_of_lost(copy).is_some()) {
+            *node = destination(&mut forecast, group).and_then(|id| state.nodes.get(&id));
+        }
+        if let Some(node) = *node {
+            forecast.restore(group, node);
+        }
+    }
+    all
+}
+
+/// Chooses the node for a group: the successor of its old node if that suits, or else the one with the fewest volumes.
+fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<NodeId> {
+    let tasks = forecast.tasks(group);
+    let state = &forecast.state;
 
     let successor = state.successor_of(group.first()?);
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
     let suitable = ready.filter(|node| group.iter().all(|copy| suits(state, copy, node)));
-    suitable.min_by_key(|node| (Some(node.id) != successor, state.volumes.on(node.id).count()))
+    let with_room = suitable.filter(|node| check_room(state, tasks.iter(), node).is_ok());
+    with_room.map(|node| node.id).min_by_key(|id| (Some(*id) != successor, state.volumes.on(*id).count()))
+}
+
+/// Returns whether `other` is used only by higher slots of the services that use `copy`.
+fn precedes(copy: &ClusterVolume, other: &ClusterVolume) -> bool {
+    !other.users.is_empty()
+        && other
+            .users
+            .iter()
+            .all(|later| copy.users.iter().any(|it| it.service == later.service && it.slot < later.slot))
 }
 
 fn suits(state: &State, copy: &ClusterVolume, node: &Node) -> bool {
@@ -179,7 +227,8 @@ fn suits(state: &State, copy: &ClusterVolume, node: &Node) -> bool {
         return belongs_here(copy);
     }
 
-    let is_reserved = !belongs_here(copy) && state.volumes.named(&copy.name).any(belongs_here);
+    let is_reserved =
+        !belongs_here(copy) && state.volumes.named(&copy.name).any(|it| belongs_here(it) && !precedes(copy, it));
     let fits = state.volume_users(copy).all(|user| {
         let mut bound = state.volumes.of_service(&user.service).filter(|it| it.users.contains(user));
         bound.all(|it| it.node == node.id || !state.nodes.contains_key(&it.node))

@@ -1,11 +1,11 @@
 //! Reports what a rebuild has done, and what it cannot do. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::backup::{ClusterContents, LostVolumeStatus, PlaceStatus, RebuildStatus, SavedImage};
 use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, Task};
 
-use super::plan::{destination, groups};
+use super::plan::destinations;
 use crate::state::State;
 use crate::state::rebuild::{Place, Rebuild};
 
@@ -22,10 +22,9 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
     };
 
     let mut volumes = Vec::new();
-    for group in groups(state) {
-        let has_node = destination(state, &group).is_some();
+    for (group, node) in destinations(state, &BTreeMap::new()) {
         let mut members = Vec::from_iter(group.into_iter().map(|copy| volume_status(state, copy)));
-        let advances = has_node && members.iter().all(|it| it.error.is_none());
+        let advances = node.is_some() && members.iter().all(|it| it.error.is_none());
         members.iter_mut().for_each(|it| it.is_restoring = advances && it.saved_at.is_some());
         volumes.extend(members);
     }
@@ -40,9 +39,23 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
         services: BTreeSet::from_iter(services).into_iter().collect(),
         places: rebuild.places.iter().map(place).collect(),
         volumes,
+        skipped: skipped(state, rebuild),
         notes: rebuild.notes.clone(),
         awaited_nodes: rebuild.awaited_nodes,
     })
+}
+
+/// Returns the copies that were given up instead of restored.
+fn skipped(state: &State, rebuild: &Rebuild) -> Vec<LostVolumeStatus> {
+    let given_up = rebuild
+        .volumes
+        .iter()
+        .filter(|((name, node), backup)| state.volumes.get(name, *node).is_none() && backup.is_none());
+    let statuses = given_up.filter_map(|((name, node), _)| {
+        let place = rebuild.places.iter().find(|place| place.node.id == *node)?;
+        Some(LostVolumeStatus { name: name.clone(), hostname: place.node.name(), ..LostVolumeStatus::default() })
+    });
+    statuses.collect()
 }
 
 fn volume_status(state: &State, copy: &ClusterVolume) -> LostVolumeStatus {

@@ -3,14 +3,14 @@ use model::{ClusterId, NodeDescription, NodeId, TaskState, Timestamp};
 use super::*;
 use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
 use crate::state::rebuild::Rebuild;
-use crate::state::{self, NewCluster};
+use crate::state::{self, NewCluster, NodeVolumes};
 use crate::test_fixture::description;
 
 /// Returns the first plan for the cluster that changes no record.
 fn settle(world: &mut TestCluster, delay: Duration) -> cluster::Plan {
     world.now = world.now.plus(delay);
     for _ in 0..10 {
-        let next = cluster::plan(&world.state, node(1), &BTreeSet::new(), world.now, &mut world.ids);
+        let next = cluster::plan(&world.state, node(1), &Activity::default(), world.now, &mut world.ids);
         if next.changes.is_empty() {
             return next;
         }
@@ -168,4 +168,97 @@ fn completed_jobs_do_not_run_again() {
         join(&mut world, 11);
         assert!(world.live("db").iter().all(|task| task.status.state == TaskState::Complete), "{mode:?}");
     }
+}
+
+fn successor(world: &TestCluster, old: u128) -> Option<NodeId> {
+    let places = &world.state.backups.rebuild.as_ref().unwrap().places;
+    places.iter().find(|place| place.node.id == node(old)).unwrap().successor
+}
+
+#[test]
+fn restore_counts_the_tasks_of_planned_running_and_finished_restores() {
+    let mut spec = ServiceSpec { mode: replicas(2), ..database(&["data-{{.Task.Slot}}"]) };
+    spec.placement.max_replicas = 1;
+    let mut world = deployed(spec);
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 0);
+    join(&mut world, 11);
+    assert_eq!(settle(&mut world, Duration::ZERO).restores.len(), 1);
+
+    let second = world.state.backups.all().find(|it| it.volume == "data-2").unwrap().id;
+    let activity = Activity { busy: [second].into(), restoring: [(second, node(11))].into(), ..Activity::default() };
+    assert!(cluster::plan(&world.state, node(11), &activity, world.now, &mut world.ids).restores.is_empty());
+
+    assert_eq!(restore_all(&mut world), ["data-1"]);
+    join(&mut world, 12);
+    assert_eq!(restore_all(&mut world), ["data-2"]);
+    assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11), node(12)]));
+}
+
+#[test]
+fn lowest_slot_is_restored_whichever_place_the_node_takes() {
+    for (awaited, rotation) in [(0, 0), (0, 1), (1, 1), (1, 2)] {
+        let mut world = deployed(ServiceSpec { mode: replicas(3), ..database(&["data"]) });
+        back_up_all(&mut world);
+        lose_all_nodes(&mut world, awaited);
+        Arc::make_mut(world.state.backups.rebuild.as_mut().unwrap()).places.rotate_left(rotation);
+        join(&mut world, 11);
+
+        assert_eq!(restore_all(&mut world), ["data"]);
+        assert_eq!(world.state.volumes.get("data", node(11)).unwrap().users.first().unwrap().slot, 1);
+    }
+}
+
+#[test]
+fn place_of_a_removed_successor_goes_to_the_next_node() {
+    let mut world = deployed(database(&["data"]));
+    lose_all_nodes(&mut world, 0);
+    join(&mut world, 11);
+    join(&mut world, 12);
+    assert_eq!(successor(&world, 2), Some(node(12)));
+
+    world.state.nodes.modify(node(12), |it| it.spec.role = model::NodeRole::Worker);
+    world.apply([Command::RemoveNode { node: node(12), force: true, volumes: NodeVolumes::Protect }]);
+    join(&mut world, 13);
+    assert_eq!(successor(&world, 2), Some(node(13)));
+}
+
+#[test]
+fn awaited_node_gets_the_place_with_its_hostname_although_it_joins_last() {
+    let mut world = deployed(database(&["data"]));
+    world.state.nodes.modify(node(1), |it| it.description.hostname = "new13".into());
+    lose_all_nodes(&mut world, 3);
+    for number in 11..=13 {
+        join(&mut world, number);
+    }
+
+    assert_eq!([1, 2, 3].map(|old| successor(&world, old)), [13, 11, 12].map(|new| Some(node(new))));
+}
+
+#[test]
+fn new_repository_needs_a_backup_of_the_cluster_that_names_it() {
+    let mut world = deployed(database(&["data"]));
+    let volume = first(&world);
+    settle(&mut world, Duration::ZERO);
+    let id = cluster::unaware_of(&world.state, &volume).unwrap();
+
+    let mut saved = BackupRepository::clone(&world.state.backups.repositories[&id]);
+    saved.upkeep.saved_version = world.state.version;
+    put(&mut world, saved);
+    assert_eq!(cluster::unaware_of(&world.state, &volume), None);
+}
+
+#[test]
+fn second_copy_of_a_global_service_is_reported_as_skipped() {
+    let mut world = deployed(ServiceSpec { mode: ServiceMode::Global, ..database(&["data"]) });
+    for number in 1..=3 {
+        let description = NodeDescription { volumes: ["data".into()].into(), ..description() };
+        world.apply([Command::RegisterNode { node: node(number), description }]);
+    }
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 1);
+    join(&mut world, 11);
+
+    let status = crate::backups::cluster::status(&world.state).unwrap();
+    assert_eq!((status.volumes.len(), status.skipped.len()), (1, 2));
 }

@@ -22,12 +22,36 @@ impl Draft<'_> {
 
     /// Gives a node that has just connected for the first time a vacant place, unless the rebuild is over.
     pub(super) fn offer_place(&mut self, id: NodeId) {
+        // Unless the hostnames are known, any awaited node may have that of a vacant place.
+        let needs_hostname =
+            self.state.backups.rebuild.iter().any(|it| it.awaited_nodes > 0 && it.hostnames.is_empty());
+        self.choose_place(id, needs_hostname);
+        self.share_vacant_places();
+    }
+
+    /// Makes the places of a node that is being removed vacant again, unless the rebuild is over.
+    pub(super) fn vacate_places(&mut self, id: NodeId) {
+        let Some(rebuild) = self.state.backups.rebuild.clone().filter(|_| self.state.has_open_rebuild()) else {
+            return;
+        };
+        let Some(first) = rebuild.places.iter().find(|place| place.successor == Some(id)) else { return };
+
+        self.inherit_settings(id, first.node.id);
+        self.change_rebuild(|rebuild| {
+            for place in rebuild.places.iter_mut().filter(|place| place.successor == Some(id)) {
+                place.successor = None;
+            }
+        });
+    }
+
+    /// Gives a node the place with its hostname or, unless it `needs_hostname`, the next one.
+    fn choose_place(&mut self, id: NodeId, needs_hostname: bool) {
         let Some(rebuild) = self.state.backups.rebuild.clone() else { return };
         let Some(node) = self.state.nodes.get(&id).cloned() else { return };
-        let is_open = self.state.is_unconfirmed() || self.state.lost_volumes().next().is_some();
+        let is_open = self.state.has_open_rebuild();
 
         let vacant = || rebuild.places.iter().filter(|it| is_open && it.successor.is_none()).map(|it| &it.node);
-        let unreserved = vacant().filter(|old| !rebuild.hostnames.contains(&old.name()));
+        let unreserved = vacant().filter(|old| !needs_hostname && !rebuild.hostnames.contains(&old.name()));
         let namesake = vacant().find(|old| old.name() == node.name());
         if let Some(old) = namesake.or_else(|| unreserved.min_by_key(|old| old.spec.role != node.spec.role)) {
             let mut next = node.clone();
@@ -37,7 +61,6 @@ impl Draft<'_> {
             }
             self.take_place(old, next);
         }
-        self.share_vacant_places();
     }
 
     /// Sets how many nodes the cluster gets, unless all places are taken and tasks may start.
@@ -58,6 +81,14 @@ impl Draft<'_> {
             return;
         }
 
+        let unplaced = self.state.nodes.values().filter(is_ready).filter(|node| !rebuild.has_successor(node.id));
+        let order = unplaced.map(|node| (node.spec.role != NodeRole::Manager, node.meta.created_at, node.id));
+        let order = BTreeSet::from_iter(order);
+        for (_, _, id) in order {
+            self.choose_place(id, false);
+        }
+
+        let Some(rebuild) = self.state.backups.rebuild.clone() else { return };
         for Place { node: old, .. } in rebuild.places.iter().filter(|place| place.successor.is_none()) {
             let rank = |node: &&Node| {
                 let places = self.state.backups.rebuild.iter().flat_map(|it| &it.places);
@@ -87,7 +118,10 @@ impl Draft<'_> {
         }
 
         let text = format!("These volumes of {} are not restored, because {} has its own", old.name(), node.name());
-        self.change_rebuild(|rebuild| rebuild.note(&text, dropped));
+        self.change_rebuild(|rebuild| {
+            rebuild.volumes.extend(dropped.iter().map(|name| ((name.clone(), old.id), None)));
+            rebuild.note(&text, dropped);
+        });
     }
 
     fn take_place(&mut self, old: &Node, mut node: Node) {

@@ -328,6 +328,7 @@ impl Draft<'_> {
         let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
         let singleton = self.state.leased_tasks_on(id).next().map(|task| task.name.clone());
         let of_global = self.state.nodes.get(&id).map(|node| self.global_data(node)).unwrap_or_default();
+        self.vacate_places(id);
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
