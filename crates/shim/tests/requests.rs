@@ -157,6 +157,25 @@ fn exec_is_killed_on_disconnect_only_if_requested() {
 }
 
 #[test]
+fn exec_is_killed_on_disconnect_with_its_descendants() {
+    let sandbox = sleeper();
+    let sleepers = || {
+        let mut client = sandbox.connect();
+        client.send(&Request::Exec(exec(&["sh", "-c", "cat /proc/[0-9]*/cmdline"])));
+        client.read_until_exit().0.matches("sleep\x004321").count()
+    };
+    let mut request = exec(&["sh", "-c", "(sleep 4321 &); busybox setsid sleep 4321 | sleep 4321"]);
+    request.kill_on_disconnect = true;
+
+    let mut client = sandbox.connect();
+    assert!(matches!(client.request(&Request::Exec(request)), Reply::ExecStarted { .. }));
+    WAIT.until("the descendants run", || sleepers() == 3);
+
+    drop(client);
+    WAIT.until("the descendants are killed", || sleepers() == 0);
+}
+
+#[test]
 fn slow_client_receives_all_exec_output() {
     let sandbox = sleeper();
     let mut client = sandbox.connect();

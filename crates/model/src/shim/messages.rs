@@ -107,8 +107,8 @@ pub struct ExecRequest {
     /// Grant all capabilities and disable seccomp (`docker exec --privileged`).
     #[serde(default)]
     pub privileged: bool,
-    /// Kill the process if this connection closes first. Otherwise the process keeps running and its output is
-    /// discarded.
+    /// Kill the process if this connection closes first. Without a terminal, its descendants are killed too. If unset,
+    /// the process keeps running and its output is discarded.
     #[serde(default)]
     pub kill_on_disconnect: bool,
 }

@@ -1,5 +1,6 @@
 //! Exec processes. Each exec belongs to the client connection that requested it.
 
+use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,8 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pipe capacity that an unprivileged process can set (pipe(7)).
 const PIPE_MAX: usize = 1 << 20;
+/// How often to look for further descendants of an exec. Without a limit, a container could keep the shim busy.
+const SEARCHES_MAX: usize = 16;
 
 /// An exec process in the container.
 pub struct Exec {
@@ -69,6 +72,11 @@ impl Exec {
     pub fn is_alive(&self) -> bool {
         self.exited.is_none()
     }
+}
+
+fn parent_of(pid: i32) -> Option<i32> {
+    let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+    String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
 }
 
 impl Supervisor {
@@ -252,11 +260,37 @@ impl Supervisor {
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
             let pid = exec.pid;
-            let is_terminal = exec.is_terminal;
-            crate::cgroup::send_signal(pid, libc::SIGKILL);
-            if is_terminal {
+            if exec.is_terminal {
+                crate::cgroup::send_signal(pid, libc::SIGKILL);
                 self.hang_up_session(pid);
+            } else {
+                self.kill_tree(pid);
             }
+        }
+    }
+
+    /// Kills `leader`, its descendants and their sessions. One session is not enough, because `su -c` starts another.
+    fn kill_tree(&self, leader: i32) {
+        // A stopped process neither forks nor reacts to the death of another, and its children keep their parent.
+        crate::cgroup::send_signal(leader, libc::SIGSTOP);
+        let mut stopped = BTreeSet::from([leader]);
+
+        for _ in 0..SEARCHES_MAX {
+            let known = stopped.len();
+            for pid in self.cgroup.processes() {
+                let session = getsid(Some(Pid::from_raw(pid))).ok().map(Pid::as_raw);
+                let is_related = [session, parent_of(pid)].iter().flatten().any(|other| stopped.contains(other));
+                if is_related && stopped.insert(pid) {
+                    crate::cgroup::send_signal(pid, libc::SIGSTOP);
+                }
+            }
+            if stopped.len() == known {
+                break;
+            }
+        }
+
+        for pid in stopped {
+            crate::cgroup::send_signal(pid, libc::SIGKILL);
         }
     }
 
