@@ -209,6 +209,25 @@ fn faults_of_the_target_are_reported_and_damage_no_volume() {
 }
 
 #[test]
+fn repository_is_repaired_or_replaced_without_a_person() {
+    let node = Node::start().with_busybox();
+    let password = create_target(&node);
+    ok(&node, "run --rm -v data:/d busybox touch /d/f");
+    let old = ok(&node, "backup create data");
+    let location = field(&node, "data", &old, "Location");
+
+    fs::write(Path::new(&location).join("config"), "corrupt").unwrap();
+    fs::remove_dir_all(Path::new(&location).join("index")).unwrap();
+    let notes = String::from_utf8(node.orca(&words("backup verify data")).stderr).unwrap();
+    assert!(notes.contains("Repaired the config and the index"), "{notes}");
+
+    fs::remove_dir_all(Path::new(&location).join("keys")).unwrap();
+    ok(&node, "backup create data");
+    assert_eq!(field(&node, "data", &old, "Status"), "damaged");
+    assert!(restic(&location, &password, "ls latest").contains("/data/f"));
+}
+
+#[test]
 fn killed_daemon_damages_neither_volumes_nor_backups() {
     let mut node = Node::start().with_busybox();
     create_target(&node);

@@ -1,6 +1,7 @@
 //! The operations on a repository. IDs of snapshots and keys are restic's: 64 hexadecimal digits.
 //!
-//! Jobs take no locks. The caller must not run [`Init`] or [`Prune`] together with another job on the same repository.
+//! Jobs take no locks. The caller must not run [`Init`], [`Repair`], [`Abandon`] or [`Prune`] together with another job
+//! on the same repository.
 
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -58,6 +59,31 @@ pub struct Initialized {
     /// The key file that the random password opens, for [`Confined`](crate::Confined).
     pub key_id: String,
 }
+
+/// Restores the config and the keys of both passwords from either key. Can be killed at any time. Needs an unconfined
+/// store.
+///
+/// Returns `None`, and changes nothing, if no key is left or the repository does not exist.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Repair {
+    pub passwords: Init,
+    /// Whether to do the slow steps too: trying the operator's password, and repairing the index, which restic needs.
+    pub is_thorough: bool,
+}
+
+/// The result of [`Repair`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repaired {
+    /// As in [`Initialized`].
+    pub key_id: String,
+    /// What was repaired, such as "the index".
+    pub parts: Vec<String>,
+}
+
+/// Prepares a repository without keys for [`Init`]. Its packs stay, and its config, keys and snapshots move to `lost/`.
+/// [`Prune`] deletes all of them when it keeps no damaged snapshot.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Abandon;
 
 /// What a snapshot says about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,6 +271,8 @@ macro_rules! jobs {
 
 jobs! {
     Init -> Initialized,
+    Repair -> Option<Repaired>,
+    Abandon -> (),
     Backup -> Saved,
     BackupStreams -> Saved,
     ListSnapshots -> Vec<Snapshot>,

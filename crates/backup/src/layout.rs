@@ -4,6 +4,8 @@ use ring::digest::{SHA256, digest};
 use rustic_core::Id;
 
 pub const CONFIG: &str = "config";
+/// The directory for files that would make restic fail, but that may help a person to recover data.
+pub const LOST: &str = "lost";
 
 /// A kind of file whose name is an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@ mod nodes;
 mod operations;
 pub mod plan;
 pub mod records;
+mod repair;
 mod requests;
 mod restore;
 mod service;

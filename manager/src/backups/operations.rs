@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::backup::leader_message::Message as ToNode;
 use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, RunResult, VolumeResult};
-use backup::job::{Damage, Init, Prune, Verify};
+use backup::job::{Damage, Prune, Verify};
 use backup::{Access, Confined, SharedStore};
 use model::{Backup, BackupId, BackupKind, BackupOperation, BackupRepository, RepositoryId, Timestamp};
 use tonic::Status;
@@ -17,7 +17,7 @@ use super::records::{self, DAY, VERIFY_INTERVAL};
 use super::restore::Restore;
 use super::session::Session;
 use super::sources::Source;
-use super::{cluster, nodes, requests, targets};
+use super::{cluster, nodes, repair, requests};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -114,26 +114,8 @@ pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) ->
     let repository = session.repository(id)?;
     records::check_new_backup(&session.state().backups, &repository).map_err(Status::resource_exhausted)?;
 
-    let files = guard.files_of(&repository);
-    let mut key_id = repository.upkeep.key_id.clone();
-    // The files are also missing if the target was emptied.
-    let is_missing = key_id.is_empty() || files.list("keys").await?.iter().all(|key| !key.name.ends_with(&key_id));
-    if is_missing {
-        session.begin(&repository.volume, "Creating the repository");
-        let target = &guard.target;
-        targets::mark_location(target, guard.clone()).await;
-        let job = Init { operator_password: target.password.clone(), password: target.password_of(&repository.path) };
-        key_id = backup::run(job, files).await?.key_id;
-    }
-
-    let record = |it: &mut BackupRepository| {
-        it.upkeep.key_id.clone_from(&key_id);
-        records::prune_by(it, now().plus(DAY));
-        if is_missing && !it.backups.is_empty() {
-            it.upkeep.verify_at = now();
-        }
-    };
-    session.update(&[id], record).await
+    repair::for_backup(session, guard, &repository).await?;
+    session.update(&[id], |it| records::prune_by(it, now().plus(DAY))).await
 }
 
 fn ordered(guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
@@ -241,6 +223,8 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
 
     let mut volumes = Vec::new();
     for (name, chosen) in &restore.volumes {
+        repair::if_possible(session, &guard, chosen).await?;
+
         // The labels would make a volume with another name part of the project or stack.
         let labels = session.repository(chosen.id)?.upkeep.labels.clone();
         let labels = if *name == chosen.volume { labels } else { BTreeMap::new() };
@@ -290,22 +274,30 @@ pub async fn verify_good(session: Session, id: RepositoryId) -> Result<Outcome, 
 /// Reads all data of the backups in `chosen`. A failure does not stop the other repositories.
 pub async fn verify(session: Session, mut chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
     let mut failures: Vec<Status> = Vec::new();
+    let mut notes = Vec::new();
     for repository in &mut chosen {
         let result = session.attempt(BackupOperation::Verify, &[repository.id], try_verify(&session, repository)).await;
-        failures.extend(result.err());
+        match result {
+            Ok(note) => notes.extend(note),
+            Err(status) => failures.push(status),
+        }
         repository.backups.iter_mut().for_each(|backup| backup.is_damaged = false);
     }
 
-    let Some(first) = failures.first() else { return Ok(outcome(chosen, Vec::new())) };
+    let Some(first) = failures.first() else { return Ok(outcome(chosen, notes)) };
     let others = if failures.len() > 1 { "; other volumes have failed too" } else { "" };
     Err(Status::new(first.code(), format!("{}{others}", first.message())))
 }
 
-async fn try_verify(session: &Session, chosen: &BackupRepository) -> Result<(), Status> {
+/// Returns a note on what it has repaired.
+async fn try_verify(session: &Session, chosen: &BackupRepository) -> Result<Option<String>, Status> {
     let guard = Guard::open(session, &chosen.target).await?;
     let snapshots = Vec::from_iter(chosen.backups.iter().map(|backup| backup.snapshot.clone()));
 
     session.begin(&chosen.volume, "Verifying");
+    let whole = session.repository(chosen.id)?;
+    let note = repair::for_verification(session, &guard, &whole).await?;
+
     let job =
         Verify { password: guard.target.password_of(&chosen.path), snapshots: snapshots.clone(), read_data: true };
     let damaged = backup::run(job, guard.files_of(chosen)).await?.damaged;
@@ -326,7 +318,7 @@ async fn try_verify(session: &Session, chosen: &BackupRepository) -> Result<(), 
         }
     };
     session.update(&[chosen.id], record).await?;
-    damaged.first().map_or(Ok(()), |damage| Err(Status::data_loss(describe(chosen, damage))))
+    damaged.first().map_or(Ok(note), |damage| Err(Status::data_loss(describe(chosen, damage))))
 }
 
 fn describe(repository: &BackupRepository, damage: &Damage) -> String {
@@ -357,6 +349,7 @@ async fn try_prune(session: &Session, id: RepositoryId) -> Result<(), Status> {
     if keep.is_empty() {
         delete_repository(session, id, &files).await?;
     } else {
+        repair::if_possible(session, &guard, &repository).await?;
         let job = Prune { password: guard.target.password_of(&repository.path), keep };
         damaged = backup::run(job, files).await?.damaged;
         damaged.retain(|damage| repository.good().any(|backup| backup.snapshot == damage.snapshot));

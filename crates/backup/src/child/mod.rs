@@ -2,6 +2,7 @@
 
 mod archive;
 mod prune;
+mod repair;
 mod restore;
 mod verify;
 
@@ -94,6 +95,8 @@ async fn report(files: Files) -> Result<(), Error> {
 fn execute(files: &Files, job: AnyJob) -> Result<serde_json::Value, Error> {
     let output = match job {
         AnyJob::Init(job) => serde_json::to_value(keys::init(files, &job)?),
+        AnyJob::Repair(job) => serde_json::to_value(repair::repair(files, &job)?),
+        AnyJob::Abandon(_) => return repair::abandon(files).map(|()| serde_json::Value::Null),
         AnyJob::Backup(job) => serde_json::to_value(archive::directory(files, &job)?),
         AnyJob::BackupStreams(job) => serde_json::to_value(archive::streams(files, &job)?),
         AnyJob::ListSnapshots(job) => serde_json::to_value(restore::list_snapshots(files, &job)?),

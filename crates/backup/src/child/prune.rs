@@ -54,6 +54,9 @@ pub fn prune(files: &Files, job: &Prune) -> Result<Pruned, Error> {
     let new_packs = compact(&repository, &needed, &mut obsolete)?;
     replace_index(&repository, &index, &new_packs, &obsolete)?;
     files.delete(FileKind::Pack, obsolete.iter().copied())?;
+    if damaged.is_empty() {
+        files.delete_lost()?;
+    }
 
     let remains = |id: &Id| index.sizes.contains_key(id) && !obsolete.contains(id);
     files.delete(FileKind::Mark, index.marked.iter().copied().filter(|id| !remains(id)))?;

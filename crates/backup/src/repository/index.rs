@@ -25,6 +25,8 @@ struct IndexFile<P> {
 pub struct Index {
     /// The index files, including the corrupt ones.
     pub files: Vec<Id>,
+    /// Whether an index file is corrupt, or contradicts the packs or another index file.
+    pub has_faults: bool,
     /// The sizes of all packs, including those whose content is unknown.
     pub sizes: BTreeMap<Id, u64>,
     /// The packs that are marked as damaged.
@@ -43,7 +45,7 @@ impl Index {
         let sizes = repository.files.list(FileKind::Pack)?;
         let marked: BTreeSet<Id> = repository.files.list(FileKind::Mark)?.into_keys().collect();
 
-        let claims = read_claims(repository, &files, &sizes)?;
+        let Claims { claims, has_faults } = read_claims(repository, &files, &sizes)?;
         let unindexed = sizes.keys().filter(|id| !claims.contains_key(*id)).copied().collect();
         let unknown = sizes.iter().filter(|(id, _)| claims.get(*id).is_none_or(Option::is_none));
         let headers = parallel::try_map(unknown, |(id, size)| if_intact(Pack::load(repository, *id, *size)))?;
@@ -57,7 +59,7 @@ impl Index {
         }
         by_name.sort_by_key(|(pack, blob)| packs[*pack as usize].blobs[*blob as usize].name());
 
-        Ok(Self { files: files.into_keys().collect(), sizes, marked, unindexed, packs, by_name })
+        Ok(Self { files: files.into_keys().collect(), has_faults, sizes, marked, unindexed, packs, by_name })
     }
 
     fn at(&self, (pack, blob): (u32, u32)) -> (Id, Blob) {
@@ -80,24 +82,32 @@ impl Index {
     }
 }
 
-/// Returns what the index files say about each existing pack, or `None` where they disagree.
-fn read_claims(
-    repository: &Repository,
-    files: &BTreeMap<Id, u64>,
-    sizes: &BTreeMap<Id, u64>,
-) -> Result<BTreeMap<Id, Option<Pack>>, Error> {
+struct Claims {
+    /// What the index files say about each existing pack, or `None` where they disagree.
+    claims: BTreeMap<Id, Option<Pack>>,
+    has_faults: bool,
+}
+
+fn read_claims(repository: &Repository, files: &BTreeMap<Id, u64>, sizes: &BTreeMap<Id, u64>) -> Result<Claims, Error> {
     let load = |id: Id| if_intact(repository.load::<IndexFile<Pack>>(FileKind::Index, id, MAX_INDEX_BYTES));
     parallel::map(files.keys().copied(), load, |loaded| {
         let mut claims: BTreeMap<Id, Option<Pack>> = BTreeMap::new();
+        let mut has_faults = false;
         for file in loaded {
-            for mut pack in file?.map(|file| file.packs).unwrap_or_default() {
+            let file = file?;
+            has_faults |= file.is_none();
+            for mut pack in file.map(|file| file.packs).unwrap_or_default() {
                 pack.blobs.sort_by_key(|blob| blob.offset);
                 if sizes.get(&pack.id).is_some_and(|size| pack.fits(*size)) {
                     claims.entry(pack.id).or_insert_with(|| Some(pack.clone())).take_if(|earlier| *earlier != pack);
+                } else {
+                    has_faults = true;
                 }
             }
         }
-        Ok(claims)
+
+        has_faults |= claims.values().any(Option::is_none);
+        Ok(Claims { claims, has_faults })
     })
 }
 

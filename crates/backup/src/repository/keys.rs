@@ -1,4 +1,4 @@
-//! Encryption, key files, and the creation of a repository.
+//! Encryption, key files, and the creation and repair of a repository.
 
 use aes256ctr_poly1305aes::aead::AeadInPlace;
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Nonce, Tag};
@@ -8,7 +8,7 @@ use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
 
 use super::{Files, if_intact};
 use crate::error::{Error, ErrorKind};
-use crate::job::{Init, Initialized, Password};
+use crate::job::{Init, Initialized, Password, Repair, Repaired};
 use crate::layout::{CONFIG, FileKind, hash, id_text};
 use crate::link::to_json;
 use crate::random::random_bytes;
@@ -95,14 +95,22 @@ struct Keyring {
     config: Option<Bytes>,
     /// The cheapest come first.
     files: Vec<(Id, KeyFile)>,
+    corrupt: Vec<Id>,
 }
 
 impl Keyring {
     fn load(files: &Files) -> Result<Self, Error> {
-        let mut keyring = Self { config: if_intact(files.read(CONFIG, 0..MAX_DOCUMENT_BYTES))?, files: Vec::new() };
+        let mut keyring = Self {
+            config: if_intact(files.read(CONFIG, 0..MAX_DOCUMENT_BYTES))?,
+            files: Vec::new(),
+            corrupt: Vec::new(),
+        };
         for id in files.list(FileKind::Key)?.into_keys().take(MAX_KEY_FILES) {
             let data = if_intact(files.load(FileKind::Key, id, MAX_DOCUMENT_BYTES))?;
-            keyring.files.extend(data.and_then(|data| Some((id, serde_json::from_slice::<KeyFile>(&data).ok()?))));
+            match data.and_then(|data| serde_json::from_slice::<KeyFile>(&data).ok()) {
+                Some(file) => keyring.files.push((id, file)),
+                None => keyring.corrupt.push(id),
+            }
         }
 
         keyring.files.sort_by_key(|(_, file)| file.n);
@@ -124,6 +132,23 @@ impl Keyring {
             }
         }
         Err(error)
+    }
+
+    /// Returns the master key that either password yields.
+    fn recover(&self, passwords: &Init) -> Result<Option<MasterKey>, Error> {
+        for password in [&passwords.password, &passwords.operator_password] {
+            match self.find(password) {
+                Ok((_, master)) => return Ok(Some(master)),
+                Err(error) if error.kind == ErrorKind::Invalid => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether an intact key file is meant for a person's password.
+    fn has_operator_key(&self) -> bool {
+        self.files.iter().any(|(_, file)| file.n != NODE.n)
     }
 
     fn check_config(&self, key: &Key) -> Result<(), Error> {
@@ -160,8 +185,7 @@ pub fn init(files: &Files, job: &Init) -> Result<Initialized, Error> {
     };
 
     if keyring.config.is_none() {
-        let config = to_json(&ConfigFile::new(VERSION, Id::random().into(), POLYNOMIAL))?;
-        let written = files.write(CONFIG, usable(&master)?.seal(&config)?);
+        let written = write_config(files, &master);
         if written.as_ref().is_err_and(|error| error.kind == ErrorKind::Exists) {
             // Another leader was faster. restic fails if it finds a key that does not belong to the config.
             if Keyring::load(files)?.check_config(&usable(&master)?).is_err() {
@@ -177,6 +201,56 @@ pub fn init(files: &Files, job: &Init) -> Result<Initialized, Error> {
         Err(_) => add_key(files, &master, &job.password, &NODE)?,
     };
     Ok(Initialized { key_id: id_text(id) })
+}
+
+/// Replaces the config and the key files where necessary. Returns `None` if no key is left.
+pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
+    let Init { operator_password, password } = &job.passwords;
+    let mut keyring = Keyring::load(files)?;
+    let mut master = keyring.recover(&job.passwords)?;
+    let is_config_suspect = master.is_none() && keyring.config.is_some();
+    if is_config_suspect {
+        keyring.config = None;
+        master = keyring.recover(&job.passwords)?;
+    }
+
+    let Some(master) = master else {
+        // Another password still opens such a repository, so it is not lost.
+        let foreign = Error::new(
+            ErrorKind::WrongPassword,
+            "the repository's only intact keys are for another password: add the target's with `restic key add`",
+        );
+        return if keyring.has_operator_key() { Err(foreign) } else { Ok(None) };
+    };
+
+    let mut parts = Vec::new();
+    if is_config_suspect {
+        files.set_aside(CONFIG)?;
+    }
+    if keyring.config.is_none() {
+        write_config(files, &master)?;
+        parts.push("the config".to_owned());
+    }
+
+    let admits_operator =
+        if job.is_thorough { keyring.find(operator_password).is_ok() } else { keyring.has_operator_key() };
+    if !admits_operator {
+        add_key(files, &master, operator_password, &OPERATOR)?;
+    }
+    let found = keyring.find(password).ok().map(|(id, _)| id);
+    let id = found.map_or_else(|| add_key(files, &master, password, &NODE), Ok)?;
+
+    // restic stops at a key file that it cannot parse.
+    keyring.corrupt.iter().try_for_each(|id| files.set_aside(&FileKind::Key.name(*id)))?;
+    if !admits_operator || found.is_none() || !keyring.corrupt.is_empty() {
+        parts.push("the key files".to_owned());
+    }
+    Ok(Some(Repaired { key_id: id_text(id), parts }))
+}
+
+fn write_config(files: &Files, master: &MasterKey) -> Result<(), Error> {
+    let config = to_json(&ConfigFile::new(VERSION, Id::random().into(), POLYNOMIAL))?;
+    files.write(CONFIG, usable(master)?.seal(&config)?)
 }
 
 fn add_key(files: &Files, master: &MasterKey, password: &Password, role: &Role) -> Result<Id, Error> {

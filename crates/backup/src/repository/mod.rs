@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 
 use crate::error::{Error, ErrorKind};
 use crate::job::{Password, Progress};
-use crate::layout::{FileKind, hash, parse_id};
+use crate::layout::{FileKind, LOST, hash, id_text, parse_id};
 use crate::link::{REPOSITORY, to_json};
 use crate::parallel;
 use crate::store::{SharedStore, join, relative};
@@ -107,6 +107,19 @@ impl Files {
 
     pub fn mark_damaged(&self, pack: Id) -> Result<(), Error> {
         self.write(&FileKind::Mark.name(pack), b"This pack is damaged.\n".to_vec())
+    }
+
+    /// Moves a config, key or snapshot to [`LOST`], if it exists.
+    pub fn set_aside(&self, name: &str) -> Result<(), Error> {
+        let Some(data) = if_intact(self.read(name, 0..MAX_SNAPSHOT_BYTES))? else { return Ok(()) };
+        let kind = name.split_once('/').map_or(name, |(directory, _)| directory);
+        self.write(&format!("{LOST}/{kind}-{}", id_text(hash(&data))), data.to_vec())?;
+        self.wait(self.host.delete(&join(REPOSITORY, name)))
+    }
+
+    pub fn delete_lost(&self) -> Result<(), Error> {
+        let entries = self.wait(self.host.list(&join(REPOSITORY, LOST)))?;
+        entries.iter().try_for_each(|entry| self.wait(self.host.delete(&entry.name)))
     }
 
     pub fn delete(&self, kind: FileKind, ids: impl IntoIterator<Item = Id>) -> Result<(), Error> {

@@ -281,6 +281,58 @@ async fn the_backup_after_a_verification_repairs_a_corrupt_pack() {
     fixture.check();
 }
 
+fn repair() -> Repair {
+    Repair { passwords: init(), is_thorough: true }
+}
+
+#[tokio::test]
+async fn restic_reads_a_repository_whose_config_key_and_index_were_repaired() {
+    let mut fixture = Fixture::new().await;
+    fixture.write("f", b"genuine");
+    let saved = fixture.backup(None).await;
+
+    for damage in [
+        r#"rm config index/* $(grep -l '"operator"' keys/*)"#,
+        r#"echo x | tee config index/* $(grep -l '"orca"' keys/*)"#,
+    ] {
+        fixture.sh(&format!("cd repository; {damage}"));
+        let repaired = run(repair(), &fixture.store).await.unwrap().unwrap();
+        assert_eq!(repaired.parts, ["the config", "the key files", "the index"], "{damage}");
+
+        fixture.key_id = repaired.key_id;
+        fixture.assert_restores(&saved).await;
+        fixture.check();
+    }
+    assert!(run(repair(), &fixture.failing(0)).await.unwrap().unwrap().parts.is_empty());
+}
+
+#[tokio::test]
+async fn only_a_repository_without_keys_is_replaced_and_its_data_stays_until_it_expires() {
+    let mut fixture = Fixture::new().await;
+    fixture.write("f", b"genuine");
+    let old = fixture.backup(None).await;
+
+    let passwords = Init { operator_password: Password("a".into()), password: Password("b".into()) };
+    let refusal = run(Repair { passwords, ..repair() }, &fixture.store).await.unwrap_err();
+    assert_eq!(refusal.kind, ErrorKind::WrongPassword);
+
+    fixture.sh("echo x | tee repository/keys/*");
+    assert_eq!(run(repair(), &fixture.failing(0)).await.unwrap(), None);
+    assert!(run(Abandon, &fixture.failing(2)).await.is_err());
+    run(Abandon, &fixture.store).await.unwrap();
+    fixture.key_id = run(init(), &fixture.store).await.unwrap().key_id;
+    let new = fixture.backup(Some(&old)).await;
+    fixture.sh("restic --no-cache --no-lock dump latest /data/f | cmp - source/f");
+
+    run(prune(&[&old, &new]), &fixture.store).await.unwrap();
+    assert_eq!(fixture.store.list("data").await.unwrap().len(), 4);
+    assert!(fixture.path(&format!("repository/lost/snapshots-{}", old.snapshot)).exists());
+
+    run(prune(&[&new]), &fixture.store).await.unwrap();
+    assert_eq!(fixture.store.list("data").await.unwrap().len(), 2);
+    assert!(fixture.store.list("lost").await.unwrap().is_empty());
+}
+
 #[tokio::test]
 async fn prune_can_be_killed_at_every_step() {
     let fixture = Fixture::new().await;
