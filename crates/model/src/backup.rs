@@ -167,7 +167,7 @@ pub struct RepositoryUpkeep {
     pub verify_at: Timestamp,
     /// The schedule and the retention of the last automatic backup.
     pub policy: Option<BackupPolicy>,
-    /// The volume's identity at the last automatic backup.
+    /// The volume's identity at the last automatic backup. Without an ID, it derives from the creation time.
     pub volume_id: Option<VolumeId>,
     /// The volume's labels at the last backup.
     pub labels: BTreeMap<String, String>,

@@ -85,7 +85,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
             grace,
         };
 
-        records::add(repository, backup, &source.policy, source.id, may_expire);
+        records::add(repository, backup, &source.policy, Some(source.identity(result.created_at)), may_expire);
         repository.node = source.node;
         repository.hostname.clone_from(&source.hostname);
         repository.upkeep.labels = bound_labels(labels);

@@ -77,6 +77,12 @@ impl Source {
         slot.cloned().map_or(BackupOwner::Node(self.node), BackupOwner::Slot)
     }
 
+    /// Returns a value that changes when the volume is replaced. Only the copies of slots have an ID, which survives
+    /// moves. Other volumes never move, so the creation time that the node reports distinguishes them.
+    pub fn identity(&self, created_at: u64) -> VolumeId {
+        self.id.unwrap_or_else(|| VolumeId::from_random(created_at.into()))
+    }
+
     /// Returns whether the backups of this copy belong in `repository`.
     pub fn matches(&self, repository: &BackupRepository) -> bool {
         let is_owner = match &repository.owner {

@@ -81,6 +81,10 @@ fn put(world: &mut TestCluster, repository: BackupRepository) {
 }
 
 fn complete(world: &mut TestCluster, set: Vec<Item>, bytes: u64) -> BackupId {
+    complete_created_at(world, set, bytes, 1)
+}
+
+fn complete_created_at(world: &mut TestCluster, set: Vec<Item>, bytes: u64, created_at: u64) -> BackupId {
     let id = BackupId::from_random(world.ids.next_id());
     for Item { repository, source, kind } in set {
         let mut repository = BackupRepository::clone(&world.state.backups.repositories[&repository]);
@@ -98,7 +102,8 @@ fn complete(world: &mut TestCluster, set: Vec<Item>, bytes: u64) -> BackupId {
             is_damaged: false,
             grace,
         };
-        records::add(&mut repository, backup, &source.policy, source.id, world.state.backups.may_prune("offsite"));
+        let identity = Some(source.identity(created_at));
+        records::add(&mut repository, backup, &source.policy, identity, world.state.backups.may_prune("offsite"));
         put(world, repository);
     }
     id
@@ -206,6 +211,22 @@ fn backups_of_an_emptied_volume_last_for_the_grace_period() {
     for day in 0..=14 {
         back_up(&mut world, DAY, 0);
         assert_eq!(kept(&world).contains(&full), day < 14, "day {day}");
+    }
+}
+
+#[test]
+fn backups_of_a_replaced_volume_without_an_id_last_for_the_grace_period() {
+    let mut world = deployed(database(&["data"]));
+    let run = |world: &mut TestCluster, created_at| {
+        let mut set = after(world, DAY).backups.remove(0);
+        set[0].source.id = None;
+        complete_created_at(world, set, 100, created_at)
+    };
+
+    let real = run(&mut world, 1);
+    for day in 0..=14 {
+        run(&mut world, 2);
+        assert_eq!(kept(&world).contains(&real), day < 14, "day {day}");
     }
 }
 

@@ -92,6 +92,7 @@ async fn upload(run: &Run, capture: &Capture, volume: &OrderedVolume, label: Lab
         files: saved.files,
         bytes: saved.bytes,
         added_bytes: saved.added_bytes,
+        created_at: record.created_at.0.unsigned_abs(),
         labels: record.spec.labels,
         ..VolumeResult::default()
     })
