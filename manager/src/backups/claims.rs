@@ -6,7 +6,7 @@ use model::{NodeId, RepositoryId};
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::plan::Activity;
+use super::plan::{Activity, Run};
 
 /// The number of operations that admins may have running or waiting.
 const ADMIN_CLAIMS_MAX: usize = 32;
@@ -14,12 +14,14 @@ const ADMIN_CLAIMS_MAX: usize = 32;
 const DEPLOYER_CLAIMS_MAX: usize = 4;
 /// The number of admins' operations that run at a time. Deployers share the same number.
 const USER_RUNS_MAX: usize = 4;
+/// One deployer's part of [`USER_RUNS_MAX`].
+const DEPLOYER_RUNS_MAX: usize = 2;
 
 /// Who an operation is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Claimant {
-    /// A scheduled backup on this node.
-    Schedule(NodeId),
+    /// A scheduled backup.
+    Schedule(Run),
     /// A periodic verification or pruning, which users can interrupt.
     Upkeep,
     /// An automatic backup of the cluster.
@@ -29,6 +31,13 @@ pub enum Claimant {
     Admin,
     /// The deployer with this name.
     Deployer(String),
+}
+
+impl Claimant {
+    /// Returns whether its own operations among `running` leave room for another.
+    fn has_room(&self, running: &[&Self]) -> bool {
+        !matches!(self, Self::Deployer(_)) || running.iter().filter(|it| **it == self).count() < DEPLOYER_RUNS_MAX
+    }
 }
 
 type Queue = BTreeMap<u64, (Claimant, BTreeSet<RepositoryId>)>;
@@ -79,8 +88,8 @@ impl Claims {
         for (claimant, repositories) in self.0.borrow().values() {
             activity.busy.extend(repositories);
             activity.defers_upkeep |= *claimant == Claimant::Upkeep;
-            if let Claimant::Schedule(node) = claimant {
-                activity.nodes.push(*node);
+            if let Claimant::Schedule(run) = claimant {
+                activity.runs.push(run.clone());
             } else if let Claimant::Rebuild(node) = claimant {
                 activity.restoring.extend(repositories.iter().map(|id| (*id, *node)));
             }
@@ -98,8 +107,18 @@ impl Claim {
     fn is_first(&self, queue: &Queue) -> bool {
         let earlier = || queue.range(..self.number).map(|(_, claim)| claim);
         let kind = std::mem::discriminant(&self.claimant);
+
+        // An operation that waits for its own deployer does not hold up the others.
+        let mut running: Vec<&Claimant> = Vec::new();
+        for (other, _) in earlier().filter(|(other, _)| std::mem::discriminant(other) == kind) {
+            if other.has_room(&running) {
+                running.push(other);
+            }
+        }
+
         earlier().all(|(_, repositories)| repositories.is_disjoint(&self.repositories))
-            && earlier().filter(|(other, _)| std::mem::discriminant(other) == kind).count() < USER_RUNS_MAX
+            && running.len() < USER_RUNS_MAX
+            && self.claimant.has_room(&running)
     }
 
     /// Waits until the operation may run.
@@ -154,6 +173,8 @@ mod tests {
         let held = Vec::from_iter(flood);
 
         assert_eq!(held.len(), DEPLOYER_CLAIMS_MAX);
+        assert_eq!(held.iter().filter(|it| it.has_turn()).count(), DEPLOYER_RUNS_MAX);
+        assert!(claims.claim(Claimant::Deployer("bob".into()), BTreeSet::new()).unwrap().has_turn());
         assert!(claims.claim(Claimant::Admin, BTreeSet::new()).unwrap().has_turn());
     }
 }

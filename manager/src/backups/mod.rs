@@ -34,7 +34,7 @@ use model::{BackupOperation, Timestamp};
 use tonic::Status;
 
 use self::claims::{Claimant, Claims};
-use self::plan::Plan;
+use self::plan::{Plan, Run};
 use self::session::Session;
 use crate::grpc_status::to_status;
 use crate::node_proxy::NodeProxy;
@@ -130,8 +130,8 @@ impl Runner {
         }
 
         for set in plan.backups {
-            let Some(node) = set.first().map(|item| item.source.node) else { continue };
-            let claim = self.claims.claim(Claimant::Schedule(node), set.iter().map(|it| it.repository).collect())?;
+            let Some(run) = Run::of(&set) else { continue };
+            let claim = self.claims.claim(Claimant::Schedule(run), set.iter().map(|it| it.repository).collect())?;
             session.spawn(claim, operations::back_up(session.clone(), set));
         }
 

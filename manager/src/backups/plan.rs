@@ -16,9 +16,11 @@ use crate::state::backups::{BackupChange, Backups};
 use crate::state::{IdSource, State};
 
 /// The number of scheduled backups that run at a time.
-pub const RUNS_MAX: usize = 4;
+const RUNS_MAX: usize = 4;
 /// Less than [`RUNS_MAX`], so that one slow or hostile node cannot stop the backups of the others.
 const NODE_RUNS_MAX: usize = 2;
+/// The same for a stack or project, whose hooks may be slow. It also has only one backup at a time on each node.
+pub const TENANT_RUNS_MAX: usize = 2;
 /// The longest wait for a volume's first backup. It lets a new database finish its initialization.
 pub const FIRST_DELAY: Duration = Duration::from_secs(60);
 pub(super) const FIRST_RETRY: Duration = Duration::from_secs(30);
@@ -35,12 +37,37 @@ const CHANGES_MAX: usize = 32;
 pub struct Activity {
     /// The repositories that an operation uses or waits for.
     pub busy: BTreeSet<RepositoryId>,
-    /// The node of each scheduled backup in progress.
-    pub nodes: Vec<NodeId>,
+    /// The scheduled backups in progress.
+    pub runs: Vec<Run>,
     /// The node to which a rebuild is restoring each repository.
     pub restoring: BTreeMap<RepositoryId, NodeId>,
     /// Whether no verification or pruning may start.
     pub defers_upkeep: bool,
+}
+
+/// Whose limits a scheduled backup counts towards.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Run {
+    pub node: NodeId,
+    /// The stack or project.
+    pub tenant: Option<String>,
+}
+
+impl Run {
+    /// Describes the backup of `set`, unless it is empty.
+    pub fn of(set: &[Item]) -> Option<Self> {
+        let first = &set.first()?.source;
+        let confined = set.iter().find_map(|item| item.source.confined_stack.as_ref());
+        Some(Self { node: first.node, tenant: confined.or(first.hook_owner.as_ref()).cloned() })
+    }
+
+    /// Returns whether this backup may start while `others` are in progress.
+    pub fn fits(&self, others: &[Self]) -> bool {
+        others.len() < RUNS_MAX
+            && others.iter().filter(|it| it.node == self.node).count() < NODE_RUNS_MAX
+            && others.iter().filter(|it| it.tenant == self.tenant).count() < TENANT_RUNS_MAX
+            && !others.contains(self)
+    }
 }
 
 /// One volume of a backup.
@@ -185,10 +212,11 @@ impl<'a> Planner<'a> {
 
     /// Starts a backup unless it has to wait. One on a lost node starts, so that its failure is recorded.
     fn start(&mut self, set: Vec<Item>) {
-        let Some(node) = set.first().map(|item| item.source.node) else { return };
-        let Activity { busy, nodes, .. } = &mut self.activity;
+        let Some(run) = Run::of(&set) else { return };
+        let node = run.node;
+        let Activity { busy, runs, .. } = &self.activity;
 
-        let is_full = nodes.len() >= RUNS_MAX || nodes.iter().filter(|it| **it == node).count() >= NODE_RUNS_MAX;
+        let is_full = !run.fits(runs);
         let is_connecting = self.state.nodes.get(&node).is_some_and(|it| it.state == NodeState::Unknown);
         let is_moving = set.iter().any(|item| self.state.move_of(&item.source.volume, node).is_some());
         if is_full || is_connecting || is_moving || set.iter().any(|item| busy.contains(&item.repository)) {
@@ -200,7 +228,7 @@ impl<'a> Planner<'a> {
         let records = set.iter().filter_map(|item| state.backups.repositories.get(&item.repository));
         records.filter(|it| it.upkeep.discarded.len() >= PRUNE_BATCH).for_each(|it| self.maintain(it));
         if set.iter().all(|item| !self.activity.busy.contains(&item.repository)) {
-            self.activity.nodes.push(node);
+            self.activity.runs.push(run);
             self.activity.busy.extend(set.iter().map(|item| item.repository));
             self.plan.backups.push(set);
         }

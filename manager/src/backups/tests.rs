@@ -13,7 +13,7 @@ use model::{
 };
 use tonic::Code;
 
-use super::plan::{Activity, FIRST_DELAY, Item, Plan, RUNS_MAX, plan};
+use super::plan::{Activity, FIRST_DELAY, Item, Plan, Run, TENANT_RUNS_MAX, plan};
 use super::records::{self, DAY};
 use super::{requests, restore};
 use crate::state::backups::{BackupChange, Password, StoredTarget};
@@ -148,7 +148,26 @@ fn each_copy_has_a_repository_and_few_run_at_once() {
     {
         let mut world = deployed(ServiceSpec { mode, ..database(&[name]) });
         assert_eq!(world.state.backups.repositories.len(), copies, "{mode:?}");
-        assert_eq!(after(&mut world, FIRST_DELAY).backups.len(), RUNS_MAX.min(copies), "{mode:?}");
+        assert_eq!(after(&mut world, FIRST_DELAY).backups.len(), TENANT_RUNS_MAX, "{mode:?}");
+    }
+}
+
+#[test]
+fn tenant_leaves_room_on_each_node_and_in_the_cluster() {
+    let run = |tenant: &str, number| Run { node: node(number), tenant: Some(tenant.into()) };
+    let mut running = Vec::new();
+    for (next, fits) in [
+        (run("slow", 1), true),
+        (run("slow", 1), false),
+        (run("slow", 2), true),
+        (run("slow", 3), false),
+        (run("shop", 1), true),
+        (run("bank", 1), false),
+        (run("bank", 2), true),
+        (run("blog", 3), false),
+    ] {
+        assert_eq!(next.fits(&running), fits, "{next:?}");
+        running.extend(fits.then_some(next));
     }
 }
 
