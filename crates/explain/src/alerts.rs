@@ -35,7 +35,7 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
     }
 
     if let Some(name) = alert.key.strip_prefix("backup/target:") {
-        return snapshot.repositories().any(|it| it.target == name && it.failures.iter().any(data::is_shared));
+        return data::failing_targets(snapshot).contains_key(name);
     }
     if let Some(id) = alert.key.strip_prefix("backup/").and_then(|id| id.parse::<model::RepositoryId>().ok()) {
         return snapshot

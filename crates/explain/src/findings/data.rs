@@ -26,12 +26,30 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     found.extend(snapshot.backup_targets.values().filter_map(|it| hold(it, now)));
     found.extend(snapshot.standbys().flat_map(|it| [standby(it, now), failover(it, now)]).flatten());
 
-    let mut failing = BTreeMap::<&str, Vec<&BackupRepository>>::new();
-    for it in snapshot.repositories().filter(|it| it.failures.iter().any(is_shared)) {
-        failing.entry(&it.target).or_default().push(it);
-    }
-    found.extend(failing.into_iter().map(|(name, affected)| storage(name, &affected, now)));
+    found.extend(failing_targets(snapshot).into_iter().map(|(name, affected)| storage(name, &affected, now)));
     found
+}
+
+/// Returns the targets that are failing, each with the affected repositories.
+pub fn failing_targets(snapshot: &Snapshot) -> BTreeMap<&str, Vec<&BackupRepository>> {
+    let mut succeeded = BTreeMap::<&str, Option<Timestamp>>::new();
+    for it in snapshot.repositories() {
+        let newest = succeeded.entry(&it.target).or_default();
+        *newest = it.last_good().map(|backup| backup.at).max(*newest);
+    }
+
+    let mut failing = BTreeMap::<&str, Vec<&BackupRepository>>::new();
+    for it in snapshot.repositories() {
+        // Nothing retries a backup without a schedule, so only other backups can show that the target works again.
+        let newest = succeeded.get(it.target.as_str()).copied().flatten();
+        let is_outdated = |failure: &BackupFailure| {
+            failure.operation == BackupOperation::Backup && !it.due_at.is_set() && newest > Some(failure.at)
+        };
+        if it.failures.iter().any(|failure| is_shared(failure) && !is_outdated(failure)) {
+            failing.entry(&it.target).or_default().push(it);
+        }
+    }
+    failing
 }
 
 /// Returns whether a failure is reported for the target instead of the volume.
@@ -211,6 +229,21 @@ mod tests {
         let snapshot = Snapshot { now: START.plus(HOLD_MAX), ..cluster(3, Some("the target is full")) };
         assert_eq!(titles(&snapshot), ["Backup target nas is failing"]);
         assert!(alerts::find(&snapshot)[0].is_critical);
+    }
+
+    #[test]
+    fn later_backup_ends_the_target_alert_of_a_manual_backup_only() {
+        for (due_at, persists) in [(Timestamp::NEVER, false), (START, true)] {
+            let mut snapshot = cluster(0, None);
+            snapshot.state.put_repository(BackupRepository { due_at, ..record(1, Some("the target is full")) });
+            let alert = alerts::find(&snapshot).remove(0);
+
+            let mut later = record(2, None);
+            later.backups[0].at = START.plus(Duration::from_secs(1));
+            snapshot.state.put_repository(later);
+            assert_eq!(titles(&snapshot).contains(&alert.title), persists);
+            assert_eq!(alerts::may_persist(&snapshot, &alert), persists);
+        }
     }
 
     #[test]
