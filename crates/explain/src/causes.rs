@@ -21,7 +21,9 @@ const fn shared(text: &'static str, phrases: &'static [&'static str]) -> Cause {
     Cause { text, is_shared: true, phrases }
 }
 
-const UNKNOWN: Cause = own("an error occurred that an admin can read in the dashboard or with `orca why`", &[]);
+const UNKNOWN: Cause = own("an error occurred that an admin can read in the dashboard or with `orca backup ls`", &[]);
+const UNKNOWN_OF_STANDBY: Cause =
+    own("an error occurred that an admin can read in the dashboard or with `orca why SERVICE`", &[]);
 
 /// The first match counts. Hooks come first, because their output can contain any phrase.
 const CAUSES: &[Cause] = &[
@@ -48,16 +50,16 @@ const CAUSES: &[Cause] = &[
 
 /// Classifies the error of an operation on backups.
 pub fn of_backup(error: &str) -> Cause {
-    find(CAUSES.iter().copied(), error)
+    find(CAUSES.iter().copied(), error).unwrap_or(UNKNOWN)
 }
 
 /// Classifies the error of a transfer to a standby copy.
 pub fn of_standby(error: &str) -> Cause {
-    find(CAUSES.iter().copied().filter(|cause| !cause.is_shared), error)
+    find(CAUSES.iter().copied().filter(|cause| !cause.is_shared), error).unwrap_or(UNKNOWN_OF_STANDBY)
 }
 
-fn find(mut causes: impl Iterator<Item = Cause>, error: &str) -> Cause {
-    causes.find(|it| it.text == error || it.phrases.iter().any(|phrase| error.contains(phrase))).unwrap_or(UNKNOWN)
+fn find(mut causes: impl Iterator<Item = Cause>, error: &str) -> Option<Cause> {
+    causes.find(|it| it.text == error || it.phrases.iter().any(|phrase| error.contains(phrase)))
 }
 
 #[cfg(test)]
@@ -69,6 +71,12 @@ mod tests {
         for cause in CAUSES.iter().chain([&UNKNOWN]) {
             assert_eq!(of_backup(cause.text).text, cause.text);
         }
+    }
+
+    #[test]
+    fn unknown_error_names_a_command_that_shows_it() {
+        assert!(of_backup("odd").text.ends_with("`orca backup ls`"));
+        assert!(of_standby("odd").text.ends_with("`orca why SERVICE`"));
     }
 
     #[test]

@@ -103,8 +103,9 @@ async fn receive(
                 outcome: None,
                 ..progress
             }),
-            FromNode::Done(RunResult { volumes, warning }) => {
-                return Ok(RunResult { volumes, warning: warning.map(|text| sanitize_line(&text, 1000)) });
+            FromNode::Done(RunResult { volumes, warning, refusal }) => {
+                let [warning, refusal] = [warning, refusal].map(|it| it.map(|text| sanitize_line(&text, 1000)));
+                return Ok(RunResult { volumes, warning, refusal });
             }
         }
     }

@@ -58,7 +58,8 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     let sources = Vec::from_iter(set.iter().map(|item| item.source.clone()));
     let is_held = move |state: &State| sources.iter().all(|source| source.is_current(state));
     let store = confine(session, &guard, ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
-    let RunResult { volumes: results, warning } = nodes::run(session, first.node, ToNode::Backup(order), store).await?;
+    let RunResult { volumes: results, warning, .. } =
+        nodes::run(session, first.node, ToNode::Backup(order), store).await?;
 
     let mut checked = BTreeMap::new();
     for item in set {
@@ -203,8 +204,11 @@ pub async fn check_snapshot(
 /// Writes the volumes, and then binds the slots of lost copies to them. Repeating it completes an interrupted one.
 pub async fn restore(session: Session, restore: Restore) -> Result<Outcome, Status> {
     let ids = Vec::from_iter(restore.volumes.iter().map(|(_, repository)| repository.id));
-    let RunResult { volumes: results, warning } =
+    let RunResult { volumes: results, warning, refusal } =
         session.attempt(BackupOperation::Restore, &ids, try_restore(&session, &restore, &ids)).await?;
+    if let Some(refusal) = refusal {
+        return Err(Status::failed_precondition(refusal));
+    }
 
     let Restore { volumes, mut notes, .. } = restore;
     notes.extend(warning.map(|warning| format!("The restore is incomplete: {warning}.")));
@@ -236,6 +240,14 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     let stays = move |state: &State| names.iter().all(|name| state.move_of(name, node).is_none());
     let store = confine(session, &guard, ids, Access::ReadOnly, stays)?;
     let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
+    if let Some(refusal) = result.refusal.clone() {
+        // A user reads the refusal immediately. A rebuild needs the record, for its status and to delay the retry.
+        return if restore.is_awaited(&session.state()) {
+            Err(Status::failed_precondition(refusal))
+        } else {
+            Ok(result)
+        };
+    }
 
     // They share one entry, because a client stops following a rebuild as soon as the last volume is restored.
     let mut changes = restore.changes();

@@ -136,10 +136,13 @@ impl Restore {
 
     /// Returns the change that reports the node's `warning` in the status of a rebuild that awaits this restore.
     pub fn omission(&self, state: &State, warning: Option<&str>) -> Option<BackupChange> {
-        let warning = warning?;
+        warning.filter(|_| self.is_awaited(state)).map(|warning| BackupChange::NoteOmission(warning.to_owned()))
+    }
+
+    /// Returns whether a rebuild waits for one of the volumes.
+    pub fn is_awaited(&self, state: &State) -> bool {
         let mut awaited = state.lost_volumes().filter_map(|copy| state.backup_of_lost(copy));
-        let is_awaited = awaited.any(|lost| self.volumes.iter().any(|(_, it)| it.id == lost.id));
-        is_awaited.then(|| BackupChange::NoteOmission(warning.to_owned()))
+        awaited.any(|lost| self.volumes.iter().any(|(_, it)| it.id == lost.id))
     }
 
     /// Lets the repository's slot follow to `node`, if its own copy is lost.

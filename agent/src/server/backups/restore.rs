@@ -11,12 +11,12 @@ use model::event::EventType;
 use tonic::Status;
 
 use super::{Run, abandoned};
-use crate::Error;
 use crate::containers::ExclusiveVolume;
 use crate::mounts::{BEFORE_RESTORE, SetMember, Staging};
 use crate::node::Node;
 use crate::offload::{block_on, blocking};
 use crate::server::volume_backup::{Replacement, announce_replacement};
+use crate::{Error, ErrorCategory};
 
 /// The time between two checks of the free space. A backup's size is no guide, because it includes holes.
 const SPACE_INTERVAL: Duration = Duration::from_millis(20);
@@ -36,7 +36,10 @@ pub(super) async fn restore(run: Run, order: RestoreOrder) -> Result<RunResult, 
 fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Status> {
     let node = &run.node;
     let prepare = |volume: &OrderedVolume| Replacement::prepare(node, &volume.name, volume.labels.clone());
-    let replacements = volumes.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+    let replacements = match volumes.iter().map(prepare).collect::<Result<Vec<_>, _>>() {
+        Ok(replacements) => replacements,
+        Err(error) => return not_started(error),
+    };
 
     let mut results = Vec::new();
     let mut warnings = Vec::new();
@@ -60,7 +63,15 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
         node.events.record(EventType::Volume, "restore", &volume.name, &[]);
     }
     announce_replacement(node, &Vec::from_iter(set.iter().map(|it| it.name)).join(", "))?;
-    Ok(RunResult { volumes: results, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })
+    Ok(RunResult { volumes: results, warning: (!warnings.is_empty()).then(|| warnings.join("; ")), refusal: None })
+}
+
+/// Distinguishes a request that the node refuses from a failure, which causes an alert.
+fn not_started(error: Error) -> Result<RunResult, Status> {
+    if matches!(error.kind(), ErrorCategory::Failed) {
+        return Err(error.into());
+    }
+    Ok(RunResult { refusal: Some(error.to_string()), ..RunResult::default() })
 }
 
 /// Blocks the thread until `work` is done or the run is abandoned.
@@ -107,4 +118,16 @@ async fn download(run: &Run, volume: &OrderedVolume, staging: &Staging) -> Resul
         return Err(Error::Volume { name: volume.name.clone(), reason: reason.into() }.into());
     };
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_in_use_is_a_refusal_and_not_a_failure() {
+        let mounted = Error::VolumeMounted { name: "data".into(), container: "db".into() };
+        assert!(not_started(mounted).unwrap().refusal.unwrap().contains("is in use"));
+        assert!(not_started(Error::Thread("restoring volumes")).is_err());
+    }
 }

@@ -34,7 +34,7 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
         capture.check()?;
         volumes.push(uploaded?);
     }
-    Ok(RunResult { volumes, warning: capture.omissions.warning() })
+    Ok(RunResult { volumes, warning: capture.omissions.warning(), refusal: None })
 }
 
 /// Checks that the volumes hold the data that the leader means. Other data would displace the good backups.
