@@ -68,7 +68,7 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
 
 /// Distinguishes a request that the node refuses from a failure, which causes an alert.
 fn not_started(error: Error) -> Result<RunResult, Status> {
-    if matches!(error.kind(), ErrorCategory::Failed) {
+    if matches!(error.kind(), ErrorCategory::Failed) && !matches!(error, Error::Volume { .. }) {
         return Err(error.into());
     }
     Ok(RunResult { refusal: Some(error.to_string()), ..RunResult::default() })
