@@ -544,7 +544,7 @@ impl ContainerManager {
 
         let record = {
             let _nobody_removes_it = self.shared.state.lock();
-            let record = self.shared.executor.volumes().create(name, spec, clock::wall())?;
+            let record = self.shared.executor.volumes().create_with_directory(name, spec, clock::wall())?;
             self.shared.db.save_volume(&record);
             record
         };

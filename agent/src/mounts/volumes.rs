@@ -168,6 +168,31 @@ impl Volumes {
         Ok(self.get(&wanted.name).unwrap_or(wanted))
     }
 
+    /// Like [`create`](Self::create), but a new plain volume gets its directory now, so that users can fill it. A known
+    /// volume does not, because an empty directory would hide that its data is missing.
+    ///
+    /// # Errors
+    /// See [`create`](Self::create).
+    pub fn create_with_directory(
+        &self,
+        name: Option<String>,
+        spec: VolumeSpec,
+        now: Timestamp,
+    ) -> Result<VolumeRecord> {
+        let is_new = name.as_deref().is_none_or(|name| self.get(name).is_none());
+        let record = self.create(name, spec, now)?;
+
+        if is_new
+            && !self.home(&record.name).exists()
+            && let Some(data) = self.directory(&record.name)
+            && let Err(error) = make_dir(&data)
+        {
+            // The first use tries again, and fails with the reason.
+            tracing::warn!(volume = record.name, %error, "failed to create the directory of a new volume");
+        }
+        Ok(record)
+    }
+
     /// Validates the name and the driver options of a volume.
     ///
     /// # Errors
@@ -473,6 +498,24 @@ mod tests {
             self.server.take();
             let _ = umount2(&self.point, MntFlags::MNT_DETACH);
         }
+    }
+
+    #[test]
+    fn only_a_new_volume_gets_its_directory_at_creation() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+        let gets_directory = || {
+            volumes.create_with_directory(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+            volumes.mountpoint("data").is_dir()
+        };
+        assert!(gets_directory());
+
+        remove_tree(&volumes.home("data")).unwrap();
+        assert!(!gets_directory(), "deleted data stays missing");
+
+        volumes.unregister(["data"].into_iter());
+        make_dir(&volumes.home("data")).unwrap();
+        assert!(!gets_directory(), "the remains of a volume may include its identity");
     }
 
     #[test]
