@@ -1,6 +1,6 @@
 //! Chooses the backup of a cluster, and the backups of volumes that its state does not know. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +31,18 @@ pub fn tags(state: &State) -> Vec<String> {
     tags.extend(state.cluster.iter().map(|cluster| format!("orca-cluster={}", cluster.id)));
     tags.extend(state.backups.rebuild.iter().map(|rebuild| format!("orca-source={}", rebuild.source)));
     tags
+}
+
+/// Returns the state to save while the `busy` repositories are in use. A snapshot counts as discarded until its run is
+/// recorded, but a rebuild must find it, because the run may succeed after the state was saved.
+pub fn with_open_runs(state: &State, busy: &BTreeSet<RepositoryId>) -> State {
+    let mut saved = state.clone();
+    for id in busy {
+        if let Some(repository) = saved.backups.repositories.get_mut(id) {
+            Arc::make_mut(repository).upkeep.discarded.pop();
+        }
+    }
+    saved
 }
 
 fn tag<T: FromStr>(snapshot: &Snapshot, prefix: &str) -> Option<T> {

@@ -7,7 +7,7 @@
 //!
 //! A snapshot has the files [`STATE_FILE`] and [`CONTENTS_FILE`], and one for each blob of an image.
 
-mod choice;
+pub(super) mod choice;
 mod forecast;
 mod images;
 mod load;

@@ -53,7 +53,8 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
     operations::prepare(session, &guard, id).await?;
 
     session.begin(BackupRepository::CLUSTER, "Uploading");
-    let state = session.state();
+    let busy = session.runner.claims.activity().busy;
+    let state = Arc::new(choice::with_open_runs(&session.state(), &busy));
     let at = now();
     let upload = Upload {
         files: guard.files_of(&repository),

@@ -1,6 +1,7 @@
 use model::{ClusterId, NodeDescription, NodeId, TaskState, Timestamp};
 
 use super::*;
+use crate::backups::cluster::choice;
 use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
 use crate::state::rebuild::Rebuild;
 use crate::state::{self, NewCluster, NodeVolumes};
@@ -261,4 +262,27 @@ fn second_copy_of_a_global_service_is_reported_as_skipped() {
 
     let status = crate::backups::cluster::status(&world.state).unwrap();
     assert_eq!((status.volumes.len(), status.skipped.len()), (1, 2));
+}
+
+#[test]
+fn rebuild_finds_the_snapshot_of_a_run_that_was_open_but_not_of_a_failed_one() {
+    let mut world = deployed(database(&["data"]));
+    back_up(&mut world, Duration::from_secs(3600), 1);
+    let mut repository = first(&world);
+    let id = repository.id;
+    records::discard(&mut repository, "new".into(), world.now);
+    put(&mut world, repository);
+
+    let label = backup::job::Label {
+        unix_seconds: world.now.unix_seconds(),
+        hostname: String::new(),
+        tags: vec![format!("orca-backup={}", BackupId::from_random(7))],
+    };
+    let stored = [(id, vec![backup::job::Snapshot { id: "new".into(), label, files: 1, bytes: 1 }])].into();
+
+    for (busy, found) in [(Some(id), 1), (None, 0)] {
+        let mut saved = choice::with_open_runs(&world.state, &busy.into_iter().collect());
+        choice::update_records(&mut saved, &stored);
+        assert_eq!(saved.backups.repositories[&id].backups.len(), found);
+    }
 }
