@@ -3,6 +3,7 @@ use model::{ClusterId, NodeDescription, NodeId, TaskState, Timestamp};
 use super::*;
 use crate::backups::cluster::choice;
 use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
+use crate::backups::sources::Source;
 use crate::state::rebuild::Rebuild;
 use crate::state::{self, NewCluster, NodeVolumes};
 use crate::test_fixture::description;
@@ -284,5 +285,42 @@ fn rebuild_finds_the_snapshot_of_a_run_that_was_open_but_not_of_a_failed_one() {
         let mut saved = choice::with_open_runs(&world.state, &busy.into_iter().collect());
         choice::update_records(&mut saved, &stored);
         assert_eq!(saved.backups.repositories[&id].backups.len(), found);
+    }
+}
+
+/// Registers a node that has the volume `data`, which no service mounts.
+fn join_with_data(world: &mut TestCluster, number: u128, hostname: &str) {
+    let description = NodeDescription { hostname: hostname.into(), volumes: ["data".into()].into(), ..description() };
+    world.apply([Command::RegisterNode { node: node(number), description }]);
+}
+
+/// Makes the first backup of a node's volume `data`, an hour from now.
+fn back_up_by_hand(world: &mut TestCluster, number: u128) -> BackupId {
+    world.now = world.now.plus(HOUR);
+    let holder = world.state.nodes.get(&node(number)).unwrap();
+    let source = Source::find(&world.state, "data", holder, BackupPolicy::new("offsite"));
+    let repository = records::new_repository(&world.state, &source, model::RepositoryId::from_random(number));
+    let item = Item { repository: repository.id, source, kind: BackupKind::Manual };
+    put(world, repository);
+    complete(world, vec![item], 1)
+}
+
+fn awaited_backups(world: &TestCluster) -> Vec<BackupId> {
+    world.state.lost_volumes().map(|copy| world.state.backup_of_lost(copy).unwrap().backups[0].id).collect()
+}
+
+#[test]
+fn newest_backup_wins_among_the_copies_of_nodes() {
+    for order in [[1, 2, 3], [3, 1, 2], [2, 3, 1]] {
+        let mut world = deployed(database(&[]));
+        let [_, _, newest] = order.map(|number| {
+            join_with_data(&mut world, number, &format!("old{number}"));
+            back_up_by_hand(&mut world, number)
+        });
+        lose_all_nodes(&mut world, 1);
+        join(&mut world, 11);
+
+        assert_eq!(awaited_backups(&world), [newest], "{order:?}");
+        assert_eq!(restore_all(&mut world), ["data"]);
     }
 }

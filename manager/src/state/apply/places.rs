@@ -1,6 +1,6 @@
 //! Lets the nodes of a rebuilt cluster take the places and the volumes of the lost ones (ADR 122).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{
@@ -102,25 +102,35 @@ impl Draft<'_> {
         self.change_rebuild(|rebuild| rebuild.awaited_nodes = 0);
     }
 
-    /// Gives up the copies of `old` that could only go to `node`, where their names are taken.
+    /// Keeps one copy of each name that could only go to `node`, which is about to take the place of `old`. A volume
+    /// that `node` has already, or that a slot needs there, stays. Otherwise the newest backup wins.
     fn drop_second_copies(&mut self, old: &Node, node: &Node) {
         let state = self.state.clone();
-        let own = state.lost_volumes().filter(|copy| state.successor_of(copy) == Some(node.id));
-        let mut taken = node.description.volumes.clone();
-        taken.extend(own.map(|copy| state.name_after_rebuild(copy, node)));
+        let mut own: BTreeMap<String, Vec<&ClusterVolume>> = BTreeMap::new();
+        for copy in state.lost_volumes().filter(|copy| state.successor_of(copy) == Some(node.id)) {
+            own.entry(state.name_after_rebuild(copy, node)).or_default().push(copy);
+        }
 
+        let saved_at = |copy: &ClusterVolume| state.backup_of_lost(copy)?.last_good().map(|backup| backup.at);
         let mut dropped = Vec::new();
         for copy in state.volumes.on(old.id).filter(|copy| copy.users.is_empty()) {
-            if taken.contains(&state.name_after_rebuild(copy, node)) {
-                self.state.volumes.remove(&copy.name, copy.node);
-                dropped.push(copy.name.clone());
+            let name = state.name_after_rebuild(copy, node);
+            let rivals = own.remove(&name).unwrap_or_default();
+            let is_newest = rivals.iter().all(|it| it.users.is_empty() && saved_at(it) < saved_at(copy));
+            if is_newest && !node.description.volumes.contains(&name) {
+                dropped.extend(rivals);
+            } else {
+                dropped.push(copy);
             }
         }
 
-        let text = format!("These volumes of {} are not restored, because {} has its own", old.name(), node.name());
+        for copy in &dropped {
+            self.state.volumes.remove(&copy.name, copy.node);
+        }
+        let text = format!("These volumes are not restored, because {} has or gets another copy", node.name());
         self.change_rebuild(|rebuild| {
-            rebuild.volumes.extend(dropped.iter().map(|name| ((name.clone(), old.id), None)));
-            rebuild.note(&text, dropped);
+            rebuild.volumes.extend(dropped.iter().map(|copy| ((copy.name.clone(), copy.node), None)));
+            rebuild.note(&text, dropped.iter().map(|copy| format!("{} ({})", copy.name, copy.hostname)));
         });
     }
 
