@@ -324,3 +324,42 @@ fn newest_backup_wins_among_the_copies_of_nodes() {
         assert_eq!(restore_all(&mut world), ["data"]);
     }
 }
+
+fn remove(world: &mut TestCluster, number: u128) {
+    world.state.nodes.modify(node(number), |it| it.spec.role = model::NodeRole::Worker);
+    world.apply([Command::RemoveNode { node: node(number), force: true, volumes: NodeVolumes::Protect }]);
+}
+
+#[test]
+fn backups_follow_the_hostname_of_a_node_that_rejoins() {
+    for has_new_backup in [false, true] {
+        let mut world = deployed(database(&[]));
+        join_with_data(&mut world, 4, "db1");
+        let old = back_up_by_hand(&mut world, 4);
+        remove(&mut world, 4);
+        join_with_data(&mut world, 5, "db1");
+        let newest = if has_new_backup { back_up_by_hand(&mut world, 5) } else { old };
+
+        let restore = restore::prepare(&world.state, None, &restore_data()).unwrap();
+        assert_eq!((restore.node, restore.volumes[0].1.backups[0].id), (node(5), newest));
+
+        lose_all_nodes(&mut world, 1);
+        join(&mut world, 11);
+        assert_eq!(awaited_backups(&world), [newest]);
+        assert_eq!(restore_all(&mut world), ["data"]);
+    }
+}
+
+#[test]
+fn backups_of_a_removed_node_do_not_pass_to_a_renamed_member() {
+    let mut world = deployed(database(&[]));
+    join_with_data(&mut world, 4, "db1");
+    back_up_by_hand(&mut world, 4);
+    remove(&mut world, 4);
+    join_with_data(&mut world, 2, "db1");
+    assert!(restore::prepare(&world.state, None, &restore_data()).unwrap_err().message().contains("--node"));
+
+    lose_all_nodes(&mut world, 1);
+    let notes = crate::backups::cluster::status(&world.state).unwrap().notes;
+    assert!(notes.last().unwrap().ends_with("restores: data (db1)."), "{notes:?}");
+}

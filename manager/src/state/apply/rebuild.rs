@@ -40,6 +40,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
         return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
+    let saved = &with_current_owners(saved);
     let version = saved.version + 1;
     let mut draft = Draft { state: saved.clone(), now, actor: "", events: BTreeSet::new(), version, newest_task: None };
     saved.services.values().for_each(|service| draft.carry_over(service, node));
@@ -67,10 +68,36 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     Arc::make_mut(&mut state.alerts).log = Default::default();
     inherit_backups(&mut state, now);
     record_lost_copies(saved, &mut state, &mut plan, until);
+    note_former_members(saved, &mut plan);
 
     plan.places = places(saved);
     state.backups.rebuild = Some(Arc::new(plan));
     Ok(state)
+}
+
+/// Returns `saved` with the backups of nodes that have rejoined under their new IDs.
+fn with_current_owners(saved: &State) -> State {
+    let mut state = saved.clone();
+    for repository in saved.backups.all().filter(|it| matches!(it.owner, BackupOwner::Node(_))) {
+        let node = saved.home_of(repository);
+        let next = BackupRepository { owner: BackupOwner::Node(node), node, ..repository.clone() };
+        state.backups.repositories.insert(next.id, Arc::new(next));
+    }
+    state
+}
+
+/// Names the backups that are not restored because their node has no place.
+fn note_former_members(saved: &State, plan: &mut Rebuild) {
+    let is_orphan = |it: &&BackupRepository| {
+        matches!(it.owner, BackupOwner::Node(_))
+            && it.last_good().is_some()
+            && saved.nodes.get(&it.node).is_none_or(|node| saved.has_left(node))
+            && saved.volumes.get(&it.volume, it.node).is_none()
+    };
+    plan.note(
+        "These volumes of former nodes have backups, which only `orca backup restore --node` restores",
+        saved.backups.all().filter(is_orphan).map(|it| format!("{} ({})", it.volume, it.hostname)),
+    );
 }
 
 impl Draft<'_> {
