@@ -16,6 +16,8 @@ use super::State;
 const NAMES_MAX: usize = 100;
 /// The number of notes from which incomplete restores share one.
 const NOTES_MAX: usize = 200;
+/// The start of the note that names the history which the operator has chosen.
+const HISTORY_NOTE: &str = "The backup is from the history";
 
 /// The origin of a rebuilt cluster, and its plan.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +40,17 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
+    /// Returns the note that records the choice of one of the source's histories.
+    pub fn history_note(history: &str) -> String {
+        format!("{HISTORY_NOTE} {history}.")
+    }
+
+    /// Returns whether the source's ID, or the name of its chosen history, starts with `prefix`.
+    pub fn is_from(&self, prefix: &str) -> bool {
+        let start = format!("{HISTORY_NOTE} {prefix}");
+        self.source.to_string().starts_with(prefix) || self.notes.iter().any(|note| note.starts_with(&start))
+    }
+
     /// Adds a note that ends with a list of `names`, unless there are none.
     pub fn note(&mut self, text: &str, names: impl IntoIterator<Item = String>) {
         let names = BTreeSet::from_iter(names);

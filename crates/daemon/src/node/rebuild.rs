@@ -190,7 +190,7 @@ fn status(state: &State) -> Result<RebuildStatus, Status> {
 fn is_result_of(state: &State, request: &RebuildRequest) -> bool {
     state.backups.rebuild.as_ref().is_some_and(|rebuild| {
         state.backups.targets.get(&rebuild.target).is_some_and(|target| target.url == request.url)
-            && rebuild.source.to_string().starts_with(&request.cluster)
+            && rebuild.is_from(&request.cluster)
             && request
                 .until
                 .is_none_or(|until| rebuild.saved_at.unix_seconds() <= model::Timestamp(until).unix_seconds())

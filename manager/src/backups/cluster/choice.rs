@@ -67,26 +67,31 @@ impl Found {
         })
     }
 
+    /// Names the backup's repository for `--cluster`. A cluster starts another one whenever it creates the target.
+    pub fn history(&self) -> String {
+        format!("{}-{}", self.cluster, self.path.rsplit('-').next().unwrap_or_default())
+    }
+
     fn describe(&self) -> String {
         let origin = self.source.map(|source| format!(", rebuilt from {source}")).unwrap_or_default();
         let doubt = if self.is_unconfirmed { " and not confirmed, so it may be a rehearsal" } else { "" };
-        format!("\n  {}: last backup at {}{origin}{doubt}", self.cluster, self.at.to_rfc3339_trimmed())
+        format!("\n  {}: last backup at {}{origin}{doubt}", self.history(), self.at.to_rfc3339_trimmed())
     }
 }
 
-/// Returns the newest backup until `until` of the cluster whose ID starts with `prefix`.
+/// Returns the newest backup until `until` of the history whose name starts with `prefix`.
 ///
 /// # Errors
-/// Returns a message unless it is certain which cluster is meant.
+/// Returns a message unless it is certain which history is meant.
 pub fn newest(mut all: Vec<Found>, prefix: &str, until: Timestamp) -> Result<Found, String> {
     if all.is_empty() {
         return Err("it has no backup of a cluster; use the URL that the target had, with its prefix".into());
     }
 
-    // Unlike the clock, versions never go back.
+    // Unlike the clock, the versions of one history never go back.
     all.sort_by_key(|it| (it.version, it.at));
-    let matching = all.iter().filter(|it| it.at <= until && it.cluster.to_string().starts_with(prefix));
-    let last = last_of_each(matching);
+    let named = Vec::from_iter(all.iter().filter(|it| it.history().starts_with(prefix)));
+    let last = last_of_each(named.iter().copied().filter(|it| it.at <= until));
 
     // A cluster that has made a backup since its rebuild was not lost.
     let replaces = |new: &Found, old: &Found| {
@@ -96,7 +101,14 @@ pub fn newest(mut all: Vec<Found>, prefix: &str, until: Timestamp) -> Result<Fou
     };
     let current = Vec::from_iter(last.iter().filter(|old| !last.iter().any(|new| replaces(new, old))));
 
+    // The later history may be that of an emptied cluster, and knows no backups of the earlier one.
+    let has_sibling = |one: &Found| named.iter().any(|it| it.cluster == one.cluster && it.path != one.path);
+
     let problem = match current.as_slice() {
+        candidates if candidates.iter().any(|it| has_sibling(it)) => {
+            "a cluster has created this target several times, and each history has only its own backups of volumes: \
+             choose one with --cluster, and check it with --dry-run"
+        }
         [only] if !only.is_unconfirmed || !prefix.is_empty() => return Ok(Found::clone(only)),
         [] => "no backup matches --cluster and --at. It has",
         _ => "choose a cluster with --cluster",
@@ -106,7 +118,7 @@ pub fn newest(mut all: Vec<Found>, prefix: &str, until: Timestamp) -> Result<Fou
 
 fn last_of_each<'a>(backups: impl Iterator<Item = &'a Found>) -> Vec<&'a Found> {
     let mut last = BTreeMap::new();
-    last.extend(backups.map(|it| (it.cluster, it)));
+    last.extend(backups.map(|it| (it.history(), it)));
     last.into_values().collect()
 }
 
@@ -174,6 +186,21 @@ mod tests {
             version: at.unsigned_abs(),
             source: (cluster == 2).then_some(ClusterId::from_random(1)),
             is_unconfirmed,
+        }
+    }
+
+    #[test]
+    fn each_history_of_a_cluster_is_chosen_only_by_its_name() {
+        let cluster = ClusterId::from_random(1);
+        let history = |suffix: &str, at| Found { path: format!("clusters/{cluster}-{suffix}"), ..found(1, at, false) };
+        let all = vec![history("aa", 10), history("aa", 20), history("bb", 30)];
+
+        for (suffix, at) in [("aa", 20), ("bb", 30)] {
+            let name = format!("{cluster}-{suffix}");
+            assert_eq!(newest(all.clone(), &name, END).unwrap().at.0, at);
+            for (prefix, until) in [(String::new(), END), (cluster.to_string(), END), (String::new(), Timestamp(25))] {
+                assert!(newest(all.clone(), &prefix, until).unwrap_err().contains(&name));
+            }
         }
     }
 

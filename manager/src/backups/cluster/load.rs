@@ -65,6 +65,9 @@ impl SavedCluster {
             about(format!("its backup of {at} is unreadable: {error}; try again, or choose an earlier one with --at"))
         })?;
 
+        if request.cluster.contains('-') {
+            saved.notes.push(Rebuild::history_note(&found.history()));
+        }
         if let Some(stored) = saved.state.backups.targets.get_mut(&saved.target).map(Arc::make_mut) {
             stored.url.clone_from(&request.url);
             stored.s3 = access;
@@ -194,7 +197,7 @@ async fn connect(url: &str, access: &S3Access, proxies: &Proxies) -> Result<(Sha
     Ok((Arc::new(directory), url.to_owned()))
 }
 
-/// Returns the backups of the clusters whose ID starts with `prefix`, or of all clusters if there is none.
+/// Returns the backups of the histories whose name starts with `prefix`, or of all clusters if there is none.
 async fn list_clusters(store: &SharedStore, password: &Password, prefix: &str) -> Result<Vec<Found>, Error> {
     let entries = store.list(DIRECTORY).await?;
     let mut paths = Vec::from_iter(entries.iter().filter_map(|entry| entry.name.strip_suffix("/config")));

@@ -363,3 +363,14 @@ fn backups_of_a_removed_node_do_not_pass_to_a_renamed_member() {
     let notes = crate::backups::cluster::status(&world.state).unwrap().notes;
     assert!(notes.last().unwrap().ends_with("restores: data (db1)."), "{notes:?}");
 }
+
+#[test]
+fn repeated_rebuild_must_name_the_same_history() {
+    let mut world = deployed(database(&[]));
+    lose_all_nodes(&mut world, 0);
+    let rebuild = Arc::make_mut(world.state.backups.rebuild.as_mut().unwrap());
+    let names = ["", "-aa", "-bb"].map(|suffix| format!("{}{suffix}", rebuild.source));
+    rebuild.notes.push(Rebuild::history_note(&names[1]));
+
+    assert_eq!(names.map(|name| rebuild.is_from(&name)), [true, true, false]);
+}
