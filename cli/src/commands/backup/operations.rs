@@ -9,6 +9,7 @@ use compose::StepStatus;
 use model::{Backup, BackupRepository};
 
 use super::list::print_ids;
+use super::rebuild::date;
 use super::{RepositoryArgs, node_id};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -100,7 +101,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         client::backups::create(&mut client, request).await?
     };
 
-    let repositories = follow(operation, |backups| {
+    let repositories = follow(operation, None, |backups| {
         let total = |bytes: fn(&Backup) -> u64| human::total_size(backups.last().map_or(0, bytes));
         format!("Backed up {} ({} added)", total(|it| it.bytes), total(|it| it.added_bytes))
     });
@@ -119,8 +120,8 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     };
 
     let operation = client::backups::restore(&mut client, request).await?;
-    let repositories = follow(operation, |backups| match backups.last() {
-        Some(backup) => format!("Restored the backup of {}", backup.at.to_rfc3339_trimmed()),
+    let repositories = follow(operation, args.name.as_deref(), |backups| match backups.last() {
+        Some(backup) => format!("Restored the backup of {}", date(backup.at.0)),
         None => "Restored".to_owned(),
     });
     for repository in repositories.await? {
@@ -133,7 +134,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
 pub async fn verify(host: &DaemonTarget, args: VerifyArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let operation = client::backups::verify(&mut client, args.repository.select(args.volume, args.backup)).await?;
-    print_ids(&follow(operation, |_| "Verified".to_owned()).await?)
+    print_ids(&follow(operation, None, |_| "Verified".to_owned()).await?)
 }
 
 /// Removes backups, and prints their IDs.
@@ -145,7 +146,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     for backup in backups {
         let selector = args.repository.select(args.volume.clone(), backup);
         let removed = match client::backups::remove(&mut client, selector, args.force).await {
-            Ok(operation) => follow(operation, |_| "Backup removed".to_owned()).await,
+            Ok(operation) => follow(operation, None, |_| "Backup removed".to_owned()).await,
             Err(status) => Err(status.into()),
         };
 
@@ -158,11 +159,16 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 }
 
 /// Shows the progress of an operation, and then what `summary` says about the backups of each volume.
-async fn follow(operation: Operation, summary: impl Fn(&[Backup]) -> String) -> Result<Vec<BackupRepository>> {
+/// `new_name` is the name under which the only volume is restored.
+async fn follow(
+    operation: Operation,
+    new_name: Option<&str>,
+    summary: impl Fn(&[Backup]) -> String,
+) -> Result<Vec<BackupRepository>> {
     let row = |volume: &str| match volume {
         "" => "Backup".to_owned(),
         BackupRepository::CLUSTER => "Cluster".to_owned(),
-        _ => format!("Volume {volume}"),
+        _ => format!("Volume {}", new_name.unwrap_or(volume)),
     };
     let mut display = Progress::new();
     let mut steps = BTreeMap::new();

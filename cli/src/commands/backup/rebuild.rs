@@ -106,7 +106,8 @@ async fn on_servers(choice: &ConnectionOptions, request: &Request, source: Rebui
     follow(&mut rebuilt.manager, &rebuilt.status).await
 }
 
-fn date(nanos: i64) -> String {
+/// Formats the time of a backup, in whole seconds.
+pub(super) fn date(nanos: i64) -> String {
     model::rfc3339::format_utc(Timestamp(nanos).unix_seconds(), 0)
 }
 
