@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use model::{LeaderClock, StandbyAssignment, StandbyId, StandbyReport, TaskNeeds, Timestamp, VolumeClaims};
+use model::{
+    LeaderClock, StandbyAssignment, StandbyId, StandbyMode, StandbyReport, TaskNeeds, Timestamp, VolumeClaims,
+};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -22,6 +24,8 @@ use crate::volume_mover::{Assigned, ERROR_MAX, VolumeMover};
 use crate::{Error, Result, clock};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The most time between two checks of the tasks' needs while a failover may be waiting for them.
+const URGENT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The least time between two requests, whatever the source replies.
 const MIN_WAIT: Duration = Duration::from_millis(100);
 /// How long a transfer that did not fit is not repeated, unless space is freed.
@@ -32,6 +36,12 @@ const DISK_FULL: &str = "the holder's disk has no space to spare for the standby
 /// Returns whether the disk is well clear of disk pressure.
 fn has_room(path: &Path) -> bool {
     space_after(path, 0) == Space::Ample
+}
+
+/// Returns the time between two checks of the tasks' needs.
+pub(super) fn check_interval(standby: &StandbyAssignment) -> Duration {
+    let interval = standby.interval.max(RETRY_INTERVAL);
+    if standby.mode == StandbyMode::Keep { interval.min(URGENT_CHECK_INTERVAL) } else { interval }
 }
 
 fn shorten(text: &str) -> String {
@@ -101,12 +111,15 @@ impl VolumeMover {
         drop(descriptions.wait_for(|now| now.standby_reports.iter().any(|report| report.id == id)).await);
 
         loop {
-            self.until(move |now| now.refreshed(id).is_some()).await;
-            let Some(standby) = self.assigned.borrow().refreshed(id).cloned() else { continue };
+            self.until(move |now| now.kept_ready(id).is_some()).await;
+            let Some(standby) = self.assigned.borrow().kept_ready(id).cloned() else { continue };
             let check = async {
                 let found = self.unmet_need(&standby.needs).await.unwrap_or_default();
                 self.report_standby(id, |report| report.obstacle = shorten(&found));
-                tokio::time::sleep(standby.interval.max(RETRY_INTERVAL)).await;
+
+                let mode = standby.mode;
+                let has_new_mode = self.until(move |now| now.held(id).is_none_or(|it| it.mode != mode));
+                let _ = timeout(check_interval(&standby), has_new_mode).await;
             };
 
             // A pull continues when the source is lost, because the image is then about to be needed.

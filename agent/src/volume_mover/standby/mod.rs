@@ -77,6 +77,11 @@ impl Assigned {
         self.held(id).filter(|_| self.duty(id) == Duty::Refresh)
     }
 
+    /// Returns the assignment if this node has to be ready for its tasks, which includes while the source is lost.
+    fn kept_ready(&self, id: StandbyId) -> Option<&StandbyAssignment> {
+        self.held(id).filter(|it| it.mode != StandbyMode::Discard && self.duty(id) != Duty::Wait)
+    }
+
     /// Returns the assignment if `peer` may pull captures for it from this node.
     fn served(&self, id: StandbyId, peer: NodeId) -> Option<&StandbyAssignment> {
         self.standby(id)

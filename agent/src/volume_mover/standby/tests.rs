@@ -311,3 +311,16 @@ fn copy_is_deleted_only_on_request_and_never_during_its_move() {
     });
     assert_eq!(assigned.duty(ID), Duty::Keep);
 }
+
+#[test]
+fn holder_keeps_checking_its_needs_while_the_source_is_lost() {
+    assert!(assigned(HOLDER, StandbyMode::Refresh).kept_ready(ID).is_some());
+    assert!(assigned(HOLDER, StandbyMode::Keep).kept_ready(ID).is_some());
+    assert!(assigned(HOLDER, StandbyMode::Discard).kept_ready(ID).is_none());
+    assert!(assigned(SOURCE, StandbyMode::Keep).kept_ready(ID).is_none());
+
+    let interval = Duration::from_secs(3600);
+    let wait = |mode| holder::check_interval(&StandbyAssignment { interval, ..assignment(mode) });
+    assert_eq!(wait(StandbyMode::Refresh), interval);
+    assert_eq!(wait(StandbyMode::Keep), Duration::from_secs(30));
+}

@@ -313,3 +313,14 @@ fn restored_state_keeps_the_copy_and_does_not_fail_over() {
     assert!(standby(&world).waiting.contains("without a lease"), "{}", standby(&world).waiting);
     assert_eq!(modes(&world, 9), [StandbyMode::Keep]);
 }
+
+#[test]
+fn images_of_a_holder_stay_needed_while_the_source_is_lost() {
+    let mut world = protected(Failover::Manual);
+    set_state(&mut world, 1, NodeState::Down);
+
+    let assigned = assignments(&world.state, node(2));
+    let images = &assigned.standbys[0].needs.images;
+    assert!(!images.is_empty());
+    assert!(images.iter().all(|image| assigned.images.contains_key(image)));
+}
