@@ -132,6 +132,8 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::NodeIsUp { .. }
         | ApplyError::MayStillRun { .. }
         | ApplyError::NodeHasVolumes { .. }
+        | ApplyError::NodeHasCopiedVolumes { .. }
+        | ApplyError::NodeHasLastCopy { .. }
         | ApplyError::VolumeInUse { .. }
         | ApplyError::NameConflict { .. }
         | ApplyError::OwnedByStack { .. }

@@ -101,7 +101,10 @@ impl Round<'_> {
     /// Brings a record up to date, and returns the move that should start, if any.
     fn update(&mut self, standby: &mut Standby) -> Option<VolumeMove> {
         let state = &self.state;
-        standby.copies.retain(|copy| state.nodes.get(&copy.holder).is_some_and(|node| !state.has_left(node)));
+        // The last copy stays on record after its holder has left, so that `node rm` can refuse that node.
+        let is_kept = |node: &Node| !state.has_left(node) || state.has_last_copy(standby, node.id);
+        let kept = standby.copies.iter().filter(|copy| state.nodes.get(&copy.holder).is_some_and(is_kept));
+        standby.copies = kept.cloned().collect();
         standby.copies.retain(|copy| !(copy.is_retired && copy.report.is_discarded));
 
         let moving = state.move_of_standby(standby);
@@ -243,7 +246,7 @@ impl Round<'_> {
     }
 }
 
-/// Returns why `holder` is unsuitable. The target of a move does not refresh its copy, so the move has to make progress.
+/// Returns why `holder` is unsuitable. A move's target does not refresh its copy, so the move must make progress.
 fn holder_problem(state: &State, standby: &Standby, holder: &Node) -> Option<String> {
     let Some(moving) = state.move_of_standby(standby).filter(|it| it.target == holder.id) else {
         return placement::check_holder(state, standby, holder).err();

@@ -152,6 +152,11 @@ pub fn promotable<'a>(state: &State, standby: &'a Standby) -> Result<&'a Standby
     let mut reasons = Vec::new();
     for copy in copies {
         let Some(holder) = state.nodes.get(&copy.holder) else { continue };
+        if state.has_left(holder) {
+            reasons.push(format!("the standby node {} has left the cluster with its copy", holder.name()));
+            continue;
+        }
+
         let missing = standby.volumes.keys().find(|name| !copy.report.volumes.contains(*name));
         reasons.push(match (missing, check_holder(&without, standby, holder)) {
             (None, Ok(())) => return Ok(copy),

@@ -57,6 +57,19 @@ impl State {
         }
     }
 
+    /// Returns whether a member of the cluster other than `node` has a complete copy for `standby`.
+    pub fn has_copy_elsewhere(&self, standby: &Standby, node: NodeId) -> bool {
+        let mut others = standby.live_copies().filter(|copy| copy.holder != node && standby.is_complete(copy));
+        others.any(|copy| self.nodes.get(&copy.holder).is_some_and(|holder| !self.has_left(holder)))
+    }
+
+    /// Returns whether the source of `standby` is lost, and the copy on `node` may be all that is left of its data.
+    pub fn has_last_copy(&self, standby: &Standby, node: NodeId) -> bool {
+        standby.live_copies().any(|copy| copy.holder == node && copy.report.as_of.is_set())
+            && self.available_source(standby).is_err()
+            && !self.has_copy_elsewhere(standby, node)
+    }
+
     /// Returns the availability of `node` for `task`. A drain moves volumes that have a standby, and only that move
     /// stops their tasks. The node stays active for them until it has succeeded.
     pub fn availability_for(&self, task: &Task, node: &Node) -> Availability {

@@ -324,3 +324,33 @@ fn images_of_a_holder_stay_needed_while_the_source_is_lost() {
     assert!(!images.is_empty());
     assert!(images.iter().all(|image| assigned.images.contains_key(image)));
 }
+
+fn removal(number: u128, volumes: NodeVolumes) -> [Command; 1] {
+    [Command::RemoveNode { node: node(number), force: true, volumes }]
+}
+
+#[test]
+fn holder_of_the_last_copy_is_protected_even_after_it_has_left() {
+    let mut world = swarm();
+    world.update("db", |spec| protect(spec, Failover::Manual));
+    world.finish();
+    transfer(&mut world, 9);
+    assert!(!world.state.has_last_copy(standby(&world), node(9)));
+
+    set_state(&mut world, 1, NodeState::Down);
+    assert!(matches!(world.try_apply(removal(9, NodeVolumes::Protect)), Err(ApplyError::NodeHasLastCopy { .. })));
+
+    run(&mut world, Command::NodeLeft { node: node(9) });
+    assert!(standby(&world).waiting.contains("with its copy"), "{}", standby(&world).waiting);
+    assert!(matches!(world.try_apply(removal(9, NodeVolumes::Protect)), Err(ApplyError::NodeHasLastCopy { .. })));
+    world.apply(removal(9, NodeVolumes::Keep));
+}
+
+#[test]
+fn removal_of_a_dead_source_advises_a_promotion() {
+    let mut world = protected(Failover::Manual);
+    set_state(&mut world, 1, NodeState::Down);
+
+    let error = world.try_apply(removal(1, NodeVolumes::Protect)).unwrap_err().to_string();
+    assert!(error.contains("promote VOLUME` for those with a standby copy: data, wal."), "{error}");
+}

@@ -252,6 +252,19 @@ pub enum ApplyError {
         volumes.join(", ")
     )]
     NodeHasVolumes { node: String, volumes: Vec<String> },
+    /// Like [`Self::NodeHasVolumes`], but a standby copy can replace the volumes in `copied`.
+    #[error(
+        "node {node} holds the data of these volumes: {}. First run `orca volume promote VOLUME` for those with a standby copy: {}. Or add --keep-volumes to make their services wait, or --accept-data-loss to start them without that data and without the standby copy",
+        volumes.join(", "),
+        copied.join(", ")
+    )]
+    NodeHasCopiedVolumes { node: String, volumes: Vec<String>, copied: Vec<String> },
+    /// The node has the only standby copy of volumes whose source is lost.
+    #[error(
+        "node {node} holds the last copy of these volumes, whose own node is lost: {}. Bring that node back, or run `orca volume promote VOLUME`. If {node} has left the cluster, recover the data from its volume VOLUME-aside-ID. Add --keep-volumes to remove it anyway, after which the copy cannot be promoted",
+        volumes.join(", ")
+    )]
+    NodeHasLastCopy { node: String, volumes: Vec<String> },
     /// A task that may be running uses the volume.
     #[error("volume {volume} is in use by task {task}: scale its service to 0 or drain its node first")]
     VolumeInUse { volume: String, task: String },

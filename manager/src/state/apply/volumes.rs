@@ -318,6 +318,18 @@ impl Draft<'_> {
         names.filter(|name| node.description.volumes.contains(name)).collect()
     }
 
+    /// Returns the error for the removal of a node whose `volumes` are in use.
+    fn removal_error(&self, id: NodeId, node: String, volumes: Vec<String>) -> ApplyError {
+        let mut copied = volumes.clone();
+        copied.retain(|name| self.state.standby_of(name, id).is_some_and(|it| self.state.has_copy_elsewhere(it, id)));
+
+        if copied.is_empty() {
+            ApplyError::NodeHasVolumes { node, volumes }
+        } else {
+            ApplyError::NodeHasCopiedVolumes { node, volumes, copied }
+        }
+    }
+
     /// Removes a node at a user's request, and applies `policy` to the records of its volumes.
     pub(super) fn remove_node_and_volumes(
         &mut self,
@@ -328,6 +340,9 @@ impl Draft<'_> {
         let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
         let singleton = self.state.leased_tasks_on(id).next().map(|task| task.name.clone());
         let of_global = self.state.nodes.get(&id).map(|node| self.global_data(node)).unwrap_or_default();
+        let last = self.state.standbys.values().filter(|standby| self.state.has_last_copy(standby, id));
+        let last = Vec::from_iter(last.flat_map(|standby| standby.volumes.keys().cloned()));
+
         self.vacate_places(id);
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
@@ -336,7 +351,8 @@ impl Draft<'_> {
         let used = Vec::from_iter(BTreeSet::from_iter(used.map(|volume| volume.name.clone()).chain(of_global)));
 
         match policy {
-            NodeVolumes::Protect if !used.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes: used }),
+            NodeVolumes::Protect if !last.is_empty() => Err(ApplyError::NodeHasLastCopy { node, volumes: last }),
+            NodeVolumes::Protect if !used.is_empty() => Err(self.removal_error(id, node, used)),
             NodeVolumes::Protect | NodeVolumes::Keep => {
                 // The machine may already have joined again.
                 self.state.volumes.clone().on(id).for_each(|volume| self.follow_data(volume));
