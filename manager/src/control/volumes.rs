@@ -134,11 +134,13 @@ pub fn requested_promotion(
 /// States the loss window of a copy from the time `as_of`. Returns `None` if the source is available.
 fn describe_loss(state: &State, standby: &Standby, as_of: Timestamp) -> Option<String> {
     let cause = state.available_source(standby).err()?;
-    let lost_at = if standby.lost_at.is_set() { standby.lost_at } else { now() };
+    let is_unfenced = state.is_unfenced(standby);
+    let lost_at = if standby.lost_at.is_set() && !is_unfenced { standby.lost_at } else { now() };
+    let end = if is_unfenced { "so far, because no lease stops its tasks" } else { "before the managers noticed" };
     let seconds = lost_at.unix_seconds().saturating_sub(as_of.unix_seconds()).max(0) + 1;
 
     Some(format!(
-        "node {} {cause}, so the writes to {} since {} will be lost (up to {} before the managers noticed)",
+        "node {} {cause}, so the writes to {} since {} will be lost (up to {} {end})",
         state.source_name(standby),
         standby.names(),
         model::rfc3339::format_utc(as_of.unix_seconds(), 0),

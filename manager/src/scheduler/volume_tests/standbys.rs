@@ -354,3 +354,21 @@ fn removal_of_a_dead_source_advises_a_promotion() {
     let error = world.try_apply(removal(1, NodeVolumes::Protect)).unwrap_err().to_string();
     assert!(error.contains("promote VOLUME` for those with a standby copy: data, wal."), "{error}");
 }
+
+#[test]
+fn loss_window_runs_until_the_promotion_only_without_a_lease() {
+    for failover in [Failover::Manual, Failover::Auto] {
+        let mut world = protected(failover);
+        set_state(&mut world, 1, NodeState::Down);
+        let noticed = standby(&world).lost_at;
+        world.now = world.now.plus(Duration::from_secs(40));
+        if failover == Failover::Manual {
+            let confirmed = promote(&mut world, true);
+            run(&mut world, confirmed);
+        }
+        activate(&mut world, MoveOutcome::Done);
+
+        let last = standby(&world).last_failover.as_ref().unwrap();
+        assert_eq!(last.lost_at, if failover == Failover::Manual { last.at } else { noticed });
+    }
+}
