@@ -59,9 +59,9 @@ fn is_part_of_node_alert(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
     match finding.target {
         Target::Quorum => true,
         Target::Storage(name) => snapshot.backup_targets.get(name).and_then(|it| it.node).is_some_and(is_on_lost),
-        Target::Standby(standby) => {
-            is_on_lost(standby.source) || standby.waiting.is_empty() && standby.holder().is_some_and(is_on_lost)
-        }
+        // An operator who reads that a node is down expects an automatic failover to happen.
+        Target::Standby(it) if !it.waiting.is_empty() => !it.settings.is_automatic && is_on_lost(it.source),
+        Target::Standby(it) => is_on_lost(it.source) || it.holder().is_some_and(is_on_lost),
         Target::Repository(it) => {
             it.owner != BackupOwner::Cluster
                 && is_on_lost(it.node)

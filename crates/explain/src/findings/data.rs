@@ -148,7 +148,7 @@ fn failover(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
         severity: Warning,
         target: Target::Failover(standby),
         title: format!("Volume {} failed over to {}", standby.names(), last.to),
-        notes: vec![format!("It lacks the writes between {} and {} ({seconds} s).", utc(last.as_of), utc(end))],
+        notes: vec![format!("The volume lacks the writes between {} and {} ({seconds} s).", utc(last.as_of), utc(end))],
     })
 }
 
@@ -273,6 +273,19 @@ mod tests {
     }
 
     #[test]
+    fn automatic_failover_that_waits_has_its_own_alert_with_the_reason() {
+        let mut waiting = Standby { waiting: "the standby node lacks an image".into(), ..copied() };
+        waiting.settings.is_automatic = true;
+        let mut snapshot = cluster(0, None);
+        snapshot.state.put_standby(waiting);
+        snapshot.state.put_node(Node { state: NodeState::Down, ..node(1, "n1") });
+
+        let alert = alerts::find(&snapshot).into_iter().find(|it| it.kind == AlertKind::Standby).unwrap();
+        assert_eq!(alert.title, "The failover of volume v1 is waiting");
+        assert!(alert.is_critical && alert.text.contains("lacks an image"), "{}", alert.text);
+    }
+
+    #[test]
     fn failover_is_reported_for_a_day_with_its_loss() {
         let at = START.plus(Duration::from_secs(40));
         let last = FailoverRecord {
@@ -286,7 +299,7 @@ mod tests {
         };
         let moved = Standby { last_failover: Some(last), ..copied() };
 
-        assert!(failover(&moved, at).unwrap().notes[0].ends_with("(40 s)."));
+        assert!(failover(&moved, at).unwrap().explain(&cluster(0, None)).lines[0].ends_with("(40 s)."));
         assert!(failover(&moved, at.plus(FAILOVER_WARNING)).is_none());
     }
 

@@ -100,7 +100,7 @@ impl Finding<'_> {
         (self.severity, order, name)
     }
 
-    /// Returns what `orca why` says about the target, followed by the notes.
+    /// Returns what `orca why` says about the target, followed by the notes. A failover opens with its lost writes.
     pub fn explain(&self, snapshot: &Snapshot) -> Explanation {
         let mut explainer = Explainer::new(snapshot, snapshot.now);
         explainer.limit = ITEMS_MAX;
@@ -110,7 +110,8 @@ impl Finding<'_> {
             Target::Quorum | Target::RootCa | Target::Certificate(_) => Explanation::default(),
             Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => Explanation::default(),
             Target::Repository(repository) => of_lines(explainer.repository(repository)),
-            Target::Standby(standby) | Target::Failover(standby) => of_lines(explainer.standby(standby)),
+            Target::Standby(standby) => of_lines(explainer.standby(standby)),
+            Target::Failover(standby) => return of_lines([self.notes.clone(), explainer.standby(standby)].concat()),
             Target::Node(node) => explainer.node(node),
             Target::Service(service) => explainer.service(service, &evidence(snapshot, service)),
         };
