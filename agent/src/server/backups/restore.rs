@@ -18,7 +18,7 @@ use crate::offload::{block_on, blocking};
 use crate::server::volume_backup::{Replacement, announce_replacement};
 use crate::{Error, ErrorCategory};
 
-/// The time between two checks of the free space. A backup's size is no guide, because it includes holes.
+/// The time between two checks of the free space. A backup's size includes holes, so it predicts little.
 const SPACE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Creates the volumes, or replaces their files.

@@ -144,7 +144,7 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     }
 
     eprintln!("\nTo recover from the loss of your servers, keep these somewhere else:");
-    eprintln!("  - the password, without which nobody can read the backups");
+    eprintln!("  - the password, which is required to read the backups");
     if is_directory(&args.url) {
         eprintln!("  - the directory {}, or an up-to-date copy of it", args.url);
     } else {

@@ -113,7 +113,7 @@ fn auth_name(route: &RouteSpec) -> Option<&str> {
     route.options.forward_auth.as_ref().map(|auth| auth.service.as_str())
 }
 
-/// Returns whether the authentication service `name` has its own routes, and a ready task that is no candidate.
+/// Returns whether the authentication service `name` has its own routes, and a ready task of its serving spec.
 fn auth_works(state: &State, user: &Service, name: &str) -> bool {
     state.auth_service(user, name).filter(|auth| !auth.awaits_traffic()).is_some_and(|auth| {
         let version = auth.serving_version();
