@@ -1,11 +1,11 @@
 //! Warns about what a change of services means for their data (ADR 80) and their release (ADR 83). Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
 use model::{Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, UpdateOrder, has_shared_label};
 
-use crate::state::State;
+use crate::state::{State, loses_protection, matching_names};
 
 /// Returns the warnings for the services that were created or changed between two states.
 pub fn between(before: &State, after: &State) -> Vec<String> {
@@ -13,6 +13,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     for change in before.services.diff(&after.services) {
         match change {
             DiffItem::Add(_, new) => {
+                warnings.extend(overridden_wildcard(after, new));
                 warnings.extend(overlap(&new.spec));
                 warnings.extend(failover_lease(after, new));
                 warnings.extend(stale_standbys(&new.spec));
@@ -30,6 +31,9 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                 warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(scale_down(before, old, new));
                 warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
+                if old.spec.routes != new.spec.routes {
+                    warnings.extend(overridden_wildcard(after, new));
+                }
                 warnings.extend(missing_auth_service(after, old, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
@@ -43,6 +47,38 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
+}
+
+/// Warns if an exact host gets the requests for a protected path of a wildcard, and `service` has either route.
+fn overridden_wildcard(state: &State, service: &Service) -> Option<String> {
+    if service.spec.routes.is_empty() {
+        return None;
+    }
+
+    // A deployer must not learn the routes of other stacks.
+    let is_visible =
+        |it: &&Service| service.confined_to().is_none() || it.spec.owning_stack() == service.spec.owning_stack();
+    let visible = state.routed_services().filter(|it| !it.removing && !it.retiring).filter(is_visible);
+    let routes =
+        BTreeMap::from_iter(visible.flat_map(|it| it.spec.routes.iter().map(move |own| (own.name(), (it.id, own)))));
+    let hosts = BTreeSet::from_iter(routes.values().map(|(_, it)| it.host.as_str()));
+
+    routes.iter().filter(|(_, (_, it))| it.is_protected()).find_map(|(wildcard, (owner, protected))| {
+        let parent = protected.host.strip_prefix("*.")?;
+        let mut covered = hosts.iter().filter(|host| host.split_once('.').is_some_and(|(_, rest)| rest == parent));
+        covered.find_map(|host| {
+            let name = format!("{host}{}", protected.path);
+            let (other, exact) = matching_names(&name).iter().find_map(|it| routes.get(it).copied())?;
+            let is_exposed = exact.path != protected.path && loses_protection(protected, exact);
+
+            (is_exposed && [*owner, other].contains(&service.id)).then(|| {
+                format!(
+                    "the access rules of route {wildcard} do not apply to {name}, because an exact host takes \
+                     precedence; add a route for {name} with the rules that it needs"
+                )
+            })
+        })
+    })
 }
 
 /// Warns if an update or a rollback names an authentication service that a protected route cannot switch to.

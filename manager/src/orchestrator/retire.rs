@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use model::{Service, Task, TaskState, Timestamp};
+use model::{RevisionOutcome, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{is_available, remove};
 use super::{Plan, dependencies, reaper};
 use crate::scheduler;
-use crate::state::{Command, State};
+use crate::state::{Command, State, loses_protection, matching_names};
 
 /// Gives a service its incoming traffic once it works, or removes a retiring one once the release has succeeded.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) {
@@ -32,10 +32,41 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
         let is_unserved = !state.services_of_stack(&member.stack).any(is_holder);
         let is_steady =
             |task: &Task| is_unserved || plan.has_elapsed(task.meta.updated_at, service.active_config().monitor, now);
-        if !members.any(Service::delays_handover) && works(state, service, is_steady) {
+        if !members.any(Service::delays_handover)
+            && !would_open_route(state, service, &member.stack)
+            && works(state, service, is_steady)
+        {
             plan.commands.push(Command::TakeOverTraffic { service: service.id, expected_version });
         }
     }
+}
+
+/// Returns whether the handover would end the maintenance of a route, or protection that a rolled back service still
+/// needs because `service` may forward to it (ADR 111).
+fn would_open_route(state: &State, service: &Service, stack: &str) -> bool {
+    let members = state.services_of_stack(stack).filter(|it| !it.removing);
+    let served = BTreeMap::from_iter(members.flat_map(|it| it.active_routes().map(move |own| (own.name(), (it, own)))));
+    // A service without routes inherits the maintenance.
+    let stays_open = service.maintenance.is_none() && service.is_routed();
+
+    service.incoming.routes.iter().any(|route| {
+        let found = matching_names(&route.name()).iter().find_map(|it| served.get(it).copied());
+        let Some((holder, held)) = found.filter(|(it, _)| it.id != service.id) else { return false };
+        let is_given_up = holder.retiring || holder.outgoing.routes.contains(held);
+
+        stays_open && is_given_up && holder.maintenance.is_some()
+            || loses_protection(held, route) && has_failed_release(state, holder, stack)
+    })
+}
+
+/// Returns whether the service's update was rolled back, and no later release has declared or pruned what it runs.
+fn has_failed_release(state: &State, service: &Service, stack: &str) -> bool {
+    let current = state.releases.get(stack).and_then(|releases| releases.back());
+    let mut declared = current.into_iter().flat_map(|it| &it.services).filter(|it| it.name == service.spec.name);
+
+    !service.retiring
+        && service.previous.as_ref().is_some_and(|it| it.outcome == RevisionOutcome::Rejected)
+        && !declared.any(|it| service.spec.has_same_settings(&ServiceSpec { mode: service.spec.mode, ..it.clone() }))
 }
 
 /// Returns whether a task of the service could start now, but for its predecessor.

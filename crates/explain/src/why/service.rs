@@ -86,6 +86,11 @@ impl Explainer<'_> {
 
         if let Some(traffic) = describe_traffic(&service.incoming).filter(|_| service.awaits_traffic()) {
             lines.push(format!("The service gets {traffic} once it works, and the current holder has been updated."));
+            if !service.incoming.routes.is_empty() {
+                lines.push(
+                    "A route also waits if it would leave maintenance, or lose protection after a rollback.".into(),
+                );
+            }
         }
         if let Some(traffic) = describe_traffic(&service.outgoing) {
             lines.push(format!("The service keeps {traffic} until a successor works."));

@@ -501,6 +501,70 @@ fn maintenance_does_not_spread_to_a_service_with_other_routes() {
 
     deploy(&mut world, [with("web", &["a.test", "b.test"])]);
     assert!(world.service("web").maintenance.is_none());
+    assert_eq!(traffic(&world, "api"), ["b.test"]);
+
+    let services = vec![world.service("api").id];
+    world.apply([Command::SetMaintenance { services, maintenance: None }]);
+    world.finish();
+    assert_eq!(traffic(&world, "web"), ["a.test", "b.test"]);
+}
+
+#[test]
+fn rollback_of_a_host_rename_closes_only_paths_that_were_protected() {
+    let admin = |name| protect(with("admin", &[]), name);
+    for (name, expected) in [("a.test/admin", Some("0.0.0.0/32")), ("c.test/admin", None)] {
+        let mut world = TestCluster::new(1);
+        let first = [with("web", &["a.test"]), admin(name)];
+        deploy(&mut world, first.clone());
+        deploy(&mut world, [with("web", &["b.test"]), admin("b.test/admin")]);
+
+        let service = world.service("web").id;
+        let expected_version = world.service("web").meta.version;
+        world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+        world.finish();
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), expected);
+
+        deploy(&mut world, first);
+        assert_eq!(allowed(&world, name).as_deref(), Some("10.0.0.0/8"));
+        assert!(world.service("web").closed_routes.is_empty());
+    }
+}
+
+#[test]
+fn route_of_a_rolled_back_service_stays_protected_until_a_release_succeeds() {
+    for force_update in [0, 7] {
+        let mut world = running(1, protect(with("web", &[]), "a.test/admin"));
+        let next = with("next", &["a.test/admin"]);
+        deploy(&mut world, [unplaceable(with("web", &[])), next.clone()]);
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("10.0.0.0/8"));
+
+        deploy(&mut world, [ServiceSpec { force_update, ..with("web", &[]) }, next]);
+        assert_eq!(traffic(&world, "next"), ["a.test/admin"]);
+    }
+}
+
+#[test]
+fn rule_that_is_added_during_a_rename_moves_with_the_route() {
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up_with(stack([with("next", &["a.test"])]), |apply| apply.remove_orphans = true).unwrap();
+    world.update("web", |spec| spec.routes[0].allow.push("10.0.0.0/8".parse().unwrap()));
+    world.converge();
+    world.finish();
+
+    assert_eq!(traffic(&world, "next"), ["a.test"]);
+    assert_eq!(allowed(&world, "a.test").as_deref(), Some("10.0.0.0/8"));
+}
+
+#[test]
+fn exact_host_that_overrides_a_protected_wildcard_path_warns() {
+    for (name, expected) in [("a.x.test", true), ("a.x.test/api", false), ("a.y.test", false)] {
+        let admin = protect(with("admin", &[]), "*.x.test/admin");
+        let mut world = running(1, admin.clone());
+        let before = world.state.clone();
+        world.up(stack([admin, with("web", &[name])])).unwrap();
+
+        assert_eq!(crate::warnings::between(&before, &world.state).concat().contains("exact host"), expected);
+    }
 }
 
 #[test]

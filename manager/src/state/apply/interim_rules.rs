@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{HeldRoute, RouteSpec, Service, ServiceId};
 
-use super::Draft;
 use super::protection::{loses_protection, matching_names};
+use super::{ApplyError, Draft};
 use crate::state::State;
 
 impl Draft<'_> {
@@ -36,6 +36,32 @@ impl Draft<'_> {
             held.insert(name, record);
         }
         self.amend_service(id, |it| it.held_routes = held);
+    }
+
+    /// Copies the access rules that a retiring service has just gained to the routes that wait for its requests.
+    pub(super) fn carry_added_rules(&mut self, before: &State, id: ServiceId) -> Result<(), ApplyError> {
+        let after = self.state.clone();
+        let Some(was) = before.services.get(&id).filter(|it| it.retiring) else { return Ok(()) };
+        let Some(holder) = after.services.get(&id) else { return Ok(()) };
+
+        for heir in members(&after, holder).into_iter().filter(|it| it.id != id && it.awaits_traffic()) {
+            let mut changed = heir.clone();
+            // An earlier revision's route waits only while it equals the incoming one.
+            let previous = changed.previous.iter_mut().flat_map(|it| &mut it.spec.routes);
+            let copies = changed.spec.routes.iter_mut().chain(&mut changed.incoming.routes).chain(previous);
+            for route in copies.filter(|it| heir.incoming.routes.contains(it)) {
+                if let Some(added) = added_rules(was, holder, &route.name()) {
+                    inherit(route, &added);
+                }
+            }
+
+            if changed != *heir {
+                changed.spec.drop_stale_route_labels();
+                self.check_service(&changed.spec)?;
+                self.put_service(changed);
+            }
+        }
+        Ok(())
     }
 
     /// Computes [`Service::interim_routes`].
@@ -83,6 +109,28 @@ pub(super) fn inherits_protection(service: &Service) -> bool {
         held.and_then(|it| it.destination.as_ref()).is_some_and(|it| loses_protection(it, route))
     };
     service.has_candidate() && service.outgoing.routes.iter().any(gains)
+}
+
+/// Returns the service's route for the requests of `name`, with only the access rules that have changed.
+fn added_rules(was: &Service, service: &Service, name: &str) -> Option<RouteSpec> {
+    let names = matching_names(name);
+    let route_of =
+        |it: &Service| names.iter().find_map(|name| it.spec.routes.iter().find(|own| own.name() == *name)).cloned();
+    let mut added = route_of(service)?;
+
+    if let Some(old) = route_of(was) {
+        if added.allow == old.allow {
+            added.allow.clear();
+        }
+        if added.basic_auth == old.basic_auth {
+            added.basic_auth = None;
+        }
+        if added.options.forward_auth == old.options.forward_auth {
+            added.options.forward_auth = None;
+            added.options.forward_auth_headers.clear();
+        }
+    }
+    Some(added)
 }
 
 /// Returns `service` and the rest of its stack, as they are in `state`.

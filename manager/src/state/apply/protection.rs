@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{RouteSpec, Service, ServiceId, ServiceSpec};
+use model::{RouteSpec, Service, ServiceId, ServiceSpec, UpdateState};
 use prost::Message;
 
 use super::Draft;
@@ -66,7 +66,11 @@ impl Draft<'_> {
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
             self.record_vacant_routes(&old, &new);
-            self.close_routes(before, &old, &new, &claims(&after));
+            let claimed = claims(&after);
+            self.close_routes(before, &old, &new, &claimed);
+            for (was, service) in rerouted.iter().filter_map(|id| before.services.get(id).zip(after.services.get(id))) {
+                self.close_restored_routes(was, service, &new, &claimed);
+            }
             for service in after.routed_services().filter(|it| it.has_candidate()) {
                 self.close_old_hosts(service, &new);
             }
@@ -190,6 +194,27 @@ impl Draft<'_> {
         for (id, names) in closed {
             self.amend_service(id, |it| it.closed_routes = names);
         }
+    }
+
+    /// Closes the paths that other services used to protect under the routes that a rollback restores.
+    fn close_restored_routes(&mut self, was: &Service, service: &Service, new: &Table<'_>, claimed: &Table<'_>) {
+        if service.update.as_ref().is_none_or(|it| it.state != UpdateState::RollbackStarted) {
+            return;
+        }
+
+        let is_restored = |route: &RouteSpec| !all_routes(was).any(|it| it.has_same_name(route));
+        let is_exposed = |route: &&RouteSpec| {
+            let found = matching_names(&route.name()).iter().find_map(|it| claimed.get(it));
+            let own = found.filter(|(heir, wider)| heir.id == service.id && !wider.has_same_name(route));
+            own.is_some_and(|(_, wider)| loses_protection(route, wider) && is_restored(wider))
+        };
+        let exposed = former_sibling_routes(&self.state, service).into_iter().filter(is_exposed);
+        let names = BTreeSet::from_iter(exposed.map(RouteSpec::name).filter(|name| !new.contains_key(name)));
+
+        self.amend_service(service.id, |it| {
+            let room = KEPT_MAX.saturating_sub(it.closed_routes.len());
+            it.closed_routes.extend(names.into_iter().take(room).map(|name| (name, NEVER)));
+        });
     }
 
     /// Closes the paths that a candidate protects on the hosts that it drops, because those also reach its tasks.
@@ -330,6 +355,32 @@ impl Draft<'_> {
     }
 }
 
+/// Returns the routes that the rest of the stack may have had while the service last ran its current spec.
+fn former_sibling_routes<'a>(state: &'a State, service: &Service) -> Vec<&'a RouteSpec> {
+    let spec = &service.spec;
+    let Some(stack) = spec.owning_stack() else { return Vec::new() };
+    let is_same = |it: &ServiceSpec| it.name == spec.name && it.container == spec.container && it.routes == spec.routes;
+    let releases = || state.releases.get(stack).into_iter().flatten();
+    let is_released = releases().any(|it| it.services.iter().any(is_same));
+
+    let mut routes = Vec::new();
+    let mut unrelated = BTreeSet::new();
+    for release in releases() {
+        let others = release.services.iter().filter(|it| it.name != spec.name).flat_map(|it| &it.routes);
+        if !is_released || release.services.iter().any(is_same) {
+            routes.extend(others);
+        } else {
+            unrelated.extend(others.map(RouteSpec::name));
+        }
+    }
+
+    // Docker's CLI and `service update` record no releases.
+    let siblings = state.services_of_stack(stack).filter(|it| it.id != service.id);
+    let previous = siblings.filter_map(|it| it.previous.as_deref()).flat_map(|it| &it.spec.routes);
+    routes.extend(previous.filter(|it| !unrelated.contains(&it.name())));
+    routes
+}
+
 /// Returns whether the service has a candidate with protection that the routes of its serving revision lack.
 fn adds_protection(service: &Service) -> bool {
     let Some(serving) = service.serving().filter(|it| !it.spec.routes.is_empty()) else { return false };
@@ -379,7 +430,7 @@ fn claims(state: &State) -> Table<'_> {
 }
 
 /// Returns the names of the routes that could serve the requests of `name`, in the order that the proxy prefers.
-pub(super) fn matching_names(name: &str) -> Vec<String> {
+pub(crate) fn matching_names(name: &str) -> Vec<String> {
     let host = name.split('/').next().unwrap_or(name);
     let wildcard = name.split_once('.').filter(|_| host.contains('.')).map(|(_, rest)| format!("*.{rest}"));
     let parent = |name: &String| name.rsplit_once('/').map(|(parent, _)| parent.to_owned());
@@ -387,7 +438,7 @@ pub(super) fn matching_names(name: &str) -> Vec<String> {
     [Some(name.to_owned()), wildcard].into_iter().flat_map(|first| std::iter::successors(first, parent)).collect()
 }
 
-pub(super) fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
+pub(crate) fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
     !route.allow.is_empty() && route.allow != wider.allow
         || route.basic_auth.is_some() && route.basic_auth != wider.basic_auth
         || route.options.forward_auth.is_some() && route.options.forward_auth != wider.options.forward_auth

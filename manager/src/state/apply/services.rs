@@ -47,9 +47,11 @@ impl Draft<'_> {
         let member = service.spec.stack.clone().filter(|_| moves_traffic);
         let name = service.spec.name.clone();
 
+        let id = service.id;
         self.put_service(service);
         if let Some(member) = member {
             self.plan_handover(&before, &member.stack, Unclaimed::Drop);
+            self.carry_added_rules(&before, id)?;
         }
         self.check_size_of_routes()?;
         self.check_conflicts(&name)
