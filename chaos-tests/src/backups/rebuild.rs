@@ -70,6 +70,7 @@ impl Simulation {
         self.node = NodeId::from_random(5);
         let plan = Rebuild {
             source: ClusterId::from_random(1),
+            history: String::new(),
             saved_at: self.now,
             target: "offsite".into(),
             places: Vec::new(),

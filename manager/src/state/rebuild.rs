@@ -16,14 +16,14 @@ use super::State;
 const NAMES_MAX: usize = 100;
 /// The number of notes from which incomplete restores share one.
 const NOTES_MAX: usize = 200;
-/// The start of the note that names the history which the operator has chosen.
-const HISTORY_NOTE: &str = "The backup is from the history";
 
 /// The origin of a rebuilt cluster, and its plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rebuild {
     /// The cluster that made the backup.
     pub source: ClusterId,
+    /// The name of the source's repository that had the backup, as `--cluster` takes it: `SOURCE-SUFFIX`.
+    pub history: String,
     pub saved_at: Timestamp,
     /// The name of the target that had the backup.
     pub target: String,
@@ -40,15 +40,9 @@ pub struct Rebuild {
 }
 
 impl Rebuild {
-    /// Returns the note that records the choice of one of the source's histories.
-    pub fn history_note(history: &str) -> String {
-        format!("{HISTORY_NOTE} {history}.")
-    }
-
     /// Returns whether the source's ID, or the name of its chosen history, starts with `prefix`.
     pub fn is_from(&self, prefix: &str) -> bool {
-        let start = format!("{HISTORY_NOTE} {prefix}");
-        self.source.to_string().starts_with(prefix) || self.notes.iter().any(|note| note.starts_with(&start))
+        self.history.starts_with(prefix)
     }
 
     /// Adds a note that ends with a list of `names`, unless there are none.

@@ -35,6 +35,7 @@ pub struct SavedCluster {
     /// What the operator should know. It becomes part of the new state.
     pub notes: Vec<String>,
     metadata: BackupMetadata,
+    history: String,
     target: String,
     reader: Reader,
 }
@@ -65,9 +66,6 @@ impl SavedCluster {
             about(format!("its backup of {at} is unreadable: {error}; try again, or choose an earlier one with --at"))
         })?;
 
-        if request.cluster.contains('-') {
-            saved.notes.push(Rebuild::history_note(&found.history()));
-        }
         if let Some(stored) = saved.state.backups.targets.get_mut(&saved.target).map(Arc::make_mut) {
             stored.url.clone_from(&request.url);
             stored.s3 = access;
@@ -98,7 +96,7 @@ impl SavedCluster {
         // This password needs no slow key derivation.
         reader.password = stored.password_of(&found.path);
         let contents = ClusterContents::decode(reader.read(CONTENTS_FILE).await?.as_slice()).map_err(damaged)?;
-        Ok(Self { state, contents, notes: Vec::new(), metadata, target, reader })
+        Ok(Self { state, contents, notes: Vec::new(), metadata, history: found.history(), target, reader })
     }
 
     /// Updates the records of the target `name`. Since the state was saved, backups may have been made or pruned.
@@ -158,6 +156,7 @@ impl SavedCluster {
 
         let mut plan = Rebuild {
             source: self.metadata.cluster,
+            history: self.history.clone(),
             saved_at: self.metadata.created_at,
             target: self.target.clone(),
             places: Vec::new(),

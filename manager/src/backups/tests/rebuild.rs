@@ -31,6 +31,7 @@ fn back_up_all(world: &mut TestCluster) {
 fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
     let plan = Rebuild {
         source: ClusterId::from_random(1),
+        history: String::new(),
         saved_at: world.now,
         target: "offsite".into(),
         places: Vec::new(),
@@ -370,7 +371,7 @@ fn repeated_rebuild_must_name_the_same_history() {
     lose_all_nodes(&mut world, 0);
     let rebuild = Arc::make_mut(world.state.backups.rebuild.as_mut().unwrap());
     let names = ["", "-aa", "-bb"].map(|suffix| format!("{}{suffix}", rebuild.source));
-    rebuild.notes.push(Rebuild::history_note(&names[1]));
+    rebuild.history.clone_from(&names[1]);
 
     assert_eq!(names.map(|name| rebuild.is_from(&name)), [true, true, false]);
 }

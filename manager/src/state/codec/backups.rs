@@ -74,7 +74,8 @@ impl TryFrom<wire::BackupChange> for BackupChange {
 }
 
 impl From<Rebuild> for wire::Rebuild {
-    fn from(Rebuild { source, saved_at, target, places, volumes, hostnames, awaited_nodes, notes }: Rebuild) -> Self {
+    fn from(rebuild: Rebuild) -> Self {
+        let Rebuild { source, history, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } = rebuild;
         let places = places.into_iter().map(|Place { node, successor }| wire::Place {
             node: Some(node.into()),
             successor: successor.map(|id| id.to_string()),
@@ -88,6 +89,7 @@ impl From<Rebuild> for wire::Rebuild {
 
         Self {
             source: source.to_string(),
+            history,
             saved_at: saved_at.0,
             target,
             places: places.collect(),
@@ -103,9 +105,11 @@ impl TryFrom<wire::Rebuild> for Rebuild {
     type Error = CodecError;
 
     fn try_from(rebuild: wire::Rebuild) -> Result<Self, CodecError> {
-        let wire::Rebuild { source, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } = rebuild;
+        let wire::Rebuild { source, history, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } =
+            rebuild;
         let mut rebuild = Self {
             source: parse(source)?,
+            history,
             saved_at: model::Timestamp(saved_at),
             target,
             places: Vec::new(),
