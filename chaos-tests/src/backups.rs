@@ -100,6 +100,7 @@ impl Simulation {
             s3: Default::default(),
             password: Password(String::new()),
             seed: Password(String::new()),
+            adopted: Default::default(),
             version: 0,
         };
 

@@ -209,6 +209,29 @@ fn faults_of_the_target_are_reported_and_damage_no_volume() {
 }
 
 #[test]
+fn new_target_finds_the_backups_in_its_location() {
+    let node = Node::start().with_busybox();
+    let password = create_target(&node);
+    ok(&node, "run --rm -v data:/d busybox touch /d/f");
+    let id = ok(&node, "backup create data");
+    ok(&node, "backup target rm --force disk");
+    ok(&node, "volume rm data");
+
+    // A damaged history does not hide the others.
+    let disk = node.files().join("disk");
+    fs::create_dir(disk.join("clusters/0-0")).unwrap();
+    fs::write(disk.join("clusters/0-0/config"), "corrupt").unwrap();
+
+    let reinstalled = Node::start();
+    for node in [&node, &reinstalled] {
+        ok(node, &format!("backup target create --password-file {} again {}", password.display(), disk.display()));
+        assert_eq!(ok(node, "backup ls -q data"), id);
+        ok(node, "backup restore --node self data");
+        assert!(in_volume(node, "data", "f").exists());
+    }
+}
+
+#[test]
 fn repository_is_repaired_or_replaced_without_a_person() {
     let node = Node::start().with_busybox();
     let password = create_target(&node);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::backup::{
-    CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, ListTargetsRequest, Progress,
-    RemoveBackupRequest, RemoveTargetRequest, RestoreBackupRequest, Selector, UpdateTargetRequest,
+    CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, CreateTargetResponse, ListTargetsRequest,
+    Progress, RemoveBackupRequest, RemoveTargetRequest, RestoreBackupRequest, Selector, UpdateTargetRequest,
 };
 use api::client::{Connection, status_message};
 use model::{BackupRepository, BackupTarget};
@@ -53,9 +53,12 @@ impl Operation {
     }
 }
 
-/// Tests and stores a target. Returns its password, if the leader has generated it.
-pub async fn create_target(client: &mut Connection, request: CreateTargetRequest) -> Result<Option<String>, Status> {
-    Ok(client.backups.create_target(request).await?.into_inner().generated_password)
+/// Tests and stores a target. The response has its password, if the leader has generated it.
+pub async fn create_target(
+    client: &mut Connection,
+    request: CreateTargetRequest,
+) -> Result<CreateTargetResponse, Status> {
+    Ok(client.backups.create_target(request).await?.into_inner())
 }
 
 /// Changes the settings of a target that `request` has.

@@ -127,6 +127,15 @@ impl BackupRepository {
         self.due_at.is_set() && now.since(self.due_at) > Self::OVERDUE_AFTER
     }
 
+    /// Turns a record from a saved state into one that is kept only to restore from it.
+    pub fn inherit(&mut self) {
+        self.services.clear();
+        self.failures.clear();
+        self.due_at = Timestamp::NEVER;
+        self.upkeep.is_inherited = true;
+        self.upkeep.prune_at = Timestamp::NEVER;
+    }
+
     /// Names the copy for users: its slot, or its node's hostname.
     pub fn copy_name(&self) -> String {
         match &self.owner {
@@ -171,7 +180,7 @@ pub struct RepositoryUpkeep {
     pub volume_id: Option<VolumeId>,
     /// The volume's labels at the last backup.
     pub labels: BTreeMap<String, String>,
-    /// Whether it belongs to the cluster from which this one was rebuilt. It then gets no further backups.
+    /// Whether a rebuild or a new target took it from a saved state. It then gets no further backups.
     pub is_inherited: bool,
     /// For the repository of the cluster, the state version of the last backup.
     pub saved_version: u64,

@@ -50,6 +50,11 @@ impl Guard {
     }
 
     async fn check_change(&self, name: &str) -> Result<(), Error> {
+        // This also holds if the target and its records are removed during the operation.
+        if self.target.adopted.keys().any(|path| name.starts_with(path.as_str())) {
+            return Err(denied("backups that were made before the target was created are read-only"));
+        }
+
         let state = self.session.state();
         if state.backups.all().any(|it| state.backups.is_read_only(it) && name.starts_with(&it.path)) {
             return Err(denied("the original cluster's backups are read-only until `orca backup target confirm`"));

@@ -274,7 +274,12 @@ pub async fn remove(session: Session, chosen: Vec<BackupRepository>) -> Result<O
     };
 
     session.update(&ids, record).await?;
-    Ok(outcome(chosen, Vec::new()))
+
+    let state = session.state();
+    let adopted = chosen.iter().filter(|it| state.backups.is_adopted(it));
+    let notes =
+        adopted.map(|it| format!("The files in {} stay, because another cluster may use them.", it.path)).collect();
+    Ok(outcome(chosen, notes))
 }
 
 /// Verifies the backups of a repository that are not known to be damaged.

@@ -244,11 +244,12 @@ impl<'a> Planner<'a> {
             self.put(next);
         }
 
+        let is_maintained = !self.state.backups.is_adopted(repository);
         for failure in &repository.failures {
             let is_retried = match failure.operation {
                 BackupOperation::Backup => is_covered,
                 BackupOperation::Restore => false,
-                BackupOperation::Verify => !repository.backups.is_empty(),
+                BackupOperation::Verify => is_maintained && !repository.backups.is_empty(),
                 BackupOperation::Prune => true,
             };
             if !is_retried && self.has_come(retry_at(failure, DAY, DAY, self.now)) {
@@ -258,7 +259,7 @@ impl<'a> Planner<'a> {
             }
         }
 
-        let has_work = !repository.failures.is_empty() || repository.upkeep.prune_at.is_set();
+        let has_work = !repository.failures.is_empty() || is_maintained && repository.upkeep.prune_at.is_set();
         if !is_covered && !has_work && repository.backups.is_empty() {
             self.change(repository.id, BackupChange::RemoveRepository(repository.id));
         }

@@ -62,6 +62,11 @@ pub fn new_repository(state: &State, source: &Source, id: RepositoryId) -> Backu
     }
 }
 
+/// Returns the ID of the cluster that created the repository of a volume.
+pub(super) fn creator(repository: &BackupRepository) -> &str {
+    repository.path.split('/').next().unwrap_or_default()
+}
+
 /// Turns a name that a worker may have chosen into one component of a path.
 fn path_part(name: &str) -> String {
     let is_safe = |at: usize, c: char| c.is_ascii_alphanumeric() || at > 0 && "-_.".contains(c);
@@ -101,6 +106,14 @@ pub fn check_new_backup(backups: &Backups, repository: &BackupRepository) -> Res
          `orca backup rm`, and check that pruning of target {} is not on hold",
         repository.target
     ))
+}
+
+/// Returns whether adopting `found` leaves half of each limit for new backups.
+pub(super) fn has_room_to_adopt(backups: &Backups, found: &BackupRepository) -> bool {
+    let counts = Vec::from_iter(of_tenant(backups, found).chain([found]).map(|it| it.backups.len()));
+    backups.repositories.len() < REPOSITORIES_MAX / 2
+        && counts.len() <= TENANT_REPOSITORIES_MAX / 2
+        && counts.iter().sum::<usize>() <= TENANT_BACKUPS_MAX / 2
 }
 
 /// Records a failed attempt.

@@ -7,6 +7,7 @@ use model::access::Scope;
 use model::{BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, SlotVolume};
 use tonic::Status;
 
+use super::records;
 use super::requests::{self, admin_only};
 use super::sources::Source;
 use crate::state::State;
@@ -86,6 +87,14 @@ fn chosen_set(
     let set = requests::select_own(state, scope, &Selector { backup: newest.id.to_string(), ..rest })?;
     if let Some(broken) = set.iter().find(|it| it.last_good().is_none()) {
         return Err(damaged(&format!("backup {} of volume {}", newest.id, broken.volume)));
+    }
+
+    // The newest backup may be that of a rehearsal, or of an unrelated cluster that shares the location.
+    let creators = BTreeSet::from_iter(found.iter().map(records::creator));
+    if creators.len() > 1 && set.iter().any(|it| state.backups.is_adopted(it)) {
+        return Err(Status::invalid_argument(
+            "several clusters have made backups of this volume: choose one from `orca backup ls` with --backup",
+        ));
     }
     Ok(set)
 }

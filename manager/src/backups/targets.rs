@@ -1,5 +1,6 @@
 //! Creates, tests, changes and removes targets.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use model::BackupTarget;
 use prost::Message;
 use tonic::Status;
 
+use super::cluster::adopt::Discovery;
 use super::{Runner, nodes, requests};
 use crate::grpc_status::to_status;
 use crate::state::backups::{BackupChange, StoredTarget};
@@ -47,12 +49,13 @@ fn about(stored: &StoredTarget, status: &Status) -> Status {
     Status::new(status.code(), format!("backup target {}: {}", stored.target.name, status.message()))
 }
 
-async fn commit(runner: &Runner, meta: &RequestMeta, change: BackupChange) -> Result<(), Status> {
-    let applied = runner.store.propose_for(meta, vec![Command::ChangeBackups(change)]).await;
+async fn commit(runner: &Runner, meta: &RequestMeta, changes: Vec<BackupChange>) -> Result<(), Status> {
+    let commands = changes.into_iter().map(Command::ChangeBackups).collect();
+    let applied = runner.store.propose_for(meta, commands).await;
     applied.map(drop).map_err(|error| to_status(&error))
 }
 
-/// Tests and stores a new target.
+/// Tests and stores a new target, with the records of the backups that its location already has.
 pub async fn create(
     runner: &Runner,
     meta: &RequestMeta,
@@ -61,10 +64,16 @@ pub async fn create(
     let name = request.name.clone();
     let is_generated = request.password.is_none();
     let state = runner.store.snapshot();
+    let mut notes = Vec::new();
     if !state.requests.contains(meta.request_id) {
         let stored = new_target(runner, &state, request)?;
         let store = test(runner, &stored, true).await?;
-        commit(runner, meta, BackupChange::PutTarget(Box::new(stored))).await?;
+
+        let found = Discovery::search(&store, &stored.password).await;
+        let found = found.map_err(|error| about(&stored, &Status::from(error)))?;
+        let (changes, remarks) = found.adopt(&runner.store.snapshot().backups, stored);
+        commit(runner, meta, changes).await?;
+        notes = remarks;
 
         // Only now, so that a failed request cannot lock the location with a password that was never shown.
         let stored = requests::target(&runner.store.snapshot(), &name)?.clone();
@@ -73,7 +82,7 @@ pub async fn create(
 
     let stored = requests::target(&runner.store.snapshot(), &name)?.clone();
     let generated_password = is_generated.then_some(stored.password.0);
-    Ok(CreateTargetResponse { target: Some(stored.target.into()), generated_password })
+    Ok(CreateTargetResponse { target: Some(stored.target.into()), generated_password, notes })
 }
 
 fn check_size(request: &impl Message) -> Result<(), Status> {
@@ -101,6 +110,7 @@ fn new_target(runner: &Runner, state: &State, request: CreateTargetRequest) -> R
         s3: access.unwrap_or_default(),
         password: password.map_or_else(Password::random, |given| Ok(Password(given)))?,
         seed: Password::random()?,
+        adopted: BTreeMap::new(),
         version: 0,
     };
     if stored.url.starts_with('/') {
@@ -203,7 +213,7 @@ pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRe
     if has_new_access || has_new_node {
         test(runner, &next, false).await?;
     }
-    commit(runner, meta, BackupChange::PutTarget(Box::new(next))).await
+    commit(runner, meta, vec![BackupChange::PutTarget(Box::new(next))]).await
 }
 
 /// Forgets a target and its backups.
@@ -211,7 +221,7 @@ pub async fn remove(runner: &Runner, meta: &RequestMeta, request: RemoveTargetRe
     if !request.force {
         check_unused(&runner.store.snapshot(), &request.name)?;
     }
-    commit(runner, meta, BackupChange::RemoveTarget(request.name)).await
+    commit(runner, meta, vec![BackupChange::RemoveTarget(request.name)]).await
 }
 
 fn check_unused(state: &State, name: &str) -> Result<(), Status> {

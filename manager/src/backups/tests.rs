@@ -1,3 +1,4 @@
+mod adopt;
 mod rebuild;
 
 use std::collections::BTreeSet;
@@ -50,6 +51,7 @@ fn deployed(spec: ServiceSpec) -> TestCluster {
         s3: api::backup::S3Access { secret_key: "hunter2".into(), ..Default::default() },
         password: Password("hunter2".into()),
         seed: Password("hunter2".into()),
+        adopted: Default::default(),
         version: 0,
     };
     commit(&mut world, vec![BackupChange::PutTarget(Box::new(target))]);

@@ -1,5 +1,6 @@
 //! Backup targets, and the records of what they hold (ADR 118).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::backup::S3Access;
@@ -34,6 +35,8 @@ pub struct StoredTarget {
     pub password: Password,
     /// The random value from which the passwords for nodes are derived.
     pub seed: Password,
+    /// The passwords of the repositories that the location had before this target, by path. They have other seeds.
+    pub adopted: BTreeMap<String, Password>,
     /// The state version of the last change.
     pub version: u64,
 }
@@ -41,6 +44,10 @@ pub struct StoredTarget {
 impl StoredTarget {
     /// Returns the password that opens only the repository at `path`.
     pub fn password_of(&self, path: &str) -> Password {
+        if let Some(password) = self.adopted.get(path) {
+            return password.clone();
+        }
+
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.seed.0.as_bytes());
         Password(hex::encode(ring::hmac::sign(&key, path.as_bytes())))
     }
@@ -81,7 +88,12 @@ impl Backups {
 
     /// Returns whether `repository` must not change, because the cluster that wrote it may still be running.
     pub fn is_read_only(&self, repository: &BackupRepository) -> bool {
-        repository.upkeep.is_inherited && !self.may_prune(&repository.target)
+        repository.upkeep.is_inherited && (!self.may_prune(&repository.target) || self.is_adopted(repository))
+    }
+
+    /// Returns whether `repository` was found when its target was created. Any cluster may own it.
+    pub fn is_adopted(&self, repository: &BackupRepository) -> bool {
+        self.targets.get(&repository.target).is_some_and(|stored| stored.adopted.contains_key(&repository.path))
     }
 
     /// Returns whether backups in the target `name` may expire and be pruned.

@@ -134,13 +134,18 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         password: args.password_file.map(|path| read_secret(&path, "Password")).transpose()?,
     };
 
+    let created = client::backups::create_target(&mut client, request).await?;
+
     // Standard output has only the password, so that it can be redirected into a password file.
-    match client::backups::create_target(&mut client, request).await? {
+    match created.generated_password {
         Some(password) => {
             eprintln!("Created backup target {}. Its password is shown only this once:\n", args.name);
             format::write(&format!("{password}\n"))?;
         }
         None => eprintln!("Created backup target {}.", args.name),
+    }
+    for note in &created.notes {
+        eprintln!("{note}");
     }
 
     eprintln!("\nTo recover from the loss of your servers, keep these somewhere else:");

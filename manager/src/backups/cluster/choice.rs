@@ -18,7 +18,7 @@ pub struct Found {
     pub snapshot: String,
     pub at: Timestamp,
     pub cluster: ClusterId,
-    version: u64,
+    pub version: u64,
     /// The cluster from which this one was rebuilt.
     source: Option<ClusterId>,
     is_unconfirmed: bool,

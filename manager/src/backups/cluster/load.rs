@@ -36,7 +36,8 @@ pub struct SavedCluster {
     pub notes: Vec<String>,
     metadata: BackupMetadata,
     history: String,
-    target: String,
+    /// The name that the target has in `state`.
+    pub(super) target: String,
     reader: Reader,
 }
 
@@ -77,6 +78,25 @@ impl SavedCluster {
         saved.find_backups(&name, &store).await.map_err(|error| about(error.message))?;
         saved.find_backups_in_other_buckets(proxies).await;
         Ok(saved)
+    }
+
+    /// Reads the newest intact backup in the repository `path`, with the records of the backups that exist now.
+    pub(super) async fn newest_in(store: &SharedStore, password: &Password, path: &str) -> Result<Option<Self>, Error> {
+        let mut all = list_history(store, password, path).await?;
+        all.sort_by_key(|it| (it.version, it.at));
+
+        while let Some(found) = all.pop() {
+            match Self::read(store, &found, password.clone()).await {
+                Ok(mut saved) => {
+                    let name = saved.target.clone();
+                    saved.find_backups(&name, store).await?;
+                    return Ok(Some(saved));
+                }
+                Err(error) if matches!(error.kind, ErrorKind::Damaged | ErrorKind::NotFound) && !all.is_empty() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
     }
 
     async fn read(store: &SharedStore, found: &Found, password: Password) -> Result<Self, Error> {
@@ -198,8 +218,7 @@ async fn connect(url: &str, access: &S3Access, proxies: &Proxies) -> Result<(Sha
 
 /// Returns the backups of the histories whose name starts with `prefix`, or of all clusters if there is none.
 async fn list_clusters(store: &SharedStore, password: &Password, prefix: &str) -> Result<Vec<Found>, Error> {
-    let entries = store.list(DIRECTORY).await?;
-    let mut paths = Vec::from_iter(entries.iter().filter_map(|entry| entry.name.strip_suffix("/config")));
+    let mut paths = history_paths(store).await?;
     let start = format!("{DIRECTORY}/{prefix}");
     if paths.iter().any(|path| path.starts_with(&start)) {
         paths.retain(|path| path.starts_with(&start));
@@ -207,12 +226,22 @@ async fn list_clusters(store: &SharedStore, password: &Password, prefix: &str) -
 
     let mut found = Vec::new();
     for path in paths {
-        let files = Arc::new(Prefix::new(store.clone(), path));
-        let listed = backup::run(ListSnapshots { password: password.clone() }, files).await;
-        let listed = listed.map_err(|error| Error::new(error.kind, format!("{path}: {error}")))?;
-        found.extend(listed.iter().filter_map(|snapshot| Found::new(path, snapshot)));
+        let listed = list_history(store, password, &path).await;
+        found.extend(listed.map_err(|error| Error::new(error.kind, format!("{path}: {error}")))?);
     }
     Ok(found)
+}
+
+/// Returns the directories of the repositories of clusters.
+pub(super) async fn history_paths(store: &SharedStore) -> Result<Vec<String>, Error> {
+    let entries = store.list(DIRECTORY).await?;
+    Ok(entries.iter().filter_map(|entry| entry.name.strip_suffix("/config")).map(str::to_owned).collect())
+}
+
+async fn list_history(store: &SharedStore, password: &Password, path: &str) -> Result<Vec<Found>, Error> {
+    let files = Arc::new(Prefix::new(store.clone(), path));
+    let listed = backup::run(ListSnapshots { password: password.clone() }, files).await?;
+    Ok(listed.iter().filter_map(|snapshot| Found::new(path, snapshot)).collect())
 }
 
 /// Lists the snapshots of a volume. Also finds the key of a repository that was created after the state was saved.

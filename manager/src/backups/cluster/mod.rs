@@ -3,10 +3,12 @@
 //! - `plan`, `forecast`: when the cluster is backed up, and where lost volumes are restored. Pure
 //! - `save`, `images`: write a backup
 //! - `load`, `choice`: find and read a backup, on a node that is in no cluster yet
+//! - `adopt`: gives a new target the backups of volumes that its location already has
 //! - `report`: the status and the notes of a rebuild
 //!
 //! A snapshot has the files [`STATE_FILE`] and [`CONTENTS_FILE`], and one for each blob of an image.
 
+pub(super) mod adopt;
 pub(super) mod choice;
 mod forecast;
 mod images;

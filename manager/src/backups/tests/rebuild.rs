@@ -28,7 +28,7 @@ fn back_up_all(world: &mut TestCluster) {
     }
 }
 
-fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
+pub(super) fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
     let plan = Rebuild {
         source: ClusterId::from_random(1),
         history: String::new(),

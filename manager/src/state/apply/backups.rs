@@ -103,11 +103,9 @@ impl Draft<'_> {
             it.volume == next.volume && it.target == next.target && it.owner == next.owner && it.stack == next.stack
         };
         let backups = &self.state.backups;
-        let current = backups
-            .repositories
-            .get(&next.id)
-            .map(Arc::as_ref)
-            .or_else(|| backups.all().filter(|it| !it.upkeep.is_inherited).find(is_same_copy));
+        let current = backups.repositories.get(&next.id).map(Arc::as_ref).or_else(|| {
+            backups.all().filter(|it| !it.upkeep.is_inherited && !next.upkeep.is_inherited).find(is_same_copy)
+        });
         let current_version = current.map_or(0, |it| it.version);
         if next.version != current_version {
             let id = next.path.clone();

@@ -139,11 +139,7 @@ fn inherit_backups(state: &mut State, now: Timestamp) {
     }
 
     for mut repository in saved.all().filter(|it| it.owner != BackupOwner::Cluster && !it.backups.is_empty()).cloned() {
-        repository.services.clear();
-        repository.failures.clear();
-        repository.due_at = Timestamp::NEVER;
-        repository.upkeep.is_inherited = true;
-        repository.upkeep.prune_at = Timestamp::NEVER;
+        repository.inherit();
         state.backups.repositories.insert(repository.id, Arc::new(repository));
     }
 }
@@ -229,6 +225,8 @@ fn newest_backup(
         Some((is_bucket || repository.target == target, backup.at, repository.id, backup.id))
     };
 
-    let newest = saved.backups.all().filter(|it| is_backup_of(it, copy)).filter_map(candidate).max();
+    // An adopted repository may have the data of an unrelated service with the same name.
+    let own = saved.backups.all().filter(|it| !saved.backups.is_adopted(it));
+    let newest = own.filter(|it| is_backup_of(it, copy)).filter_map(candidate).max();
     newest.map(|(_, _, repository, backup)| (repository, backup))
 }

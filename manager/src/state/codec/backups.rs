@@ -11,8 +11,9 @@ use crate::state::backups::{BackupChange, StoredTarget};
 use crate::state::rebuild::{Place, Rebuild};
 
 impl From<StoredTarget> for wire::StoredTarget {
-    fn from(StoredTarget { target, url, s3, password, seed, version }: StoredTarget) -> Self {
-        Self { target: Some(target.into()), url, s3: Some(s3), password: password.0, seed: seed.0, version }
+    fn from(StoredTarget { target, url, s3, password, seed, adopted, version }: StoredTarget) -> Self {
+        let adopted = adopted.into_iter().map(|(path, password)| (path, password.0)).collect();
+        Self { target: Some(target.into()), url, s3: Some(s3), password: password.0, seed: seed.0, adopted, version }
     }
 }
 
@@ -20,13 +21,14 @@ impl TryFrom<wire::StoredTarget> for StoredTarget {
     type Error = CodecError;
 
     fn try_from(stored: wire::StoredTarget) -> Result<Self, CodecError> {
-        let wire::StoredTarget { target, url, s3, password, seed, version } = stored;
+        let wire::StoredTarget { target, url, s3, password, seed, adopted, version } = stored;
         Ok(Self {
             target: target.ok_or(api::Error::Missing("stored_target.target"))?.try_into()?,
             url,
             s3: s3.unwrap_or_default(),
             password: Password(password),
             seed: Password(seed),
+            adopted: adopted.into_iter().map(|(path, password)| (path, Password(password))).collect(),
             version,
         })
     }
