@@ -51,7 +51,14 @@ pub fn audit_changes(event: &AuditEvent) -> String {
     let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
     let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
     parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
-    for (key, prefix) in [("detail", ""), ("target", "on node "), ("result", "")] {
+    let prefixes = [
+        ("detail", ""),
+        ("operation", "during "),
+        ("backup_target", "in target "),
+        ("target", "on node "),
+        ("result", ""),
+    ];
+    for (key, prefix) in prefixes {
         parts.extend(event.attributes.get(key).map(|value| format!("{prefix}{value}")));
     }
     parts.join(", ")

@@ -165,7 +165,7 @@ fn backup_target(before: &State, after: &State) -> ObjectChange {
 fn repository(before: &State, after: &State, id: model::RepositoryId, by_user: bool) -> ObjectChange {
     let old = before.backups.repositories.get(&id)?;
     let new = after.backups.repositories.get(&id)?;
-    let mut attributes = BTreeMap::from([("target".to_owned(), new.target.clone())]);
+    let mut attributes = BTreeMap::from([("backup_target".to_owned(), new.target.clone())]);
 
     let failure = new.failures.iter().find(|it| !old.failures.contains(it) && (by_user || it.count == 1));
     let action = if let Some(failure) = failure {
