@@ -310,6 +310,7 @@ mod tests {
 
         partial.backups[0].is_incomplete = true;
         assert!(repository(&partial, START).unwrap().title.contains("lacks files"));
+        assert!(repository(&partial, START).unwrap().explain(&cluster(0, None)).to_string().contains("lacks files"));
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl Explainer<'_> {
         [vec![last], self.backup_problems(repository)].concat()
     }
 
-    /// Describes the failures of a repository, and its overdue and damaged backups.
+    /// Describes the failures of a repository, and its overdue, incomplete and damaged backups.
     pub fn backup_problems(&self, repository: &BackupRepository) -> Vec<String> {
         let mut lines = Vec::new();
         for BackupFailure { operation, at, count, error } in &repository.failures {
@@ -41,6 +41,9 @@ impl Explainer<'_> {
 
         if repository.is_overdue(self.leader_time) {
             lines.push(format!("A backup was due {}.", self.ago(repository.due_at)));
+        }
+        if repository.last_good().is_some_and(|backup| backup.is_incomplete) {
+            lines.push("The last backup lacks files or attributes.".into());
         }
         if repository.failure(BackupOperation::Verify).is_none() && repository.backups.iter().any(|it| it.is_damaged) {
             lines.push(
