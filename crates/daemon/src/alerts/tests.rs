@@ -217,6 +217,36 @@ fn hostile_text_adds_no_header_and_mentions_nobody() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
+    /// Each number is the length of one leader's term, in seconds.
+    #[test]
+    fn alert_and_recovery_are_sent_once_one_leader_has_seen_them_last(
+        failing in prop::collection::vec(5..100u64, 1..6),
+        healthy in prop::collection::vec(5..100u64, 1..6)
+    ) {
+        let mut world = World::new();
+        let delay = world.settings.delay.as_secs();
+        let mut expected: &[&str] = &[];
+
+        for seconds in failing {
+            world.tracker = Tracker::resume(world.tracker.log.clone());
+            world.run(seconds, &[web()]);
+            // The first step only starts the timer.
+            if seconds >= delay + STEP.as_secs() {
+                expected = &["firing"];
+            }
+            prop_assert_eq!(world.statuses("webhook"), expected);
+        }
+
+        for seconds in healthy {
+            world.tracker = Tracker::resume(world.tracker.log.clone());
+            world.run(seconds, &[]);
+            if seconds >= delay && !expected.is_empty() {
+                expected = &["firing", "resolved"];
+            }
+            prop_assert_eq!(world.statuses("webhook"), expected);
+        }
+    }
+
     #[test]
     fn targets_end_up_with_the_truth_and_get_nothing_twice(
         phases in prop::collection::vec((0..8usize, 5..200u64, 0..6u8), 1..20)
