@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use api::client::Connection;
 use api::node::{ListVolumesRequest, Volume};
 use explain::volumes::ClusterVolumes;
-use model::{ClusterVolume, MovePhase, Timestamp, VolumeMove, VolumeUser};
+use explain::why::Explainer;
+use model::{ClusterVolume, MovePhase, Standby, Timestamp, VolumeMove, VolumeUser};
 use serde::Serialize;
 
 use super::per_node::{self, ask_nodes};
@@ -39,7 +40,9 @@ struct CopyRow {
     status: &'static str,
     moving: bool,
     standby: Option<String>,
+    standby_problem: Option<String>,
     backed_up_at: Option<i64>,
+    has_backup_problem: bool,
     /// The slots whose data this is. `service` is `None` if the service was removed.
     users: Vec<UserRow>,
 }
@@ -97,7 +100,8 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         name: user.to_string(),
         service: snapshot.find_service(&user.service).map(|service| service.spec.name.clone()),
     };
-    let repositories = snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
+    let explainer = Explainer::new(&snapshot.state, snapshot.now);
+    let repositories = || snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
 
     CopyRow {
         name: copy.name.clone(),
@@ -106,9 +110,16 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         status: volumes.status(copy),
         moving: volumes.move_of(copy).is_some(),
         standby: volumes.standby_of(copy).map(|standby| volumes.describe_standby(standby)),
-        backed_up_at: repositories.filter_map(|it| millis(it.last_good()?.at)).max(),
+        standby_problem: volumes.standby_of(copy).and_then(|standby| standby_problem(standby, volumes.now)),
+        backed_up_at: repositories().filter_map(|it| millis(it.last_good()?.at)).max(),
+        has_backup_problem: repositories().any(|it| !explainer.backup_problems(it).is_empty()),
         users: volumes.users(copy).map(user).collect(),
     }
+}
+
+fn standby_problem(standby: &Standby, now: Timestamp) -> Option<String> {
+    let stale = standby.is_stale(now).then_some("no copy is newer than `max_loss`");
+    standby.error().or(stale).map(str::to_owned)
 }
 
 fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {

@@ -1,5 +1,6 @@
 import type { Page } from "@playwright/test";
 import { expect, HOSTILE, IDLE, IMAGE, test, waitUntil } from "./support";
+import { PHONE } from "./support/pages";
 
 /** Finds the rows of a table that have an element with exactly this text. */
 function rows(page: Page, table: string, text?: string) {
@@ -44,6 +45,22 @@ test("volumes show their node, size and users", async ({ page }) => {
   await select(page, "Node", "host2");
   await expect(rows(page, "Local volumes", "shop_data")).toBeVisible();
   await expect(rows(page, "Local volumes", "blog_content")).toHaveCount(0);
+});
+
+test("a volume shows why it has no standby, also on a phone", async ({ page, cluster, unique, defer }) => {
+  const stack = unique("pinned");
+  const volume = `${stack}_data`;
+  const deploy = { placement: { constraints: ["node.hostname==host1"] } };
+  const services = { db: { image: IMAGE, command: IDLE, volumes: ["data:/data"], deploy } };
+  defer(() => cluster.remove("volume", volume));
+  await cluster.deploy(
+    stack,
+    JSON.stringify({ services, volumes: { data: { "x-orca-standby": { interval: "1m" } } } }),
+  );
+
+  await page.setViewportSize(PHONE);
+  await page.goto("/volumes");
+  await expect(rows(page, "Cluster volumes", volume).getByText("no suitable node")).toBeVisible();
 });
 
 test("a volume move shows its progress and result", async ({ page, cluster, unique, defer }) => {

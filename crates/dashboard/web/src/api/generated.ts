@@ -128,7 +128,7 @@ selected: string | null, canListAll: boolean, containers: Array<ContainerRow>, m
 
 export type ContainerRow = { id: string, name: string, node: NodeTarget, image: string, state: string, health: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
 
-export type CopyRow = { name: string, nodeId: string, node: string, status: 'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', moving: boolean, standby: string | null, backedUpAt: number | null,
+export type CopyRow = { name: string, nodeId: string, node: string, status: 'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', moving: boolean, standby: string | null, standbyProblem: string | null, backedUpAt: number | null, hasBackupProblem: boolean,
 /**
  * The slots whose data this is. `service` is `None` if the service was removed.
  */

@@ -43,7 +43,7 @@ export function formatDuration(ms: number, units = 2): string {
 export function formatRelative(ms: number, now: number): string {
   const distance = Math.abs(now - ms);
   if (distance < 5000) return "just now";
-  return ms < now ? `${formatDuration(distance, 1)} ago` : `in ${formatDuration(distance, 1)}`;
+  return ms < now ? `${formatDuration(distance, 1)} ago` : `in ${formatDuration(distance)}`;
 }
 
 export function formatDateTime(ms: number): string {

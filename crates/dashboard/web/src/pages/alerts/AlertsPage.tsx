@@ -8,6 +8,7 @@ import {
   EmptyState,
   Name,
   Page,
+  Prose,
   Status,
   safeText,
   Table,
@@ -22,10 +23,12 @@ const ALERT: Column<AlertRow>[] = [
     header: "Alert",
     cell: ({ title, text }) => (
       <details>
-        <summary>{safeText(title)}</summary>
-        {text.split("\n").map((line) => (
-          <p key={line}>{safeText(line)}</p>
-        ))}
+        <summary>
+          <strong>{safeText(title)}</strong>
+        </summary>
+        <p class="table-note">
+          <Prose text={text} />
+        </p>
       </details>
     ),
     wrap: true,
@@ -44,6 +47,7 @@ const FIRING: Column<AlertRow>[] = [
         {silenced && <Badge>Silenced</Badge>}
       </>
     ),
+    sort: ({ critical }) => (critical ? 0 : 1),
   },
 ];
 
@@ -55,7 +59,17 @@ const RESOLVED: Column<AlertRow>[] = [
 const TARGETS: Column<AlertTargetRow>[] = [
   NAME,
   { id: "kind", header: "Type", cell: ({ kind }) => kind },
-  { id: "error", header: "Delivery error", cell: ({ error }) => error && safeText(error), wrap: true },
+  {
+    id: "error",
+    header: "Delivery error",
+    cell: ({ error }) =>
+      error && (
+        <>
+          <Status tone="danger">Failing</Status> <Prose text={error} />
+        </>
+      ),
+    wrap: true,
+  },
 ];
 
 const SILENCES: Column<SilenceRow>[] = [
@@ -75,12 +89,17 @@ export function AlertsPage() {
       <View result={result} what="alerts">
         {({ alerts, targets, silences }) => (
           <>
-            <Card title="Firing" flush>
+            <Card
+              title="Firing"
+              description="Each text is from the time of the alert. The overview shows the current state."
+              flush
+            >
               <Table
                 label="Firing alerts"
                 rows={alerts.filter(({ resolved }) => !resolved)}
                 rowKey={alertKey}
                 columns={FIRING}
+                defaultSort="severity"
                 empty={
                   targets.length > 0 ? undefined : (
                     <EmptyState icon={Bell} title="Alerts are off" command="orca alert target create NAME URL">

@@ -8,6 +8,8 @@ function linkOf({ kind, action, id, name }: EventRow): string | undefined {
   if (action === "remove") return undefined;
   if (kind === "service") return paths.service(name);
   if (kind === "stack") return paths.stack(name);
+  if (kind === "backup") return "/backups";
+  if (kind === "alert") return "/alerts";
   return kind === "node" ? paths.node(id) : undefined;
 }
 
@@ -28,7 +30,7 @@ export function Events({ events }: { events: EventRow[] }) {
 }
 
 function EventItem({ event }: { event: EventRow }) {
-  const action = event.action.replace(/^(create|update|remove)$/, "$1d");
+  const action = event.action.replace(/^(create|update|remove|silence|unsilence)$/, "$1d").replace(/^fail$/, "failed");
   const change = `${capitalize(event.kind)} ${action}${event.actor && ` by ${event.actor}`}`;
   const text = safeText(event.detail ? `${change} · ${event.detail}` : change);
   return (

@@ -8,6 +8,7 @@ import {
   formatBytes,
   Name,
   Page,
+  Prose,
   Status,
   safeText,
   Table,
@@ -21,7 +22,9 @@ function BackupStatus({ problems, last }: BackupRow) {
   return (
     <>
       <Status tone="danger">Needs attention</Status>
-      <p>{safeText(problems.join(" "))}</p>
+      <p class="table-note">
+        <Prose text={problems.join("\n")} />
+      </p>
     </>
   );
 }
@@ -63,7 +66,13 @@ export function BackupsPage() {
               columns={BACKUPS}
               defaultSort="status"
               search={({ name, copy, target }) => `${name} ${copy} ${target}`}
-              empty={<EmptyState icon={Archive} title="No backups" command="orca backup create VOLUME" />}
+              empty={
+                <EmptyState
+                  icon={Archive}
+                  title="No backups"
+                  command={targets.length > 0 ? "orca backup create VOLUME" : "orca backup target create NAME URL"}
+                />
+              }
             />
             <Card title="Targets" flush>
               <Table id="targets" label="Backup targets" rows={targets} rowKey={({ name }) => name} columns={TARGETS} />

@@ -9,6 +9,7 @@ import {
   formatBytes,
   Name,
   Page,
+  Prose,
   paths,
   Status,
   safeText,
@@ -69,6 +70,31 @@ function CopyStatus({ status, moving }: CopyRow) {
   return <Status tone={status === "available" ? "ok" : "danger"}>{capitalize(status)}</Status>;
 }
 
+function standbyCell({ standby, standbyProblem }: CopyRow) {
+  if (!standby || !standbyProblem) return standby;
+  return (
+    <>
+      <Status tone="warn">Needs attention</Status> {safeText(standby)}
+      <p class="table-note">
+        <Prose text={capitalize(standbyProblem)} />
+      </p>
+    </>
+  );
+}
+
+function backupCell({ name, backedUpAt, hasBackupProblem }: CopyRow) {
+  const last = backedUpAt && <Time value={backedUpAt} />;
+  if (!hasBackupProblem) return last;
+  return (
+    <span class="row">
+      {last}
+      <a href={`/backups?q=${encodeURIComponent(name)}`}>
+        <Status tone="danger">Needs attention</Status>
+      </a>
+    </span>
+  );
+}
+
 function Slots({ users }: CopyRow) {
   const items = users.map(({ name, service }) =>
     service ? { ...serviceItem(service), value: name } : { value: `${name} (removed)` },
@@ -90,8 +116,8 @@ function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSize
     { id: "status", header: "Status", cell: (copy) => <CopyStatus {...copy} />, sort: (copy) => copy.status },
     sizeColumn((copy) => sizes[copy.nodeId]?.[copy.name]),
     { id: "users", header: "Used by", cell: (copy) => <Slots {...copy} /> },
-    { id: "standby", header: "Standby", cell: ({ standby }) => standby && safeText(standby), secondary: true },
-    { id: "backup", header: "Last backup", cell: (copy) => <Time value={copy.backedUpAt} />, secondary: true },
+    { id: "standby", header: "Standby", cell: standbyCell, wrap: copies.some((copy) => copy.standbyProblem) },
+    { id: "backup", header: "Last backup", cell: backupCell },
     {
       id: "actions",
       header: "Actions",
