@@ -94,7 +94,7 @@ pub struct Label {
     pub tags: Vec<String>,
 }
 
-/// Backs up a directory, which must not change meanwhile. Fails if any file cannot be read.
+/// Backs up a directory, which must not change meanwhile. Fails at an I/O error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub password: Password,
@@ -141,6 +141,8 @@ pub struct Saved {
     pub bytes: u64,
     /// The growth of the repository.
     pub added_bytes: u64,
+    /// What exceeds a limit and was left out. The caller must report it.
+    pub warning: Option<String>,
 }
 
 /// Lists the readable snapshots, oldest first. A node with append access may have forged any of them.

@@ -28,13 +28,17 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
 
     let label = Label { unix_seconds: order.unix_seconds, hostname: run.node.host.hostname.clone(), tags: order.tags };
     let mut volumes = Vec::new();
+    let mut warning = capture.omissions.warning();
     for volume in &order.volumes {
         let uploaded = upload(run, &capture, volume, label.clone()).await;
         // A deleted copy explains a failed upload, and makes a successful one incomplete.
         capture.check()?;
-        volumes.push(uploaded?);
+
+        let (result, omitted) = uploaded?;
+        volumes.push(result);
+        warning = warning.or(omitted);
     }
-    Ok(RunResult { volumes, warning: capture.omissions.warning(), refusal: None })
+    Ok(RunResult { volumes, warning, refusal: None })
 }
 
 /// Checks that the volumes hold the data that the leader means. Other data would displace the good backups.
@@ -75,7 +79,13 @@ fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Statu
     })
 }
 
-async fn upload(run: &Run, capture: &Capture, volume: &OrderedVolume, label: Label) -> Result<VolumeResult, Status> {
+/// Returns the result, and what the upload has left out.
+async fn upload(
+    run: &Run,
+    capture: &Capture,
+    volume: &OrderedVolume,
+    label: Label,
+) -> Result<(VolumeResult, Option<String>), Status> {
     let missing = || Error::NoSuchVolume(volume.name.clone());
     let record = run.node.volumes.get(&volume.name).ok_or_else(missing)?;
     let job = Backup {
@@ -86,7 +96,11 @@ async fn upload(run: &Run, capture: &Capture, volume: &OrderedVolume, label: Lab
     };
 
     let saved = run.job(volume, "Uploading", job).await?;
-    Ok(VolumeResult {
+    if let Some(warning) = &saved.warning {
+        tracing::warn!(volume = %volume.name, %warning, "a backup is incomplete");
+    }
+
+    let result = VolumeResult {
         name: record.name,
         snapshot: saved.snapshot,
         files: saved.files,
@@ -95,7 +109,8 @@ async fn upload(run: &Run, capture: &Capture, volume: &OrderedVolume, label: Lab
         created_at: record.created_at.0.unsigned_abs(),
         labels: record.spec.labels,
         ..VolumeResult::default()
-    })
+    };
+    Ok((result, saved.warning))
 }
 
 #[cfg(test)]

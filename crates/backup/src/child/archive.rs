@@ -10,7 +10,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::Bytes;
 use image::archive::{Entry, Kind};
-use image::fs_archive::exact::{Inode, Walk};
+use image::fs_archive::exact::{Inode, Omissions, Walk};
 use rustic_core::Id;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
@@ -23,26 +23,38 @@ use crate::job::{Backup, BackupStreams, Label, ROOT, Saved};
 use crate::layout::{FileKind, hash, id_text, parse_id};
 use crate::repository::chunker::Chunker;
 use crate::repository::index::{self, Index};
+use crate::repository::listing::Listing;
 use crate::repository::pack::{self, BlobKind, BlobName, Packer};
 use crate::repository::reader::Reader;
-use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, Tree, TreeBuilder, timestamp};
+use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, TreeBuilder, timestamp};
 use crate::repository::{Files, Repository, if_intact};
 use crate::{link, parallel};
 
 /// The holes that a snapshot lists as zeros. A container can create exabytes of them at no cost.
 const MAX_HOLE_BYTES: u64 = 4 << 40;
 
+/// The memory for the trees along one path, which a backup or restore holds together. Each tree may take a quarter of
+/// what the others leave, so it fits into a pack even if it does not compress.
+const PATH_TREE_BYTES: usize = if cfg!(test) { 32 << 10 } else { 400 << 20 };
+/// The size that a tree may always have. It must hold several parts.
+const MIN_TREE_BYTES: usize = 4 << 10;
+/// The most blobs and holes of a file. Its node cannot be split, and must fit into a pack after compression.
+const MAX_FILE_PIECES: usize = if cfg!(test) { 1000 } else { 3_000_000 };
+
 type Batch = Vec<(BlobName, Vec<u8>)>;
 
 pub fn directory(files: &Files, job: &Backup) -> Result<Saved, Error> {
-    snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
+    let mut omissions = Omissions::default();
+    let saved = snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
         let mut walk = Walk::new(&job.directory)?;
         for item in &mut walk {
             let (entry, inode) = item?;
-            archiver.add_inode(entry, &inode)?;
+            archiver.add_inode(entry, &inode, &mut omissions)?;
         }
-        walk.omissions().warning().map_or(Ok(()), |warning| Err(Error::failed(warning)))
-    })
+        omissions.merge(walk.omissions());
+        Ok(())
+    })?;
+    Ok(Saved { warning: omissions.warning(), ..saved })
 }
 
 pub fn streams(files: &Files, job: &BackupStreams) -> Result<Saved, Error> {
@@ -54,16 +66,11 @@ pub fn streams(files: &Files, job: &BackupStreams) -> Result<Saved, Error> {
         }
     }
 
-    let node = |name: &str, kind: Kind, mode: u32| {
-        let entry = Entry { path: Vec::new(), kind, mode, uid: 0, gid: 0, mtime: (0, 0), xattrs: Vec::new() };
-        Node::new(name.as_bytes(), &entry)
-    };
-
     snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
-        archiver.enter(node(ROOT, Kind::Directory, 0o700))?;
+        archiver.enter(Node::synthetic(ROOT, Kind::Directory, 0o700))?;
         for (name, number) in by_name {
             let stream = &job.streams[number];
-            let file = node(name, Kind::File(stream.size), 0o600);
+            let file = Node::synthetic(name, Kind::File(stream.size), 0o600);
             let mut input = Input { files, name: format!("{}/{number}", link::INPUT), unread: Bytes::new() };
 
             let known = if stream.immutable { archiver.in_parent(&file) } else { None };
@@ -151,6 +158,7 @@ fn save_snapshot(repository: &Repository, tree: Id, parent: Option<&str>, label:
         files: activity.progress.files,
         bytes: activity.progress.bytes,
         added_bytes: activity.written_bytes,
+        warning: None,
     })
 }
 
@@ -165,9 +173,24 @@ struct Content {
 #[derive(Default)]
 struct Level {
     node: Node,
+    /// The files that follow those of `parts`.
     tree: TreeBuilder,
+    parts: Vec<Id>,
+    /// The size of the ancestors' unfinished trees.
+    bytes_above: usize,
+    /// The largest total size of the trees along a path that starts in a subdirectory.
+    bytes_below: usize,
+    /// The same for a path that starts in one of `parts`.
+    path_bytes: usize,
     /// The same directory in the parent snapshot.
-    old: Option<Tree>,
+    old: Option<Listing>,
+}
+
+impl Level {
+    fn has_room(&self, node_bytes: usize) -> bool {
+        let share = PATH_TREE_BYTES.saturating_sub(self.bytes_above + self.bytes_below) / 4;
+        self.tree.bytes() == 0 || self.tree.bytes() + node_bytes <= share.max(MIN_TREE_BYTES)
+    }
 }
 
 struct Archiver<'a> {
@@ -181,8 +204,6 @@ struct Archiver<'a> {
     linked: HashMap<(u64, u64), Content>,
     hole_bytes_left: u64,
     added: HashSet<BlobName>,
-    /// The trees of the parent that turned out to be damaged.
-    unreadable: HashSet<BlobName>,
     batch: Batch,
     batch_bytes: usize,
     batches: SyncSender<Batch>,
@@ -200,7 +221,6 @@ impl<'a> Archiver<'a> {
             linked: HashMap::new(),
             hole_bytes_left: MAX_HOLE_BYTES,
             added: HashSet::new(),
-            unreadable: HashSet::new(),
             batch: Vec::new(),
             batch_bytes: 0,
             batches,
@@ -209,31 +229,27 @@ impl<'a> Archiver<'a> {
 
     /// Returns the snapshot's tree.
     fn run(mut self, old: Option<Id>, fill: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<Id, Error> {
-        self.current.old = self.old_tree(old)?;
+        self.current.old = self.old_listing(old)?;
         fill(&mut self)?;
         self.leave_until(0)?;
 
-        let top = std::mem::take(&mut self.current.tree);
-        let id = self.store(BlobKind::Tree, top.finish())?;
+        let id = self.finish_directory()?;
         self.send_batch().map(|()| id)
     }
 
-    fn old_tree(&mut self, id: Option<Id>) -> Result<Option<Tree>, Error> {
-        let Some(id) = id else { return Ok(None) };
-        let tree = if_intact(self.reader.tree(id))?;
-        if tree.is_none() {
-            self.unreadable.insert((BlobKind::Tree, id));
-        }
-        Ok(tree)
+    fn old_listing(&mut self, id: Option<Id>) -> Result<Option<Listing>, Error> {
+        id.map_or(Ok(None), |id| if_intact(Listing::new(&mut self.reader, id)))
     }
 
     fn old_node(&mut self, node: &Node) -> Option<Node> {
-        self.current.old.as_mut()?.seek(&node.name())
+        // Without its old node, the file is read again.
+        self.current.old.as_mut()?.seek(&mut self.reader, &node.name()).ok()?
     }
 
     fn enter(&mut self, node: Node) -> Result<(), Error> {
         let subtree = self.old_node(&node).and_then(|old| old.subtree);
-        let level = Level { node, tree: TreeBuilder::default(), old: self.old_tree(subtree)? };
+        let bytes_above = self.current.bytes_above + self.current.tree.bytes();
+        let level = Level { node, bytes_above, old: self.old_listing(subtree)?, ..Level::default() };
         self.ancestors.push(std::mem::replace(&mut self.current, level));
         Ok(())
     }
@@ -242,14 +258,50 @@ impl<'a> Archiver<'a> {
         while self.ancestors.len() > depth
             && let Some(parent) = self.ancestors.pop()
         {
-            let Level { mut node, tree, .. } = std::mem::replace(&mut self.current, parent);
-            node.subtree = Some(self.store(BlobKind::Tree, tree.finish())?);
-            self.current.tree.push(&node)?;
+            self.current.node.subtree = Some(self.finish_directory()?);
+            let child = std::mem::replace(&mut self.current, parent);
+            self.current.bytes_below = self.current.bytes_below.max(child.path_bytes);
+            self.push(&child.node)?;
         }
         Ok(())
     }
 
-    fn add_inode(&mut self, entry: Entry, inode: &Inode) -> Result<(), Error> {
+    /// Adds a node to the current directory.
+    fn push(&mut self, node: &Node) -> Result<(), Error> {
+        let json = link::to_json(node)?;
+        if !self.current.has_room(json.len()) {
+            self.finish_part()?;
+        }
+        self.current.tree.push(&json);
+        Ok(())
+    }
+
+    fn finish_part(&mut self) -> Result<(), Error> {
+        let tree = std::mem::take(&mut self.current.tree);
+        self.current.path_bytes = self.current.path_bytes.max(tree.bytes() + self.current.bytes_below);
+
+        let id = self.store(BlobKind::Tree, tree.finish())?;
+        self.current.parts.push(id);
+        Ok(())
+    }
+
+    /// Returns the current directory's tree: its only part, or else the list of its parts, which may be split too.
+    fn finish_directory(&mut self) -> Result<Id, Error> {
+        loop {
+            self.finish_part()?;
+            let parts = std::mem::take(&mut self.current.parts);
+            if let [only] = parts[..] {
+                return Ok(only);
+            }
+
+            self.current.bytes_below = self.current.path_bytes;
+            for (number, tree) in parts.into_iter().enumerate() {
+                self.push(&Node::part(number, tree))?;
+            }
+        }
+    }
+
+    fn add_inode(&mut self, entry: Entry, inode: &Inode, omissions: &mut Omissions) -> Result<(), Error> {
         let entry = if matches!(entry.kind, Kind::HardLink(_)) { inode.describe(&entry.path)? } else { entry };
         let mut names = entry.path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty());
         self.leave_until(names.clone().count())?;
@@ -266,11 +318,15 @@ impl<'a> Archiver<'a> {
         // Device numbers change between boots, and only hard links need them.
         node.device_id = if node.links > 1 { stat.st_dev } else { 0 };
         if node.kind != NodeKind::File {
-            return self.current.tree.push(&node);
+            return self.push(&node);
         }
 
         let failed = |error: io::Error| Error::io(format!("back up {}", String::from_utf8_lossy(&entry.path)), error);
         let content = self.content_of(&node, inode).map_err(failed)?;
+        if content.blobs.len() + content.omitted_holes.len() > MAX_FILE_PIECES {
+            omissions.add(&entry.path, format_args!("a file of more than {MAX_FILE_PIECES} chunks and holes"));
+            return Ok(());
+        }
         self.add_file(node, content)
     }
 
@@ -309,7 +365,7 @@ impl<'a> Archiver<'a> {
         node.content = Some(content.blobs);
         node.orca_holes = content.omitted_holes;
         self.files.advance(1, 0);
-        self.current.tree.push(&node)
+        self.push(&node)
     }
 
     fn read_stream(&mut self, source: &mut dyn Read, size: u64) -> io::Result<Content> {
@@ -359,7 +415,7 @@ impl<'a> Archiver<'a> {
     }
 
     fn has(&self, name: BlobName) -> bool {
-        self.added.contains(&name) || (self.index.has(name) && !self.unreadable.contains(&name))
+        self.added.contains(&name) || (self.index.has(name) && !self.reader.unreadable.contains(&name))
     }
 
     /// Uploads a blob unless the repository has it.

@@ -28,7 +28,7 @@ use crate::store::{SharedStore, blocking};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Only a hostile repository reaches this limit. It leaves room for the largest supported directory.
+/// It leaves room for the largest trees, and for an index of millions of blobs.
 const MAX_MEMORY_BYTES: u64 = 4 << 30;
 const NICENESS: i32 = 10;
 const NOBODY: u32 = 65534;

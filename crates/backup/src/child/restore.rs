@@ -13,9 +13,10 @@ use crate::job::{Label, ListSnapshots, ListStreams, Progress, ReadStream, Restor
 use crate::layout::{FileKind, id_text};
 use crate::remote::FRAME_BYTES;
 use crate::repository::index::Index;
+use crate::repository::listing::{self, Listing};
 use crate::repository::pack::BlobKind;
 use crate::repository::reader::Reader;
-use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, Tree, malformed};
+use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, malformed};
 use crate::repository::{Files, Repository, if_intact};
 use crate::{link, parallel, store};
 
@@ -40,18 +41,19 @@ fn describe(repository: &Repository, id: String) -> Result<Snapshot, Error> {
     Ok(Snapshot { id, label, files: summary.total_files_processed, bytes: summary.total_bytes_processed })
 }
 
-fn root_tree(repository: &Repository, index: &Index, snapshot: &str) -> Result<Tree, Error> {
-    let mut reader = Reader::new(repository, index);
-    let root = reader.root(snapshot)?;
-    reader.tree(root.subtree.ok_or_else(malformed)?)
+fn root_listing(reader: &mut Reader<'_>, snapshot: &str) -> Result<Listing, Error> {
+    let root = listing::root(reader, snapshot)?;
+    Listing::new(reader, root.subtree.ok_or_else(malformed)?)
 }
 
 pub fn list_streams(files: &Files, job: &ListStreams) -> Result<Vec<store::Entry>, Error> {
     let repository = Repository::open(files, &job.password)?;
-    let mut tree = root_tree(&repository, &Index::load(&repository)?, &job.snapshot)?;
+    let index = Index::load(&repository)?;
+    let mut reader = Reader::new(&repository, &index);
+    let mut listing = root_listing(&mut reader, &job.snapshot)?;
 
     let mut streams = Vec::new();
-    while let Some(node) = tree.next_node::<Node>()? {
+    while let Some(node) = listing.next_node(&mut reader)? {
         streams.push(store::Entry { name: String::from_utf8_lossy(&node.name()).into_owned(), size: node.size });
         store::check_count(streams.len())?;
     }
@@ -61,7 +63,8 @@ pub fn list_streams(files: &Files, job: &ListStreams) -> Result<Vec<store::Entry
 pub fn stream(files: &Files, job: &ReadStream) -> Result<(), Error> {
     let repository = Repository::open(files, &job.password)?;
     let index = Index::load(&repository)?;
-    let node = root_tree(&repository, &index, &job.snapshot)?.seek(job.name.as_bytes());
+    let mut reader = Reader::new(&repository, &index);
+    let node = root_listing(&mut reader, &job.snapshot)?.seek(&mut reader, job.name.as_bytes())?;
     let missing = || Error::new(ErrorKind::NotFound, format!("snapshot {} has no file {}", job.snapshot, job.name));
     let blobs = node.and_then(|node| node.content).ok_or_else(missing)?;
 
@@ -120,7 +123,7 @@ struct Plan<'a> {
     /// The path of the latest node.
     path: Vec<u8>,
     /// The unfinished directories, with the lengths of their paths.
-    open: Vec<(Tree, usize)>,
+    open: Vec<(Listing, usize)>,
     /// The first path of each file with several names, by device and inode.
     linked: HashMap<(u64, u64), Vec<u8>>,
     /// The remaining steps of the latest node.
@@ -130,7 +133,7 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     fn new(repository: &'a Repository, index: &'a Index, snapshot: &str) -> Result<Self, Error> {
         let mut reader = Reader::new(repository, index);
-        let root = reader.root(snapshot)?;
+        let root = listing::root(&mut reader, snapshot)?;
         if root.kind != NodeKind::Dir {
             return Err(malformed());
         }
@@ -169,9 +172,9 @@ impl<'a> Plan<'a> {
                 return Ok(Some(step));
             }
 
-            let Some((tree, length)) = self.open.last_mut() else { return Ok(None) };
+            let Some((listing, length)) = self.open.last_mut() else { return Ok(None) };
             self.path.truncate(*length);
-            let Some(node) = tree.next_node::<Node>()? else {
+            let Some(node) = listing.next_node(&mut self.reader)? else {
                 self.open.pop();
                 continue;
             };
@@ -191,7 +194,7 @@ impl<'a> Plan<'a> {
     fn visit(&mut self, node: Node) -> Result<(), Error> {
         let mut entry = node.entry(self.path.clone())?;
         if node.kind == NodeKind::Dir {
-            self.open.push((self.reader.tree(node.subtree.ok_or_else(malformed)?)?, self.path.len()));
+            self.open.push((Listing::new(&mut self.reader, node.subtree.ok_or_else(malformed)?)?, self.path.len()));
         } else if node.links > 1 {
             let first = self.linked.entry((node.device_id, node.inode)).or_insert_with(|| entry.path.clone());
             if *first != entry.path {

@@ -6,6 +6,7 @@
 pub mod chunker;
 pub mod index;
 pub mod keys;
+pub mod listing;
 pub mod pack;
 pub mod reader;
 pub mod tree;

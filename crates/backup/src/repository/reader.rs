@@ -1,6 +1,6 @@
 //! Reads blobs, and checks each against its ID.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -8,10 +8,9 @@ use rustic_core::Id;
 
 use super::index::Index;
 use super::pack::{Blob, BlobKind, BlobName};
-use super::tree::{Node, Tree};
+use super::tree::Tree;
 use super::{Repository, corrupt, if_intact};
 use crate::error::Error;
-use crate::job::ROOT;
 use crate::layout::FileKind;
 
 /// A small blob is read together with its neighbours, which are usually needed next.
@@ -20,15 +19,17 @@ const WINDOWS: usize = 16;
 
 /// A reader for one thread.
 pub struct Reader<'a> {
-    repository: &'a Repository,
+    pub(super) repository: &'a Repository,
     index: &'a Index,
     /// Parts of packs with their offsets, newest first.
     windows: VecDeque<(Id, usize, Bytes)>,
+    /// The blobs of which this reader has found no intact copy.
+    pub unreadable: HashSet<BlobName>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(repository: &'a Repository, index: &'a Index) -> Self {
-        Self { repository, index, windows: VecDeque::new() }
+        Self { repository, index, windows: VecDeque::new(), unreadable: HashSet::new() }
     }
 
     /// Returns the first intact copy of a blob.
@@ -42,6 +43,7 @@ impl<'a> Reader<'a> {
             }
         }
 
+        self.unreadable.insert(name);
         Err(match damaged_pack {
             Some(pack) => corrupt(FileKind::Pack, pack),
             None => Error::damaged(format!("the pack with blob {} is missing from the repository or corrupt", name.1)),
@@ -56,13 +58,6 @@ impl<'a> Reader<'a> {
 
     pub fn tree(&mut self, id: Id) -> Result<Tree, Error> {
         Tree::new(self.blob((BlobKind::Tree, id))?)
-    }
-
-    /// Returns the directory [`ROOT`] of a snapshot.
-    pub fn root(&mut self, snapshot: &str) -> Result<Node, Error> {
-        let top = *self.repository.snapshot(snapshot)?.tree;
-        let root = self.tree(top)?.seek(ROOT.as_bytes());
-        root.ok_or_else(|| Error::damaged(format!("snapshot {snapshot} has no directory /{ROOT}")))
     }
 
     fn fetch(&mut self, pack: Id, range: Range<usize>) -> Result<Bytes, Error> {

@@ -15,7 +15,6 @@ use rustix::fs::{major, makedev, minor};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::pack::BlobKind;
 use crate::error::Error;
 use crate::layout::hash;
 
@@ -92,6 +91,9 @@ pub struct Node {
     /// Holes that `content` omits: the position in `content` that each precedes, and its size.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orca_holes: Vec<(usize, u64)>,
+    /// Whether the files of `subtree` belong to the directory that contains this node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub orca_part: bool,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -157,6 +159,19 @@ impl Node {
         }
     }
 
+    /// Describes a file that exists only in the snapshot.
+    pub fn synthetic(name: &str, kind: Kind, mode: u32) -> Self {
+        let entry = Entry { path: Vec::new(), kind, mode, uid: 0, gid: 0, mtime: (0, 0), xattrs: Vec::new() };
+        Self::new(name.as_bytes(), &entry)
+    }
+
+    /// Describes a part of a directory that is too large for one tree. restic restores it as a subdirectory. All files
+    /// of such a directory are in parts, so the name cannot collide.
+    pub fn part(number: usize, tree: Id) -> Self {
+        let directory = Self::synthetic(&format!("orca-part-{number:010}"), Kind::Directory, 0o700);
+        Self { subtree: Some(tree), orca_part: true, ..directory }
+    }
+
     /// Reverses [`Self::new`].
     pub fn entry(&self, path: Vec<u8>) -> Result<Entry, Error> {
         let kind = match self.kind {
@@ -203,13 +218,11 @@ impl Node {
 pub struct Tree {
     json: Vec<u8>,
     position: usize,
-    /// The node at which [`Self::seek`] stopped.
-    ahead: Option<Box<Node>>,
 }
 
 impl Tree {
     pub fn new(json: Vec<u8>) -> Result<Self, Error> {
-        if json.starts_with(START) { Ok(Self { json, position: START.len(), ahead: None }) } else { Err(malformed()) }
+        if json.starts_with(START) { Ok(Self { json, position: START.len() }) } else { Err(malformed()) }
     }
 
     /// Parses the next node as `T`, which may have only some of the fields.
@@ -225,20 +238,6 @@ impl Tree {
         self.position += values.byte_offset();
         Ok(Some(node))
     }
-
-    /// Skips to the node with this name. Names must be requested in ascending order.
-    pub fn seek(&mut self, name: &[u8]) -> Option<Node> {
-        loop {
-            if self.ahead.is_none() {
-                self.ahead = self.next_node().ok()?;
-            }
-
-            let node = self.ahead.take_if(|node| node.name().as_slice() <= name)?;
-            if node.name() == name {
-                return Some(*node);
-            }
-        }
-    }
 }
 
 /// Encodes a tree from nodes in ascending order.
@@ -251,17 +250,17 @@ impl Default for TreeBuilder {
 }
 
 impl TreeBuilder {
-    pub fn push(&mut self, node: &Node) -> Result<(), Error> {
-        if self.0.len() > START.len() {
+    /// Returns the size of the nodes so far.
+    pub fn bytes(&self) -> usize {
+        self.0.len() - START.len()
+    }
+
+    /// Adds the JSON of a [`Node`].
+    pub fn push(&mut self, node: &[u8]) {
+        if self.bytes() > 0 {
             self.0.push(b',');
         }
-        serde_json::to_writer(&mut self.0, node).map_err(Error::failed)?;
-
-        if self.0.len() + END.len() > BlobKind::Tree.max_bytes() {
-            let advice = "spread them over subdirectories";
-            return Err(Error::invalid(format!("the directory of {} has too many files; {advice}", node.name)));
-        }
-        Ok(())
+        self.0.extend_from_slice(node);
     }
 
     pub fn finish(mut self) -> Vec<u8> {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use image::archive::Kind;
 use image::fs_archive::exact::Walk;
+use rustic_core::Id;
 use rustic_core::repofile::SnapshotFile;
 
 use super::noise;
@@ -194,6 +195,33 @@ async fn hostile_files_do_not_block_a_backup() {
     fixture.assert_restores(&fixture.backup(None).await).await;
     fixture.sh("test $(tail -c 4 restored/special-huge) = end");
     fixture.check();
+}
+
+#[tokio::test]
+async fn large_directories_are_split_into_parts() {
+    let fixture = Fixture::new().await;
+    fixture.sh("cd source; mkdir -p 5/orca-part-0000000000; touch {1000..1999} 5/{10..99}; echo a > z; ln z 0");
+    let first = fixture.backup(None).await;
+
+    fixture.sh("cd source; rm 1500; echo b > 1700");
+    let second = fixture.backup(Some(&first)).await;
+    run(prune(&[&second]), &fixture.store).await.unwrap();
+    fixture.assert_restores(&second).await;
+
+    fixture.check();
+    fixture.sh(r"restic --no-cache restore latest -t plain; cmp source/z plain/data/orca-part-*/orca-part-*/z
+        diff <(find source -type f -printf '%f %s\n' | sort) <(find plain -type f -printf '%f %s\n' | sort)");
+}
+
+#[tokio::test]
+async fn files_beyond_a_limit_are_reported_and_block_nothing() {
+    let fixture = Fixture::new().await;
+    fixture.sh("cd source; truncate -s 10G huge; echo a > kept");
+    let saved = fixture.backup(None).await;
+    assert!(saved.warning.as_ref().unwrap().contains("huge"));
+
+    fixture.restore(&saved.snapshot).await.unwrap();
+    fixture.sh("diff -r -x huge source restored");
 }
 
 #[tokio::test]
@@ -391,30 +419,48 @@ async fn forged_files_neither_damage_a_backup_nor_block_pruning() {
     fixture.check();
 }
 
+fn forge_tree(repository: &Repository, nodes: &[Node]) -> Id {
+    let mut tree = TreeBuilder::default();
+    for node in nodes {
+        tree.push(&link::to_json(node).unwrap());
+    }
+    let json = tree.finish();
+    let id = hash(&json);
+
+    let packer = Packer::new(repository);
+    packer.add(pack::seal(&repository.key, vec![((BlobKind::Tree, id), json)]).unwrap()).unwrap();
+    packer.flush().unwrap();
+    id
+}
+
+fn forge_directory(repository: &Repository, name: &str, nodes: &[Node]) -> Node {
+    let mut node = Node::synthetic(name, Kind::Directory, 0o700);
+    node.subtree = Some(forge_tree(repository, nodes));
+    node
+}
+
+fn forge_snapshot(repository: &Repository, nodes: &[Node]) -> String {
+    let tree = forge_tree(repository, &[forge_directory(repository, ROOT, nodes)]).into();
+    id_text(repository.save(FileKind::Snapshot, &SnapshotFile { tree, ..SnapshotFile::default() }).unwrap())
+}
+
+#[tokio::test]
+async fn forged_parts_cannot_repeat() {
+    let fixture = Fixture::new().await;
+    for nodes in [vec![], vec![Node::synthetic("f", Kind::File(0), 0o600)]] {
+        let repeat = move |repository: &Repository| {
+            let tree = forge_tree(repository, &nodes);
+            forge_snapshot(repository, &[Node::part(0, tree), Node::part(1, tree)])
+        };
+        let job = ListStreams { password: password(), snapshot: fixture.forge(repeat).await };
+        assert!(run(job, &fixture.store).await.unwrap_err().message.contains("malformed"));
+    }
+}
+
 /// Saves a snapshot with a symlink `a` to the parent directory, and a directory with this name that contains `escaped`.
 fn forge_escape(repository: &Repository, name: &str) -> String {
-    let node = |name: &str, kind: Kind, subtree| {
-        let entry =
-            image::archive::Entry { path: vec![], kind, mode: 0o700, uid: 0, gid: 0, mtime: (0, 0), xattrs: vec![] };
-        let mut node = Node::new(name.as_bytes(), &entry);
-        node.subtree = subtree;
-        node
-    };
-    let packer = Packer::new(repository);
-    let save = |nodes: &[Node]| {
-        let mut tree = TreeBuilder::default();
-        nodes.iter().try_for_each(|node| tree.push(node)).unwrap();
-        let json = tree.finish();
-        let id = hash(&json);
-        packer.add(pack::seal(&repository.key, vec![((BlobKind::Tree, id), json)]).unwrap()).unwrap();
-        id
-    };
-
-    let inner = save(&[node("escaped", Kind::File(0), None)]);
-    let root = save(&[node("a", Kind::Symlink(b"..".to_vec()), None), node(name, Kind::Directory, Some(inner))]);
-    let tree = save(&[node(ROOT, Kind::Directory, Some(root))]).into();
-    packer.flush().unwrap();
-    id_text(repository.save(FileKind::Snapshot, &SnapshotFile { tree, ..SnapshotFile::default() }).unwrap())
+    let directory = forge_directory(repository, name, &[Node::synthetic("escaped", Kind::File(0), 0o700)]);
+    forge_snapshot(repository, &[Node::synthetic("a", Kind::Symlink(b"..".to_vec()), 0o700), directory])
 }
 
 #[tokio::test]

@@ -1,0 +1,70 @@
+//! Reads a directory, which is one tree or a tree of [parts](Node::part).
+
+use rustic_core::Id;
+
+use super::reader::Reader;
+use super::tree::{Node, Tree, malformed};
+use crate::error::Error;
+use crate::job::ROOT;
+
+/// The files of a directory that have not been read yet.
+///
+/// Names must ascend and no part may be empty. Otherwise, a few forged trees could repeat each other almost forever.
+pub struct Listing {
+    /// The directory's tree, followed by the unfinished parts.
+    open: Vec<Tree>,
+    last_name: Vec<u8>,
+    /// The node at which [`Self::seek`] stopped.
+    ahead: Option<Node>,
+}
+
+impl Listing {
+    pub fn new(reader: &mut Reader<'_>, tree: Id) -> Result<Self, Error> {
+        Ok(Self { open: vec![reader.tree(tree)?], last_name: Vec::new(), ahead: None })
+    }
+
+    /// Returns the next file. After a part that cannot be read, the next call continues with the following part.
+    pub fn next_node(&mut self, reader: &mut Reader<'_>) -> Result<Option<Node>, Error> {
+        if let Some(node) = self.ahead.take() {
+            return Ok(Some(node));
+        }
+
+        let mut is_new_part = false;
+        while let Some(tree) = self.open.last_mut() {
+            match tree.next_node::<Node>()? {
+                Some(node) if node.orca_part => {
+                    self.open.push(reader.tree(node.subtree.ok_or_else(malformed)?)?);
+                    is_new_part = true;
+                }
+                Some(node) => {
+                    let previous = std::mem::replace(&mut self.last_name, node.name());
+                    return if previous < self.last_name { Ok(Some(node)) } else { Err(malformed()) };
+                }
+                None if is_new_part => return Err(malformed()),
+                None => drop(self.open.pop()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Skips to the file with this name. Names must be requested in ascending order.
+    pub fn seek(&mut self, reader: &mut Reader<'_>, name: &[u8]) -> Result<Option<Node>, Error> {
+        while let Some(node) = self.next_node(reader)? {
+            if self.last_name == name {
+                return Ok(Some(node));
+            }
+            if self.last_name.as_slice() > name {
+                self.ahead = Some(node);
+                break;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the directory [`ROOT`] of a snapshot.
+pub fn root(reader: &mut Reader<'_>, snapshot: &str) -> Result<Node, Error> {
+    let top = *reader.repository.snapshot(snapshot)?.tree;
+    let root = Listing::new(reader, top)?.seek(reader, ROOT.as_bytes())?;
+    root.ok_or_else(|| Error::damaged(format!("snapshot {snapshot} has no directory /{ROOT}")))
+}
