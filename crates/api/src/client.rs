@@ -206,7 +206,8 @@ pub async fn connect_over(
     });
     let target = Target::from_static("http://orca.node")
         .initial_stream_window_size(stream_window)
-        .initial_connection_window_size(connection_window);
+        .initial_connection_window_size(connection_window)
+        .max_frame_size(FRAME_MAX);
     let connected = target.connect_with_connector(connector).await;
     connected.map_err(|source| Error::Remote { address: "the node".into(), reason: crate::error::root_cause(&source) })
 }

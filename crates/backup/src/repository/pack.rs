@@ -153,13 +153,14 @@ fn parse_header(mut header: &[u8]) -> Option<Vec<Blob>> {
 /// A blob and its ciphertext. Its offset is not yet known.
 pub type Sealed = (Blob, Vec<u8>);
 
-/// Compresses and encrypts blobs, none of which may be empty.
+/// Encrypts blobs, and first compresses those that become smaller.
 pub fn seal(key: &Key, blobs: Vec<(BlobName, Vec<u8>)>) -> Result<Vec<Sealed>, Error> {
     let mut compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL).map_err(Error::failed)?;
     let mut sealed = Vec::new();
     for ((kind, id), plain) in blobs {
-        let data = key.seal(&compressor.compress(&plain).map_err(Error::failed)?)?;
-        let uncompressed_length = NonZeroU32::new(plain.len() as u32);
+        let compressed = compressor.compress(&plain).map_err(Error::failed)?;
+        let uncompressed_length = NonZeroU32::new(plain.len() as u32).filter(|_| compressed.len() < plain.len());
+        let data = key.seal(if uncompressed_length.is_some() { &compressed } else { &plain })?;
         sealed.push((Blob { id, kind, offset: 0, length: data.len() as u32, uncompressed_length }, data));
     }
     Ok(sealed)

@@ -70,8 +70,10 @@ impl<'a> Reader<'a> {
             return self.repository.files.read(&name, range.start as u64..range.end as u64);
         }
 
-        let start = range.start - range.start % WINDOW_BYTES;
-        let data = self.repository.files.read(&name, start as u64..range.end.next_multiple_of(WINDOW_BYTES) as u64)?;
+        // A blob that crosses into the next window must not fetch the previous one again.
+        let end = range.end.next_multiple_of(WINDOW_BYTES);
+        let start = range.start.min(end.saturating_sub(WINDOW_BYTES));
+        let data = self.repository.files.read(&name, start as u64..end as u64)?;
         self.windows.push_front((pack, start, data));
         self.windows.truncate(WINDOWS);
         self.cached(pack, &range).ok_or_else(|| corrupt(FileKind::Pack, pack))

@@ -27,7 +27,7 @@ pub use spool::Spool;
 use oci::{Digest, Hasher};
 
 use self::in_flight::InFlightBlobs;
-use self::writeback::Writeback;
+pub use self::writeback::Writeback;
 use crate::error::{Error, Result};
 use crate::hashing::CHUNK_SIZE;
 

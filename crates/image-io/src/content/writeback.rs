@@ -10,9 +10,9 @@ use std::thread::{Builder, JoinHandle};
 /// Minimum number of bytes written between the starts of two syncs.
 const SYNC_INTERVAL_BYTES: usize = 32 << 20;
 
-/// Runs the background syncs of one file, one at a time.
+/// Runs the background syncs of one writer, one at a time.
 #[derive(Default)]
-pub(super) struct Writeback {
+pub struct Writeback {
     unsynced: usize,
     syncing: Option<JoinHandle<io::Result<()>>>,
     /// The error of a failed background sync, saved for `finish`. The kernel reports lost writes only once, so the
@@ -22,7 +22,7 @@ pub(super) struct Writeback {
 
 impl Writeback {
     /// Records that `bytes` more were written to `file`, and starts a sync if one is due. Never waits for the disk.
-    pub(super) fn record_write(&mut self, file: &File, bytes: usize) {
+    pub fn record_write(&mut self, file: &File, bytes: usize) {
         self.unsynced = self.unsynced.saturating_add(bytes);
         if self.unsynced >= SYNC_INTERVAL_BYTES && self.syncing.as_ref().is_none_or(JoinHandle::is_finished) {
             self.wait();

@@ -15,7 +15,7 @@ use super::links::LINKS_MAX;
 use super::omissions::Omissions;
 use super::walk::walk;
 use crate::archive::{Entry, Kind};
-use crate::content::DiskBudget;
+use crate::content::{DiskBudget, Writeback};
 use crate::error::{Error, Result};
 use crate::fs_archive::cursor::{Cursor, PATH_MAX};
 use crate::fs_archive::extract::write_error;
@@ -63,6 +63,8 @@ pub struct Mirror {
     mtimes: Vec<(i64, u32)>,
     /// The number of remaining names of each file that an entry has already matched, by device and inode.
     matched: HashMap<(u64, u64), u64>,
+    /// Shortens the caller's final syncfs(2), which also reports the errors of these syncs.
+    writeback: Writeback,
     pub(super) omissions: Omissions,
     pub(super) budget: DiskBudget,
     pub(super) has_changed: bool,
@@ -85,6 +87,7 @@ impl Mirror {
             cursor: Cursor::new(),
             mtimes: Vec::new(),
             matched: HashMap::new(),
+            writeback: Writeback::default(),
             omissions: Omissions::default(),
             budget: DiskBudget::default(),
             has_changed: false,
@@ -132,7 +135,9 @@ impl Mirror {
             if offset.saturating_add(bytes.len() as u64) > size {
                 return Err(Error::entry(&entry.path, "its content exceeds its size"));
             }
-            content.write_sparse(offset, bytes, &mut self.budget)
+            content.write_sparse(offset, bytes, &mut self.budget)?;
+            self.writeback.record_write(&content.file, bytes.len());
+            Ok(())
         })?;
         set_metadata(node, entry, &mut self.omissions).map(drop)
     }
