@@ -38,6 +38,11 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
         volumes.push(result);
         warning = warning.or(omitted);
     }
+
+    if let Some(warning) = &warning {
+        let names = Vec::from_iter(order.volumes.iter().map(|volume| &volume.name));
+        tracing::warn!(volumes = ?names, %warning, "a backup is incomplete");
+    }
     Ok(RunResult { volumes, warning, refusal: None })
 }
 
@@ -96,10 +101,6 @@ async fn upload(
     };
 
     let saved = run.job(volume, "Uploading", job).await?;
-    if let Some(warning) = &saved.warning {
-        tracing::warn!(volume = %volume.name, %warning, "a backup is incomplete");
-    }
-
     let result = VolumeResult {
         name: record.name,
         snapshot: saved.snapshot,
