@@ -42,13 +42,17 @@ class Move:
         require(found is expected, f"volume {self.database} is on {found} after the move, instead of {expected}")
 
     def run_with_kill(self, victim):
-        """Requires that the move completes by itself once the cluster has accepted it."""
+        """Requires that the move completes by itself once the cluster has accepted it, or returns to its source."""
         manager = self.trial.pick_manager(other_than=victim)
         self.start(manager, "--detach").check()
         command = self.start(manager)
         if interrupt(self.trial, command, self.database, victim, MOVE_KILL_DELAY) != 0:
             self.trial.note(f"the command failed: {command.stderr.strip()}")
         self.trial.end_fault()
+        if "the target was lost after the verification" in command.stderr:
+            self.trial.check()
+            self.require_on(self.source)
+            return
         eventually("the move to complete", lambda: self.require_on(self.target))
         self.start(manager).check()
 

@@ -86,6 +86,8 @@ pub enum Mutant {
     SkipsFinalCopy,
     /// The source of a move keeps the identity of its copy.
     KeepsMovedIdentity,
+    /// A move waits for a target that was lost after the verification. Only [`crate::standby`] detects this.
+    WaitsForLostTarget,
     /// A holder gives its standby copy a new date without new data. Only [`crate::standby`] detects this.
     SkipsTransfers,
     /// A node keeps the copy that a failover has replaced. Only [`crate::standby`] detects this.
@@ -223,6 +225,10 @@ impl Mutant {
                     && spec.placement == model::Placement::default()
                     && spec.container.resources.reservations == model::Reservations::default()
             }),
+            Self::WaitsForLostTarget => {
+                commands
+                    .retain(|it| !matches!(it, Command::PutMove(next) if next.phase == model::MovePhase::Returning));
+            }
             Self::TakesOverEarly => {
                 let waiting = state.services.values().filter(|it| it.awaits_traffic());
                 commands.extend(

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use model::{Availability, Failover, MoveId, ServiceMode, ServiceSpec, Standby, StandbyPolicy, VolumePolicy};
+use model::{
+    Availability, Failover, MoveId, MovePhase, ServiceMode, ServiceSpec, Standby, StandbyPolicy, VolumePolicy,
+};
 
 use crate::placement::deploy;
 use crate::shutdown::{poll, service};
@@ -37,6 +39,8 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
         lose_nothing(world, "an outage", |world, node| world.lose_in_outage(node, DOWNTIME))?;
         lose_nothing(world, "a reboot", reboot)?;
         lose_nothing(world, "a drain", drain)?;
+        lose_target(world, false)?;
+        lose_target(world, true)?;
 
         for downtime in [DOWNTIME, FOREVER, FOREVER] {
             // A process writes when it starts and when it exits.
@@ -75,6 +79,41 @@ fn drain(world: &mut World, node: usize) {
         world.record_violation("the volume has not left its drained node".into());
     }
     world.set_availability(id, Availability::Active);
+}
+
+/// Drains the node, and loses the target of the move after the verification.
+fn lose_target(world: &mut World, has_activated: bool) -> Result<(), String> {
+    /// Shorter than the time until a node reports a step.
+    const STEP: Duration = Duration::from_millis(4);
+
+    let source = settle(world)?;
+    let id = world.nodes[source].id;
+    world.set_availability(id, Availability::Drain);
+
+    let found = (0..DOWNTIME.as_millis() / STEP.as_millis()).find_map(|_| {
+        world.run_until(world.now() + STEP);
+        let moving = world.state().move_of(WATCHED, id).filter(|it| it.phase >= MovePhase::Releasing)?;
+        let target = world.nodes.iter().position(|node| node.id == moving.target)?;
+        let has_reported =
+            moving.phase == MovePhase::Cleaning || moving.report_of(world.state().nodes.get(&moving.target)?).is_some();
+        (!has_activated || world.nodes[target].volumes.contains(WATCHED)).then_some((target, has_reported))
+    });
+    let (target, has_reported) = found.ok_or("the drain has not verified a copy")?;
+    // The report can leave early with another change. The move has then succeeded.
+    if !has_reported {
+        world.lose_node(target, DOWNTIME);
+    }
+
+    if !poll(world, FAILOVER_TIMEOUT, |world| watched(world).is_some_and(|it| serves(world, it)))? {
+        return Err("the service waits for the lost target of its move".into());
+    }
+
+    world.set_availability(id, Availability::Active);
+    world.run_until(world.now() + DOWNTIME);
+    converge(world, |world| {
+        let copies = world.nodes.iter().filter(|node| node.volumes.contains(WATCHED)).count();
+        (copies != 1).then(|| "the copy of the lost target was not set aside".into())
+    })
 }
 
 fn watched(world: &World) -> Option<&Standby> {

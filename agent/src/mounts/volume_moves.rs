@@ -123,6 +123,30 @@ impl Volumes {
         names.iter().try_for_each(|name| sync_dir(&self.home(name)))
     }
 
+    /// Gives the source's released copies identities that supersede those of the lost target's copies.
+    ///
+    /// # Errors
+    /// Returns [`Error::Volume`], and changes nothing, if a copy is gone or has not stayed fenced. Otherwise returns
+    /// [`Error::Io`].
+    pub fn take_back(&self, moving: &VolumeMove) -> Result<()> {
+        let claims = moving.next_identities();
+        claims.keys().try_for_each(|name| self.check_disk(name))?;
+
+        let not_updated = self.incoming.lock();
+        let is_intact = |name: &str| self.mountpoint(name).is_dir() && self.fenced_by(name) == Some(moving.id);
+        if let Some(name) = claims.keys().find(|name| !is_intact(name)) {
+            let reason = "its old copy is gone or may have changed; bring the target of the move back".into();
+            return Err(Error::Volume { name: name.clone(), reason });
+        }
+
+        for (name, id) in claims.iter().filter_map(|(name, id)| Some((name, (*id)?))) {
+            write_id(&self.mountpoint(name), id)?;
+        }
+
+        drop(not_updated);
+        self.verify(&claims)
+    }
+
     /// Gives the files of a released copy to the new volume `kept_name`. The caller updates the records of both.
     ///
     /// # Errors
@@ -218,6 +242,25 @@ impl Volumes {
         self.verify(&moving.volumes)
     }
 
+    /// Sets aside the verified copies of a volume that were never activated. Returns the names of the new volumes,
+    /// whose records the caller saves.
+    ///
+    /// # Errors
+    /// Returns [`Error::Name`] or [`Error::Io`].
+    pub fn set_incoming_aside(&self, name: &str, reason: MoveId) -> Result<Vec<String>> {
+        Self::check(name, &VolumeSpec::default())?;
+
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
+            let is_incoming = entry.file_name().to_string_lossy().starts_with(INCOMING_PREFIX);
+            let dir = entry.path().join(name);
+            if is_incoming && entry.path().join(COMMITTED).exists() && dir.is_dir() {
+                names.push(self.install_aside(name, VolumeSpec::default(), &dir, reason.bits())?);
+            }
+        }
+        Ok(names)
+    }
+
     /// Deletes the target's copies, except those of the moves for which `is_needed` is true, and any that may be the
     /// last copy.
     ///
@@ -292,6 +335,40 @@ mod tests {
         volumes.fence("data", moving.id, || true).unwrap();
         (0..2).for_each(|_| restart(&dir).release(&moving).unwrap());
         assert!(volumes.verify(&moving.volumes).is_err());
+    }
+
+    #[test]
+    fn source_takes_back_only_a_copy_that_stayed_fenced() {
+        let dir = tempfile::tempdir().unwrap();
+        let moving = moving();
+        let volumes = restart(&dir);
+        volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+        fs::write(volumes.local_data("data").unwrap().join("file"), "").unwrap();
+        assert!(volumes.take_back(&moving).is_err());
+        assert_eq!(volumes.reload_id("data"), None);
+
+        volumes.fence("data", moving.id, || true).unwrap();
+        (0..2).for_each(|_| restart(&dir).take_back(&moving).unwrap());
+        assert!(volumes.reload_id("data").unwrap().supersedes(VolumeId::from_random(9)));
+
+        remove_tree(&volumes.mountpoint("data")).unwrap();
+        assert!(volumes.take_back(&moving).is_err());
+    }
+
+    #[test]
+    fn lost_target_sets_its_verified_copy_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let moving = moving();
+        let volumes = restart(&dir);
+        make_dir(&volumes.incoming_dir(moving.id, "data").unwrap().join(DATA).join("rows")).unwrap();
+        volumes.mark_verified(&moving, b"{}").unwrap();
+        volumes.set_moves(moving.target, &[moving.next(MovePhase::Releasing)]);
+
+        let aside = volumes.set_incoming_aside("data", MoveId::from_random(2)).unwrap();
+        volumes.discard_incoming(|_| false).unwrap();
+        assert!(volumes.local_data(&aside[0]).unwrap().join("rows").exists());
+        assert_eq!(volumes.reload_id(&aside[0]), None);
+        assert!(!volumes.incoming_root(moving.id).exists());
     }
 
     #[test]

@@ -187,6 +187,7 @@ impl VolumeMover {
                     containers.save_new_volume(name).await?;
                 }
             }
+            MovePhase::Returning => blocking("taking a volume back", move || volumes.take_back(&moving)).await?,
             MovePhase::Cleaning => {
                 for name in step.volumes.keys() {
                     containers.remove_moved_volume(name, step.id, step.kept_name(name)).await?;

@@ -108,6 +108,11 @@ impl World {
                     agent.volume_ids.extend(id.map(|id| (name.clone(), id)));
                     agent.volume_writes.insert(name.clone(), *writes);
                 }
+                (MovePhase::Returning, false) => return MoveOutcome::Retrying,
+                (MovePhase::Returning, true) => {
+                    agent.move_files.released.remove(name);
+                    agent.volume_ids.extend(step.next_identities()[name].map(|id| (name.clone(), id)));
+                }
                 (MovePhase::Cleaning, true) => {
                     agent.volumes.remove(name);
                     agent.volume_ids.remove(name);

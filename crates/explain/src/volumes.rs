@@ -135,7 +135,8 @@ impl ClusterVolumes {
         let [source, target] = [current.source, current.target].map(|id| self.node_name(id));
         let nodes = || [current.source, current.target].into_iter().filter_map(|id| self.nodes.get(&id));
         let is_promotion = current.promotion.is_some();
-        let is_needed = |node: &Node| !is_promotion || current.actor() == Some(node.id);
+        let needs_both = !is_promotion && current.phase != MovePhase::Returning;
+        let is_needed = |node: &Node| needs_both || current.actor() == Some(node.id);
         if let Some(node) = nodes().find(|node| node.state == NodeState::Down && is_needed(node)) {
             return format!("Waiting for {}, which is down", node.name());
         }
@@ -147,6 +148,7 @@ impl ClusterVolumes {
             MovePhase::Stopping => "Stopping tasks".to_owned(),
             MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),
             MovePhase::Releasing | MovePhase::Activating => format!("Switching to {target}"),
+            MovePhase::Returning => format!("Switching back to {source}, because {target} was lost"),
             MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => format!("Deleting the copy on {source}"),
         };
 

@@ -31,7 +31,8 @@ pub struct VolumeMove {
     /// - `Cleaning`: whenever the source returns, it stops all containers that mount its volumes of those names, and
     ///   [sets the volumes aside](crate::aside_name). It skips a volume that is missing, or that has the identity in
     ///   `volumes` or a later one, because restored managers may repeat the step. For a source that has joined again as
-    ///   another node, a move has only this phase, and no `standby`.
+    ///   another node, a move has only this phase, and no `standby`. So has the move that sets aside the copy
+    ///   of a lost target after `Returning`.
     pub promotion: Option<StandbyPromotion>,
     pub phase: MovePhase,
     /// The number of phase changes so far. A phase can repeat, so reports refer to this number.
@@ -62,6 +63,9 @@ pub enum MovePhase {
     Releasing,
     /// The target turns its copy into volumes.
     Activating,
+    /// Only if the target is lost while it activates: the source gives its own copy the
+    /// [next identities](VolumeMove::next_identities), and the move then fails.
+    Returning,
     /// The tasks start on the target, and the source deletes its copy.
     Cleaning,
     Complete,
@@ -78,6 +82,11 @@ impl VolumeMove {
     /// Returns the move after it has failed with `error`.
     pub fn failed(&self, error: String) -> Self {
         Self { error, ..self.next(MovePhase::Failed) }
+    }
+
+    /// Returns the volumes with identities that supersede their current ones.
+    pub fn next_identities(&self) -> VolumeClaims {
+        self.volumes.iter().map(|(name, id)| (name.clone(), id.map(|id| id.successor(self.id.bits())))).collect()
     }
 
     /// Returns the name under which the source keeps its copy of `volume`, if the target's copy lacks something.
@@ -100,7 +109,7 @@ impl VolumeMove {
     pub fn actor(&self) -> Option<NodeId> {
         match self.phase {
             MovePhase::Copying | MovePhase::Verifying | MovePhase::Activating => Some(self.target),
-            MovePhase::Releasing | MovePhase::Cleaning => Some(self.source),
+            MovePhase::Releasing | MovePhase::Returning | MovePhase::Cleaning => Some(self.source),
             MovePhase::Stopping | MovePhase::Complete | MovePhase::Failed => None,
         }
     }
@@ -108,7 +117,7 @@ impl VolumeMove {
     /// Returns whether `node` still takes part in the move.
     pub fn involves(&self, node: NodeId) -> bool {
         node == self.source && self.phase <= MovePhase::Cleaning
-            || node == self.target && self.phase <= MovePhase::Activating
+            || node == self.target && self.phase < MovePhase::Cleaning
     }
 
     /// Returns whether no task may start on the volume `name` on `node`.

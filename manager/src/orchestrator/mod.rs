@@ -185,7 +185,7 @@ pub fn reconcile_some(
     }
 
     rebalance::reconcile(state, now, ids, &mut plan);
-    moves::reconcile(state, now, &mut plan);
+    moves::reconcile(state, now, ids, &mut plan);
     standbys::reconcile(state, now, ids, &mut plan);
     reaper::forget_services(state, now, &mut plan);
     if scope.needs_gc() {

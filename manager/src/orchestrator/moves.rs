@@ -2,20 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use model::{MoveOutcome, MovePhase, NodeState, Task, TaskState, Timestamp, VolumeId, VolumeMove};
+use model::{
+    MoveId, MoveOutcome, MovePhase, Node, NodeState, StandbyPromotion, Task, TaskState, Timestamp, VolumeMove,
+};
 
 use super::budget::Budget;
 use super::task::{is_available, remove, shut_down};
 use super::{Plan, slots};
 use crate::scheduler::volume_move::{identity, revalidate};
-use crate::state::{Command, State};
+use crate::state::{Command, IdSource, State};
 
 /// The step from which an interrupted move fails instead of starting over. Each attempt takes up to three steps, and
 /// restarts the tasks.
 const MAX_STEPS: u32 = 13;
 
 /// Reconciles all unfinished moves.
-pub fn reconcile(state: &State, now: Timestamp, plan: &mut Plan) {
+pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     for current in state.moves.iter().filter(|it| it.phase <= MovePhase::Cleaning) {
         let next = match next_step(state, current) {
             Some(next) if next.phase == MovePhase::Stopping => within_budget(state, current, now, plan),
@@ -24,6 +26,9 @@ pub fn reconcile(state: &State, now: Timestamp, plan: &mut Plan) {
 
         let phase = next.as_ref().map_or(current.phase, |next| next.phase);
         plan.commands.extend(next.map(|next| Command::PutMove(Box::new(next))));
+        if current.phase == MovePhase::Returning && phase == MovePhase::Failed {
+            plan.commands.push(Command::PutMove(Box::new(clean_target(current, ids))));
+        }
         if phase == MovePhase::Stopping {
             writers(state, current).filter(|task| task.is_live()).for_each(|task| stop(state, task, plan));
         }
@@ -79,7 +84,7 @@ fn stop(state: &State, task: &Task, plan: &mut Plan) {
 
 fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     use MoveOutcome::{Done, Failed, Retrying};
-    use MovePhase::{Activating, Cleaning, Complete, Copying, Releasing, Stopping, Verifying};
+    use MovePhase::{Activating, Cleaning, Complete, Copying, Releasing, Returning, Stopping, Verifying};
 
     let [source, target] =
         [current.source, current.target].map(|id| state.nodes.get(&id).filter(|node| !state.has_left(node)));
@@ -126,12 +131,46 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
             VolumeMove { volumes, ..current.next(Verifying) }
         }
         (Verifying, Some(Done)) => VolumeMove { error: error.to_owned(), ..current.next(Releasing) },
+        (Activating, _) if is_lost(target) && can_return(state, current) => current.next(Returning),
+        (Returning, Some(Done)) => VolumeMove {
+            volumes: current.next_identities(),
+            ..current.failed("the target was lost after the verification".into())
+        },
+        (Returning, _) if source.is_none() || outcome == Some(Retrying) && !is_lost(target) => current.next(Activating),
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
         (Releasing, _) if source.is_none() || outcome == Some(Done) => activate(current),
         (Activating, Some(Done)) => current.next(Cleaning),
         (Cleaning, _) if source.is_none() || outcome == Some(Done) => current.next(Complete),
         _ => return None,
     })
+}
+
+fn is_lost(node: Option<&Node>) -> bool {
+    node.is_none_or(|node| node.state == NodeState::Down || node.has_failed_disk())
+}
+
+/// Returns whether the source can take its volumes back. No task is assigned to the target's copy before `Cleaning`,
+/// so that loses no write and needs no lease.
+fn can_return(state: &State, current: &VolumeMove) -> bool {
+    let source = state.nodes.get(&current.source);
+    let has_copy = |name: &String| source.is_some_and(|node| node.description.volumes.contains(name));
+    current.promotion.is_none() && !is_lost(source) && current.volumes.keys().all(has_copy)
+}
+
+/// Builds the move that makes a lost target set its copy aside whenever it comes back.
+fn clean_target(returning: &VolumeMove, ids: &mut IdSource) -> VolumeMove {
+    VolumeMove {
+        id: MoveId::from_random(ids.next_id()),
+        source: returning.target,
+        target: returning.source,
+        volumes: returning.next_identities(),
+        standby: None,
+        promotion: Some(StandbyPromotion { is_automatic: true, is_source_off: false }),
+        phase: MovePhase::Cleaning,
+        step: 0,
+        error: String::new(),
+        ..returning.clone()
+    }
 }
 
 /// Returns whether volumes with a standby must stop waiting for their target, which is down or was replaced as holder.
@@ -143,9 +182,7 @@ fn has_lost_target(state: &State, current: &VolumeMove) -> bool {
 
 fn activate(current: &VolumeMove) -> VolumeMove {
     // The old identity may come back, with a machine that joins again or with a backup of its disk.
-    let renew = |id: &Option<VolumeId>| id.map(|id| id.successor(current.id.bits()));
-    let volumes = current.volumes.iter().map(|(name, id)| (name.clone(), renew(id))).collect();
-    VolumeMove { volumes, ..current.next(MovePhase::Activating) }
+    VolumeMove { volumes: current.next_identities(), ..current.next(MovePhase::Activating) }
 }
 
 /// Activates a standby copy once nothing writes on its lost source (ADR 119).

@@ -222,7 +222,8 @@ impl Round<'_> {
             return Ok(None);
         }
 
-        let earlier = state.moves.iter().rev().filter(|it| it.volumes.contains_key(name));
+        let earlier =
+            state.moves.iter().rev().filter(|it| it.source == standby.source && it.volumes.contains_key(name));
         let failures = earlier.take_while(|it| it.phase == MovePhase::Failed).count();
         let wait = (1..failures).fold(MOVE_RETRY, |wait, _| MAX_MOVE_RETRY.min(wait * 2));
         if standby.move_failed_at.is_set() && !self.timers.has_elapsed(standby.move_failed_at, wait, self.now) {

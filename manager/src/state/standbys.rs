@@ -37,7 +37,7 @@ impl State {
     /// Returns the move that is taking the volumes of `standby` away from its source.
     pub fn move_of_standby(&self, standby: &Standby) -> Option<&VolumeMove> {
         let mut moves = standby.volumes.keys().filter_map(|name| self.move_of(name, standby.source));
-        moves.find(|it| it.phase <= MovePhase::Activating)
+        moves.find(|it| it.phase < MovePhase::Cleaning)
     }
 
     /// Returns the source of `standby` if it is up and has the data.

@@ -1,7 +1,7 @@
 //! Uses a standby copy in a move to its holder.
 
 use image::fs_archive::exact::Receiver;
-use model::VolumeMove;
+use model::{MoveId, VolumeMove};
 
 use super::is_disk_full;
 use super::transfer::Cache;
@@ -39,6 +39,8 @@ impl VolumeMover {
     /// Takes the `Cleaning` step of a promotion.
     pub(in crate::volume_mover) async fn set_replaced_aside(&self, step: &VolumeMove) -> Result<()> {
         for (name, promoted) in &step.volumes {
+            self.set_incoming_aside(name, step.id).await?;
+
             let volumes = self.node.volumes.clone();
             let read = name.clone();
             let own = blocking("reading a volume", move || Ok(volumes.reload_id(&read))).await?;
@@ -49,6 +51,15 @@ impl VolumeMover {
             if !is_current {
                 self.node.containers.set_volume_aside(name, step.id).await?;
             }
+        }
+        Ok(())
+    }
+
+    async fn set_incoming_aside(&self, name: &str, id: MoveId) -> Result<()> {
+        let volumes = self.node.volumes.clone();
+        let renamed = name.to_owned();
+        for aside in blocking("setting a volume aside", move || volumes.set_incoming_aside(&renamed, id)).await? {
+            self.node.containers.save_aside_volume(name, &aside).await?;
         }
         Ok(())
     }

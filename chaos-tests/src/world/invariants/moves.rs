@@ -40,6 +40,15 @@ impl Invariant for Moves {
                     }
                 }
 
+                // The source's copy must still have every write, including any to the target's copy.
+                for moving in moves().filter(|it| it.phase == MovePhase::Returning) {
+                    for ((name, old), writes) in self.writes.clone() {
+                        if moving.volumes.get(&name) == Some(&Some(old)) {
+                            self.writes.insert((name, old.successor(moving.id.bits())), writes);
+                        }
+                    }
+                }
+
                 for moving in moves().filter(|it| it.phase == MovePhase::Cleaning) {
                     let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
                         let left = world.node(moving.source).and_then(|node| node.volume_ids.get(name));

@@ -17,8 +17,10 @@ pub struct Volumes {
 
 impl Invariant for Volumes {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
-        // A move gives the same data its next identity.
-        for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Activating) {
+        // A move gives the same data its next identity, and another one if it fails after `Returning`.
+        for moving in
+            world.state().moves.iter().filter(|it| matches!(it.phase, MovePhase::Activating | MovePhase::Failed))
+        {
             for ((.., name), data) in &mut self.written {
                 let next = data.successor(moving.id.bits());
                 if moving.volumes.get(name) == Some(&Some(next)) {

@@ -144,7 +144,7 @@ enums! {
     Protocol { Tcp, Udp, Sctp }
     BackendProtocol { Http, H2c, Https }
     StandbyMode { Keep, Refresh, Discard }
-    MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Cleaning, Complete, Failed }
+    MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Returning, Cleaning, Complete, Failed }
     MoveOutcome { Working, Retrying, Done, Failed }
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }

@@ -133,7 +133,7 @@ fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
         MovePhase::Copying => 1,
         MovePhase::Stopping => 2,
         MovePhase::Verifying => 3,
-        MovePhase::Releasing | MovePhase::Activating => 4,
+        MovePhase::Releasing | MovePhase::Activating | MovePhase::Returning => 4,
         MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => 5,
     };
 

@@ -28,6 +28,9 @@ fn report(world: &mut TestCluster, outcome: MoveOutcome) -> MovePhase {
         MovePhase::Activating => {
             description.volume_ids.extend(moving.volumes.into_iter().map(|(name, id)| (name, id.unwrap())))
         }
+        MovePhase::Returning if outcome == MoveOutcome::Done => {
+            description.volume_ids.extend(moving.next_identities().into_iter().map(|(name, id)| (name, id.unwrap())))
+        }
         _ => {}
     }
 
@@ -99,6 +102,41 @@ fn slot_returns_to_the_source_if_the_target_is_removed_after_the_verification() 
         set_state(&mut world, 1, NodeState::Ready);
         assert_eq!((current(&world).phase, nodes(&world, "db")), (MovePhase::Failed, vec![Some(node(1))]));
     }
+}
+
+#[test]
+fn slot_returns_to_the_source_if_the_target_dies_after_the_verification() {
+    let mut world = database_in(MovePhase::Activating);
+    let activating = current(&world);
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!(nodes(&world, "db"), [None]);
+    assert_eq!(decode_state(&encode_state(&world.state)).unwrap().moves, world.state.moves);
+
+    let late = Command::PutMove(Box::new(activating.next(MovePhase::Cleaning)));
+    assert!(matches!(world.try_apply([late]), Err(ApplyError::Stale { .. })));
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Failed);
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+
+    // The target had activated its copy.
+    let running = world.live("db")[0].id;
+    let mut description = world.state.nodes[&node(2)].description.clone();
+    description.volumes.insert("data".into());
+    description.volume_ids.insert("data".into(), activating.volumes["data"].unwrap());
+    run(&mut world, Command::RegisterNode { node: node(2), description });
+    assert_eq!(world.live("db")[0].id, running);
+    assert_eq!(world.state.move_of("data", node(2)).unwrap().phase, MovePhase::Cleaning);
+}
+
+#[test]
+fn move_waits_for_its_target_if_the_source_cannot_take_the_volume_back() {
+    let mut world = database_in(MovePhase::Activating);
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!(report(&mut world, MoveOutcome::Retrying), MovePhase::Returning);
+    assert_eq!(nodes(&world, "db"), [None]);
+
+    set_state(&mut world, 2, NodeState::Ready);
+    advance_to(&mut world, MovePhase::Complete);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
 }
 
 #[test]

@@ -28,7 +28,12 @@ impl Draft<'_> {
             (_, MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
             }
-            (Some(MovePhase::Releasing | MovePhase::Activating), MovePhase::Failed) if next.promotion.is_none() => {
+            (_, MovePhase::Failed) if self.completes_return(next) => {
+                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.target, next.source, *id))
+            }
+            (Some(MovePhase::Releasing | MovePhase::Activating | MovePhase::Returning), MovePhase::Failed)
+                if next.promotion.is_none() =>
+            {
                 self.return_to_source(next)
             }
             _ => {}
@@ -43,6 +48,13 @@ impl Draft<'_> {
             moves.remove(oldest);
         }
         Ok(())
+    }
+
+    /// Returns whether `failed` has the identities that the source gave its copies in `Returning`. The step must not be
+    /// stored yet.
+    pub(super) fn completes_return(&self, failed: &VolumeMove) -> bool {
+        let current = self.state.volume_move(failed.id);
+        current.is_some_and(|it| it.phase == MovePhase::Returning && it.volumes != failed.volumes)
     }
 
     /// Drops the constraints of serving revisions that exclude the target, if their candidates may run there.
@@ -89,7 +101,8 @@ impl Draft<'_> {
     /// Ends the move of a copy that an operator has given up. The source then keeps its files.
     pub(super) fn abandon_move(&mut self, name: &str, node: NodeId) -> Result<(), ApplyError> {
         let is_affected = |it: &&std::sync::Arc<VolumeMove>| {
-            let is_needed = it.target == node || it.source == node && it.phase != MovePhase::Activating;
+            let is_released = matches!(it.phase, MovePhase::Activating | MovePhase::Returning);
+            let is_needed = it.target == node || it.source == node && !is_released;
             is_needed && it.phase <= MovePhase::Cleaning && it.volumes.contains_key(name)
         };
         let moves = self.state.moves.clone();

@@ -135,6 +135,7 @@ impl Draft<'_> {
             MovePhase::Stopping if is_promotion => self.give_up_unleased_tasks(&standby),
             MovePhase::Cleaning if was_activating => self.follow_move(standby, next),
             MovePhase::Failed if is_promotion && was_activating => self.undo_promotion(standby, next),
+            MovePhase::Failed if self.completes_return(next) => self.follow_return(standby, next),
             MovePhase::Failed => self.store_standby(Standby { move_failed_at: self.now, ..standby }),
             _ => {}
         }
@@ -178,6 +179,12 @@ impl Draft<'_> {
             waiting: String::new(),
             ..standby
         });
+    }
+
+    /// Records the new identities of volumes that stay on their source. The standby copies remain valid.
+    fn follow_return(&mut self, mut standby: Standby, failed: &VolumeMove) {
+        standby.volumes.iter_mut().for_each(|(name, id)| *id = failed.volumes.get(name).copied().flatten());
+        self.store_standby(Standby { revision: standby.revision + 1, move_failed_at: self.now, ..standby });
     }
 
     /// Binds the slots to the source's data again, which still has its identity.
