@@ -133,8 +133,12 @@ impl Membership for MembershipApi {
             return Err(Status::permission_denied("only a cluster node can leave, and only for itself"));
         };
         self.leave_raft(node).await?;
-        self.store.propose(leave_commands(&self.store.snapshot(), node)).await.map_err(|error| to_status(&error))?;
+
+        let before = self.store.snapshot();
+        self.store.propose(leave_commands(&before, node)).await.map_err(|error| to_status(&error))?;
         tracing::info!(%node, "a node has left the cluster");
-        Ok(Response::new(LeaveClusterResponse::default()))
+
+        let warnings = crate::warnings::of_nodes(&before, &self.store.snapshot());
+        Ok(Response::new(LeaveClusterResponse { warnings }))
     }
 }

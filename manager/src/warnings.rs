@@ -1,13 +1,16 @@
-//! Warns about what a change of services means for their data (ADR 80) and their release (ADR 83). Pure.
+//! Warns about what a change of services or nodes means for data (ADR 80) and releases (ADR 83). Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
-use model::{Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, UpdateOrder, has_shared_label};
+use model::{
+    Availability, Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby, UpdateOrder, has_shared_label,
+};
 
+use crate::scheduler::standby::check_holder;
 use crate::state::{State, loses_protection, matching_names};
 
-/// Returns the warnings for the services that were created or changed between two states.
+/// Returns the warnings for the services and nodes that were created or changed between two states.
 pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     for change in before.services.diff(&after.services) {
@@ -46,7 +49,53 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
 
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
+    warnings.extend(of_nodes(before, after));
     warnings
+}
+
+/// Returns the warnings for the standbys that a change of nodes has weakened (ADR 119).
+pub fn of_nodes(before: &State, after: &State) -> Vec<String> {
+    if after.standbys.is_empty() || before.nodes == after.nodes {
+        return Vec::new();
+    }
+
+    let wanted = after.standbys.values().filter(|it| it.is_wanted());
+    wanted.filter_map(|it| cancelled_failover(before, after, it).or_else(|| lost_holder(before, after, it))).collect()
+}
+
+/// Warns if the source has left or was removed before its automatic failover began.
+fn cancelled_failover(before: &State, after: &State, standby: &Standby) -> Option<String> {
+    let source = before.nodes.get(&standby.source)?;
+    let has_gone = after.nodes.get(&source.id).is_none_or(|node| after.has_left(node) && !before.has_left(source));
+    let name = standby.volumes.keys().find(|name| after.volumes.get(name, source.id).is_some())?;
+    let is_promoting = after.move_of_standby(standby).is_some_and(|it| it.promotion.is_some());
+
+    (has_gone && standby.settings.is_automatic && !is_promoting).then(|| {
+        format!(
+            "volume {} will not fail over automatically, because node {} is no longer in the cluster: its services \
+             stay down until you run `orca volume promote {name}`, or the machine joins again",
+            standby.names(),
+            source.name()
+        )
+    })
+}
+
+/// Warns if the last node that could hold a standby copy no longer can.
+fn lost_holder(before: &State, after: &State, standby: &Standby) -> Option<String> {
+    let has_holder = |state: &State| {
+        // The volumes of a drained source take one of the suitable nodes.
+        let is_drained = state.nodes.get(&standby.source).is_some_and(|it| it.spec.availability == Availability::Drain);
+        let others = state.nodes.values().filter(|node| node.id != standby.source);
+        others.filter(|node| check_holder(state, standby, node).is_ok()).nth(usize::from(is_drained)).is_some()
+    };
+
+    (!has_holder(after) && has_holder(before)).then(|| {
+        format!(
+            "no node is left for the standby copy of volume {}, so it cannot fail over: add a node on which its \
+             services can run, or make one active",
+            standby.names()
+        )
+    })
 }
 
 /// Warns if an exact host gets the requests for a protected path of a wildcard, and `service` has either route.

@@ -101,7 +101,10 @@ fn promotion_loses_only_what_it_states_and_a_drain_loses_nothing() {
     assert_eq!(row, "late\n");
 
     write(&cluster, "uncopied");
-    ok(cluster.host(1), "node drain host1");
+    let drained = cluster.host(1).orca(&["node", "drain", "host1"]);
+    let warnings = String::from_utf8_lossy(&drained.stderr);
+    assert!(drained.status.success(), "{warnings}");
+    assert!(warnings.contains("no node is left for the standby copy"), "{warnings}");
     wait_for_row(&cluster, "host2", "uncopied");
 }
 

@@ -63,14 +63,15 @@ pub fn node_request(node: &Node, spec: NodeSpec) -> UpdateNodeRequest {
     UpdateNodeRequest { node: node.id.to_string(), spec: Some(spec.into()), expected_version: node.meta.version }
 }
 
-/// Replaces a node's spec. The caller decides whether its change still applies after a version conflict.
-pub async fn update_node(client: &mut Connection, request: UpdateNodeRequest) -> Result<(), Status> {
-    client.control.update_node(request).await.map(drop)
+/// Replaces a node's spec, and returns warnings for the user. The caller decides whether its change still applies after
+/// a version conflict.
+pub async fn update_node(client: &mut Connection, request: UpdateNodeRequest) -> Result<Vec<String>, Status> {
+    Ok(client.control.update_node(request).await?.into_inner().warnings)
 }
 
-/// Removes a node from the swarm.
-pub async fn remove_node(client: &mut Connection, request: RemoveNodeRequest) -> Result<(), Status> {
-    client.control.remove_node(request).await.map(drop)
+/// Removes a node from the swarm, and returns warnings for the user.
+pub async fn remove_node(client: &mut Connection, request: RemoveNodeRequest) -> Result<Vec<String>, Status> {
+    Ok(client.control.remove_node(request).await?.into_inner().warnings)
 }
 
 /// Streams a backup of the swarm's state, encrypted with `key`.

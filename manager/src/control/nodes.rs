@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::leader;
 use crate::state::{ApplyError, Command, Entry, NodeVolumes, State, apply};
 use crate::store::Store;
+use crate::warnings;
 
 /// How long a forced removal waits for the node's singletons to stop.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -180,8 +181,8 @@ pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result
     if was_manager && spec.role == NodeRole::Worker {
         check_demotion(&api.store, node).await.map_err(|error| to_status(&error))?;
     }
-    api.propose(Command::UpdateNode { node, spec, expected_version }).await?;
-    Ok(UpdateNodeResponse {})
+    let applied = api.propose(Command::UpdateNode { node, spec, expected_version }).await?;
+    Ok(UpdateNodeResponse { warnings: warnings::of_nodes(&applied.before, &applied.after) })
 }
 
 /// Checks that demoting `node` leaves a quorum. Retries briefly, because a new leader may not have reached all managers
@@ -201,14 +202,15 @@ pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result
     let node = parse(&node)?;
     let remove = Command::RemoveNode { node, force, volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss) };
 
-    if force && awaits_only_lease(&api.store.snapshot(), &remove) {
+    let before = api.store.snapshot();
+    if force && awaits_only_lease(&before, &remove) {
         // The node is now down and cannot renew its lease, so its singletons are given up like those of any lost node.
         api.store.propose(vec![Command::NodeLeft { node }]).await.map_err(|error| to_status(&error))?;
         super::wait_until(api, FENCING_TIMEOUT, |state| state.leased_tasks_on(node).next().is_none()).await;
     }
 
-    api.propose(remove).await?;
-    Ok(RemoveNodeResponse {})
+    let applied = api.propose(remove).await?;
+    Ok(RemoveNodeResponse { warnings: warnings::of_nodes(&before, &applied.after) })
 }
 
 /// Returns whether only a singleton that may still be running prevents the removal of a node.

@@ -5,7 +5,7 @@ use api::control::RemoveNodeRequest;
 use super::{ClusterNodes, combine_errors};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca node rm`.
 #[derive(Debug, clap::Args)]
@@ -48,7 +48,10 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         };
 
         match removed {
-            Ok(()) => format::write(&format!("{name}\n"))?,
+            Ok(warnings) => {
+                warnings.iter().for_each(|warning| options::warn(warning));
+                format::write(&format!("{name}\n"))?;
+            }
             Err(error) => failed.push(error.to_string()),
         }
     }

@@ -7,7 +7,7 @@ use super::ClusterNodes;
 use super::role::wait_for_demotion;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca node update`.
 #[derive(Debug, clap::Args)]
@@ -39,7 +39,10 @@ pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -
         let Some(spec) = edit(node) else { return Ok(false) };
 
         match swarm::update_node(client, swarm::node_request(node, spec)).await {
-            Ok(()) => return Ok(true),
+            Ok(warnings) => {
+                warnings.iter().for_each(|warning| options::warn(warning));
+                return Ok(true);
+            }
             Err(status) if retries.should_retry(&status) => {}
             Err(status) => return Err(status.into()),
         }

@@ -183,11 +183,11 @@ impl ClusterNode {
         call_manager(&membership.manager_addresses(), &tls, call).await
     }
 
-    /// Notifies the managers that this node is leaving.
-    pub(super) async fn notify_leave(&self, membership: &MembershipState) -> Result<(), Status> {
+    /// Notifies the managers that this node is leaving, and returns their warnings.
+    pub(super) async fn notify_leave(&self, membership: &MembershipState) -> Result<Vec<String>, Status> {
         let call =
             |mut client: MembershipClient<Channel>| async move { client.leave_cluster(LeaveClusterRequest {}).await };
-        call_manager(&membership.manager_addresses(), &self.client()?, call).await.map(drop)
+        call_manager(&membership.manager_addresses(), &self.client()?, call).await.map(|it| it.warnings)
     }
 
     /// Returns whether this node's manager is a Raft member whose address is up to date. If not, sends a request to

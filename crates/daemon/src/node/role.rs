@@ -350,13 +350,14 @@ impl ClusterNode {
 
         let notified = match running.manager.as_ref().filter(|_| request.force) {
             // The membership belongs to the original, which must stay in the cluster.
-            _ if self.is_clone() => Ok(()),
-            Some(manager) if is_last_manager(manager) => Ok(()),
+            _ if self.is_clone() => Ok(Vec::new()),
+            Some(manager) if is_last_manager(manager) => Ok(Vec::new()),
             Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
             _ => self.notify_leave(&membership).await,
         };
+        let mut warnings = notified.clone().unwrap_or_default();
         let lost = match notified {
-            Ok(()) => String::new(),
+            Ok(_) => String::new(),
             // A node that was already removed does not need to notify the managers.
             Err(error) if error.code() == Code::PermissionDenied => String::new(),
             Err(error) if !request.force => {
@@ -372,7 +373,9 @@ impl ClusterNode {
             tracing::warn!(reason = lost, "leaving although the managers have not removed this node");
         }
         self.become_standalone(&mut running).await?;
-        Ok(format!("{lost}\n{}", lost_networks.unwrap_or_default()).trim().to_owned())
+
+        warnings.extend(lost_networks);
+        Ok(format!("{lost}\n{}", warnings.join("\n")).trim().to_owned())
     }
 
     async fn become_standalone(&self, running: &mut Components) -> Result<(), Status> {

@@ -66,7 +66,7 @@ impl Operation {
             Self::UpdateService(request) => services::update(&mut client, *request).await.map(drop),
             Self::RunJob(request) => services::run_job(&client, request).await.map(drop),
             Self::RollbackStack(request) => services::rollback_stack(&client, request).await.map(drop),
-            Self::UpdateNode(request) => swarm::update_node(&mut client, request).await,
+            Self::UpdateNode(request) => swarm::update_node(&mut client, request).await.map(drop),
             Self::MoveVolume(request) => volume_moves::start(&mut client, request).await.map(drop),
             Self::CancelMove(id) => volume_moves::cancel(&mut client, id).await,
             Self::SetMaintenance(id, maintenance) => routes::set_maintenance(&client, &[id], maintenance).await,

@@ -372,3 +372,37 @@ fn loss_window_runs_until_the_promotion_only_without_a_lease() {
         assert_eq!(last.lost_at, if failover == Failover::Manual { last.at } else { noticed });
     }
 }
+
+fn warnings_of(world: &mut TestCluster, change: impl FnOnce(&mut TestCluster)) -> String {
+    let before = world.state.clone();
+    change(world);
+    crate::warnings::between(&before, &world.state).join("\n")
+}
+
+#[test]
+fn only_the_loss_of_the_last_possible_holder_warns() {
+    let changes: [fn(&mut TestCluster); 2] = [
+        |world| set_availability(world, 2, Availability::Drain),
+        |world| run(world, Command::NodeLeft { node: node(2) }),
+    ];
+
+    for change in changes {
+        let mut world = protected(Failover::Manual);
+        assert_eq!(warnings_of(&mut world, |world| set_availability(world, 3, Availability::Drain)), "");
+
+        let warnings = warnings_of(&mut world, change);
+        assert!(warnings.contains("no node is left for the standby copy of volume data, wal"), "{warnings}");
+    }
+}
+
+#[test]
+fn removal_of_a_source_warns_that_it_cancels_the_failover() {
+    let mut world = protected(Failover::Auto);
+    let warnings = warnings_of(&mut world, |world| {
+        // No failover begins while the leases expire.
+        describe(world, 1, |it| it.is_exiting = true);
+        run(world, Command::NodeLeft { node: node(1) });
+        world.apply(removal(1, NodeVolumes::Keep));
+    });
+    assert!(warnings.contains("until you run `orca volume promote data`"), "{warnings}");
+}

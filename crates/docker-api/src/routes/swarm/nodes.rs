@@ -33,7 +33,10 @@ pub async fn update(mut engine: Engine, Name(name): Name, query: Query, Json(giv
     let node = select::node(&state::members_named(&mut engine, vec![name.clone()]).await?.nodes, &name)?.id.to_string();
     let expected_version = state::expected_version(&query, "node")?;
     let spec = Some(parse::swarm::node_spec(given)?.into());
-    client::swarm::update_node(&mut engine, UpdateNodeRequest { node, spec, expected_version }).await.map_err(rejected)
+    client::swarm::update_node(&mut engine, UpdateNodeRequest { node, spec, expected_version })
+        .await
+        .map(drop)
+        .map_err(rejected)
 }
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<()> {
@@ -41,5 +44,5 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
     // Docker's clients cannot accept data loss, so `force` leaves the node's slots waiting for their volumes.
     let force = query.flag("force");
     let request = RemoveNodeRequest { node, force, keep_volumes: force, accept_data_loss: false };
-    client::swarm::remove_node(&mut engine, request).await.map_err(rejected)
+    client::swarm::remove_node(&mut engine, request).await.map(drop).map_err(rejected)
 }
