@@ -49,6 +49,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
 
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
+    warnings.extend(missing_leases(before, after));
     warnings.extend(of_nodes(before, after));
     warnings
 }
@@ -177,15 +178,42 @@ fn failover_lease(state: &State, service: &Service) -> Option<String> {
         return None;
     }
 
-    let mut warning = format!(
+    Some(format!(
         "service {name} writes to a volume with `failover: auto`, so it stops whenever its node cannot reach a leader, \
          and a failover loses its latest writes"
-    );
+    ))
+}
+
+/// Names the services that prevent an automatic failover. They may be unchanged, and only share volumes with a service
+/// that has changed.
+fn missing_leases(before: &State, after: &State) -> Vec<String> {
+    let changed = before.services.diff(&after.services).find_map(|change| match change {
+        DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => failover_lease(after, new).map(|_| new),
+        DiffItem::Remove(..) => None,
+    });
+    let Some(changed) = changed else { return Vec::new() };
+
+    // A deployer must not learn the services of other stacks.
+    let is_visible =
+        |it: &Service| changed.confined_to().is_none() || it.spec.owning_stack() == changed.spec.owning_stack();
+    let describe = |service: &Service| {
+        format!(
+            "automatic failover will not work until you run `orca service update --force {}`: that service shares \
+             volumes that fail over, and its running tasks have no lease",
+            service.spec.name
+        )
+    };
+    after.services.values().filter(|it| is_visible(it) && lacks_lease(after, it)).map(describe).collect()
+}
+
+/// Returns whether a service keeps a task that was assigned before it needed a lease.
+fn lacks_lease(state: &State, service: &Service) -> bool {
     let mut kept = state.tasks_of(service.id).filter(|it| it.is_live() && it.spec_version == service.spec_version);
-    if kept.any(|task| task.node.is_some() && task.fencing_token.is_none()) {
-        warning += &format!("; this takes effect after `orca service update --force {name}`");
-    }
-    Some(warning)
+    !service.removing
+        && !service.retiring
+        && !service.spec.mode.is_job()
+        && kept.any(|task| !task.volumes.is_empty() && task.fencing_token.is_none())
+        && state.needs_failover_lease(service, &service.spec.container)
 }
 
 /// Warns if the host cannot forward the service's published ports to any of its networks.

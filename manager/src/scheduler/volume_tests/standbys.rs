@@ -406,3 +406,18 @@ fn removal_of_a_source_warns_that_it_cancels_the_failover() {
     });
     assert!(warnings.contains("until you run `orca volume promote data`"), "{warnings}");
 }
+
+#[test]
+fn deployment_names_the_unchanged_service_that_prevents_a_failover() {
+    let mut world = protected(Failover::Manual);
+    let warnings = warnings_of(&mut world, |world| world.update("db", |spec| protect(spec, Failover::Auto)));
+    assert!(warnings.contains("will not work until you run `orca service update --force shop-archiver`"), "{warnings}");
+    assert!(!warnings.contains("--force shop-db"), "{warnings}");
+
+    world.finish();
+    assert!(!warnings_of(&mut world, |world| world.update("archiver", |it| it.force_update += 1)).contains("--force"));
+    world.finish();
+    transfer(&mut world, 2);
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(last_move(&world).phase, MovePhase::Activating);
+}
