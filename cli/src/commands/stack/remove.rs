@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::secrets::{self, Kind};
 use compose::Progress;
 use compose::lifecycle::Lifecycle;
-use model::{NodeId, NodeState, Task, TaskState};
+use model::{Node, NodeId, NodeState, Task, TaskState};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
@@ -54,9 +54,9 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
         let tasks = before.tasks.clone();
         if args.detach != Some(true) {
-            // Nothing confirms the removal of these containers.
-            let down = down_nodes(&mut client, &tasks).await;
-            before.tasks.retain(|task| task.node.is_none_or(|node| !down.contains_key(&node)));
+            if let Ok(nodes) = client.control.nodes().await {
+                before.tasks.retain(|task| task.node.is_none_or(|node| confirms_removals(&nodes, node)));
+            }
 
             let lifecycle = Lifecycle::new(&session, &stack);
             let mut progress = Progress::new(&session);
@@ -68,6 +68,11 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns whether the node `id` can confirm that its containers are gone.
+fn confirms_removals(nodes: &[Node], id: NodeId) -> bool {
+    nodes.iter().any(|node| node.id == id && node.state != NodeState::Down)
 }
 
 /// Returns the names of the down nodes on which `tasks` may still run. A failed request must not fail the removal.
@@ -93,4 +98,20 @@ async fn labelled_objects(client: &mut Client, stack: &str) -> Result<Vec<String
     let members = services::networks(client).await?.into_iter().filter(|it| is_member(&it.spec.labels));
     objects.extend(BTreeSet::from_iter(members.map(|it| format!("network {}", it.spec.name))));
     Ok(objects)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn down_and_removed_nodes_confirm_no_removal() {
+        let [ready, down, removed] = [1, 2, 3].map(NodeId::from_random);
+        let node = |id, state| Node::new(id, Default::default(), Default::default(), state);
+        let nodes = [node(ready, NodeState::Ready), node(down, NodeState::Down)];
+
+        assert!(confirms_removals(&nodes, ready));
+        assert!(!confirms_removals(&nodes, down));
+        assert!(!confirms_removals(&nodes, removed));
+    }
 }
