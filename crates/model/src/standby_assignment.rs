@@ -43,9 +43,9 @@ pub enum StandbyMode {
     Discard,
 }
 
-/// What the tasks need on the holder, as in a [`crate::VolumeMove`]. In [`StandbyMode::Refresh`], the holder
-/// fetches the missing images and checks the rest, after each change and in every interval. This never holds up a
-/// transfer.
+/// What the tasks need on the holder, as in a [`crate::VolumeMove`]. In [`StandbyMode::Refresh`] and
+/// [`StandbyMode::Keep`], the holder fetches the missing images and checks the rest, after each change and
+/// periodically. This never holds up a transfer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskNeeds {
     pub images: BTreeSet<String>,
