@@ -23,7 +23,7 @@ use crate::offload::blocking;
 use crate::{Error, Result};
 pub use hooks::VolumeHooks;
 pub(crate) use passes::stage;
-use passes::{Moment, Passes};
+use passes::{Moment, Passes, SHORT_PASS};
 use shadows::{Claim, Shadows};
 pub(crate) use shadows::{MeasureSpace, Space};
 
@@ -171,6 +171,7 @@ impl Captures {
 
     /// Locks the volumes and runs the last pass.
     async fn finish(&self, request: &Request, passes: &Passes) -> Result<Moment> {
+        let started = Instant::now();
         let mut locks = Vec::new();
         let mut writers = BTreeSet::new();
         for name in &request.volumes {
@@ -181,6 +182,11 @@ impl Captures {
             };
             writers.extend(self.containers.writers_of_volume(name));
             locks.push(locked);
+        }
+
+        // What was written during the wait for a lock would otherwise be flushed and copied in the pause.
+        if started.elapsed() > SHORT_PASS && !writers.is_empty() {
+            passes.catch_up().await?;
         }
 
         let advice = "raise max_pause, or keep Orca's data directory and the volume on one XFS or Btrfs file system";

@@ -19,7 +19,7 @@ use crate::shim_client::{self, Hold};
 use crate::{Error, Result, clock};
 
 /// A pass that takes less time than this is not repeated before the pause.
-const SHORT_PASS: Duration = Duration::from_millis(50);
+pub(super) const SHORT_PASS: Duration = Duration::from_millis(50);
 /// The longest pause for a snapshot or an export.
 const MANUAL_MAX_PAUSE: Duration = Duration::from_secs(600);
 

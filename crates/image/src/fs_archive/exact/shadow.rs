@@ -31,6 +31,8 @@ pub(super) const BLOCK: usize = 4096;
 const CLONE_STEP: u64 = 16 << 20;
 /// Below this size in bytes, comparing a file is preferred to waiting for the disk, as a clone does.
 const SMALL_FILE: u64 = 1 << 20;
+/// Maximum number of files that a pass keeps open to write them back again.
+const BUSY_FILES_MAX: usize = 64;
 
 /// A copy that is updated in place. It continues from whatever its directory contains, and trusts only the files that
 /// it has written or compared itself. Nothing is flushed to disk.
@@ -100,6 +102,7 @@ impl Shadow {
             stamped_device: has_stamps.then_some(top.stat.st_dev),
             started_at: clock_gettime(ClockId::RealtimeCoarse).tv_sec,
             proceed,
+            busy: Vec::new(),
             omissions: Omissions::default(),
             budget: DiskBudget::default(),
             buffers: [vec![0; CHUNK], vec![0; CHUNK]],
@@ -128,7 +131,15 @@ impl Shadow {
         let mut omissions = walked?;
         omissions.merge(&pass.omissions);
         omissions.merge(mirror.omissions());
-        mirror.finish().map(|_| omissions)
+        mirror.finish()?;
+
+        // The next pass may run in a pause, and its clones would wait for every page that became dirty during this one.
+        for file in &pass.busy {
+            step(pass.proceed, 0)?;
+            // After a failure, the clone writes the pages back.
+            let _ = write_back(file);
+        }
+        Ok(omissions)
     }
 }
 
@@ -146,6 +157,8 @@ struct Update<'a> {
     stamped_device: Option<u64>,
     started_at: i64,
     proceed: &'a mut dyn FnMut(u64) -> bool,
+    /// The cloned files that are probably still being written.
+    busy: Vec<File>,
     omissions: Omissions,
     budget: DiskBudget,
     buffers: [Vec<u8>; 2],
@@ -167,13 +180,14 @@ impl Update<'_> {
         let to = Content::open(&copy, &entry.path, OFlags::RDWR)?;
         let is_live = self.writers == Writers::Running;
         let is_settled = self.is_settled(stat);
+        let tries_clone = size >= SMALL_FILE || (is_live && old_size == 0);
         // Only a write to a clean mapped page changes the stamp. A clone would block writers while it cleans the pages.
-        let is_clean = is_live && (is_settled || self.shadow.has_cloned) && write_back(&from.file).is_ok();
+        let is_clean =
+            is_live && (is_settled || tries_clone && self.shadow.has_cloned) && write_back(&from.file).is_ok();
 
         if old_size != size {
             to.set_len(size)?;
         }
-        let tries_clone = size >= SMALL_FILE || (is_live && old_size == 0);
         let cloned = if tries_clone { self.clone_blocks(&from, &to, size)? } else { 0 };
         self.write_differences(&from, &to, cloned..size, old_size)?;
 
@@ -182,6 +196,10 @@ impl Update<'_> {
         set_metadata(copy, entry, &mut self.omissions)?;
         if is_settled && is_clean && self.omissions.count == omitted {
             self.remember(inode, stamp);
+        }
+
+        if is_live && !is_settled && cloned >= SMALL_FILE && self.busy.len() < BUSY_FILES_MAX {
+            self.busy.push(from.file);
         }
         Ok(())
     }
