@@ -528,7 +528,7 @@ impl ContainerManager {
         self.shared.db.flush().await
     }
 
-    /// Creates a volume. If a volume with that name exists, returns it unchanged.
+    /// Creates a volume. If a volume with that name exists, returns it, and adds only a plugin's missing options.
     ///
     /// # Errors
     /// Returns [`Error::Name`] for an invalid name, or [`Error::Volume`] for unsupported driver options.

@@ -37,12 +37,14 @@ impl ContainerManagerInner {
         self.executor.volumes().plugins.check(&volume).await
     }
 
-    /// Creates a volume in the plugin that `spec` names, if any, unless the node has a volume of that name.
+    /// Creates a volume in the plugin that `spec` names, if any, unless the node has a complete record of that name.
     pub(super) async fn create_in_plugin(&self, name: &str, spec: &VolumeSpec) -> Result<()> {
         let volumes = self.executor.volumes();
-        let Some(volume) = PluginVolume::of(name, spec).filter(|_| volumes.get(name).is_none()) else { return Ok(()) };
+        let is_needed = volumes.get(name).is_none_or(|known| known.lacks_options_of(spec));
+        let Some(volume) = PluginVolume::of(name, spec).filter(|_| is_needed) else { return Ok(()) };
 
         Volumes::check(name, spec)?;
+        self.db.create_volume_key()?;
         volumes.plugins.create(&volume, spec).await
     }
 

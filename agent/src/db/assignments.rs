@@ -12,7 +12,7 @@ use redb::{Database, TableDefinition};
 
 use super::codec::{self, AssignedRow};
 use super::rows;
-use super::secret_store::SecretStore;
+use super::secret_store::{KEY_FILE, SecretStore};
 use super::writer::{Change, Key};
 use crate::Result;
 
@@ -38,7 +38,7 @@ impl StoredAssignments {
     /// # Errors
     /// Fails if a row or the key file is corrupt or cannot be read.
     pub fn read(database: &Database, path: &Path) -> Result<Self> {
-        let secret_store = SecretStore::load(path)?;
+        let secret_store = SecretStore::load(path.with_file_name(KEY_FILE))?;
         let mut stored = Assignments::default();
         let mut is_complete = false;
         for (name, row) in rows(database, path, ASSIGNED, codec::read_assigned)? {

@@ -297,7 +297,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
     })
 }
 
-pub fn volume(record: &VolumeRecord) -> Vec<u8> {
+pub fn volume(record: &VolumeRecord, encrypted_options: Vec<u8>) -> Vec<u8> {
     let VolumeRecord { name, spec, created_at, anonymous, owner } = record.clone();
     wire::VolumeRecord {
         format: RECORD_FORMAT,
@@ -305,6 +305,7 @@ pub fn volume(record: &VolumeRecord) -> Vec<u8> {
         spec: Some(spec.into()),
         created_at: created_at.0,
         anonymous,
+        encrypted_options,
         owner: owner.map(|VolumeOwner { service, slot, target, spec_version }| wire::VolumeOwner {
             service: service.to_string(),
             slot,

@@ -10,6 +10,7 @@ mod codec;
 mod secret_store;
 #[cfg(test)]
 pub(crate) mod tests;
+mod volume_options;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -24,10 +25,12 @@ use crate::mounts::VolumeRecord;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 use assignments::{ASSIGNED, StoredAssignments};
+use volume_options::VolumeCodec;
 use writer::{Change, Key, Writer};
 
 pub use assignments::startable_assignments;
 pub use secret_store::KEY_FILE;
+pub use volume_options::VOLUME_KEY_FILE;
 
 /// The format version of the database file.
 pub(crate) const FORMAT: u64 = 1;
@@ -62,6 +65,7 @@ pub struct LoadedState {
 pub struct Db {
     writer: Writer,
     assigned: Mutex<StoredAssignments>,
+    volume_codec: VolumeCodec,
 }
 
 fn open_file(path: &Path) -> std::result::Result<Database, redb::DatabaseError> {
@@ -77,7 +81,8 @@ impl Db {
     pub fn open(path: &Path) -> Result<(Self, LoadedState)> {
         let database = open_file(path).map_err(Error::database(path))?;
         initialise(&database, path)?;
-        let mut contents = read(&database, path)?;
+        let volume_codec = VolumeCodec::load(path)?;
+        let mut contents = read(&database, path, &volume_codec)?;
         let assigned = StoredAssignments::read(&database, path)?;
         let merge = |stored: &Assignments| {
             let tasks = stored.tasks.clone();
@@ -94,7 +99,8 @@ impl Db {
         };
 
         contents.assigned = assigned.stored().map(merge);
-        Ok((Self { writer: Writer::start(database, path.into())?, assigned: Mutex::new(assigned) }, contents))
+        let writer = Writer::start(database, path.into())?;
+        Ok((Self { writer, assigned: Mutex::new(assigned), volume_codec }, contents))
     }
 
     /// Writes a container and its volumes. They are on disk when this returns.
@@ -102,12 +108,12 @@ impl Db {
     /// # Errors
     /// Returns [`Error::Database`] if the write fails.
     pub async fn create_container(&self, record: &ContainerRecord, volumes: &[VolumeRecord]) -> Result<()> {
-        self.writer.write_durably(with_volumes(record, volumes)).await
+        self.writer.write_durably(with_volumes(record, volumes, &self.volume_codec)).await
     }
 
     /// Queues an atomic write of a container and its volumes. A volume saved without its container's record would leak.
     pub fn save_with_volumes(&self, record: &ContainerRecord, volumes: &[VolumeRecord]) {
-        self.writer.write(with_volumes(record, volumes));
+        self.writer.write(with_volumes(record, volumes, &self.volume_codec));
     }
 
     /// Queues a write of a container record.
@@ -120,9 +126,17 @@ impl Db {
         self.writer.write(vec![(Key::container(id), None)]);
     }
 
+    /// Creates the key for the options of plugin volumes, because a queued write cannot report a failure to do so.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`] if the key file cannot be written.
+    pub fn create_volume_key(&self) -> Result<()> {
+        self.volume_codec.create_key()
+    }
+
     /// Queues a write of a volume record.
     pub fn save_volume(&self, record: &VolumeRecord) {
-        self.writer.write(vec![(Key::volume(&record.name), Some(codec::volume(record)))]);
+        self.writer.write(vec![(Key::volume(&record.name), Some(self.volume_codec.encode(record)))]);
     }
 
     /// Queues the deletion of a volume record.
@@ -200,9 +214,9 @@ impl Db {
     }
 }
 
-fn with_volumes(record: &ContainerRecord, volumes: &[VolumeRecord]) -> Vec<Change> {
+fn with_volumes(record: &ContainerRecord, volumes: &[VolumeRecord], volume_codec: &VolumeCodec) -> Vec<Change> {
     let container = (Key::container(record.id), Some(codec::container(record)));
-    let volumes = volumes.iter().map(|volume| (Key::volume(&volume.name), Some(codec::volume(volume))));
+    let volumes = volumes.iter().map(|volume| (Key::volume(&volume.name), Some(volume_codec.encode(volume))));
     volumes.chain([container]).collect()
 }
 
@@ -232,12 +246,12 @@ fn initialise(database: &Database, path: &Path) -> Result<()> {
     transaction.commit().map_err(Error::database(path))
 }
 
-fn read(database: &Database, path: &Path) -> Result<LoadedState> {
+fn read(database: &Database, path: &Path, volume_codec: &VolumeCodec) -> Result<LoadedState> {
     let mut contents = LoadedState::default();
     for (_, record) in rows(database, path, CONTAINERS, codec::read_container)? {
         contents.containers.push(record);
     }
-    contents.volumes = rows(database, path, VOLUMES, codec::read_volume)?.into_iter().collect();
+    contents.volumes = rows(database, path, VOLUMES, |row| volume_codec.decode(row))?.into_iter().collect();
     let networks = rows(database, path, NETWORKS, codec::read_networks)?.into_iter().next();
     contents.networks = networks.map(|(_, networks)| networks).unwrap_or_default();
     let networks = rows(database, path, LOCAL_NETWORKS, codec::read_local_network)?;

@@ -28,20 +28,15 @@ impl std::fmt::Debug for SecretStore {
 }
 
 impl SecretStore {
-    /// Loads the key file next to `database`, if it exists.
+    /// Loads the key file at `path`, if it exists.
     ///
     /// # Errors
     /// Returns [`Error::Damaged`] if the key file is invalid, or [`Error::Io`] if it cannot be read.
-    pub fn load(database: &Path) -> Result<Self> {
-        let path = database.with_file_name(KEY_FILE);
+    pub fn load(path: PathBuf) -> Result<Self> {
         let cipher = match std::fs::read_to_string(&path) {
-            Ok(text) => Some(parse(&text).ok_or_else(|| {
-                Error::Damaged {
-                    path: path.clone(),
-                    reason:
-                        "invalid or unsupported key file; remove the file, and the managers will send the secrets again"
-                            .into(),
-                }
+            Ok(text) => Some(parse(&text).ok_or_else(|| Error::Damaged {
+                path: path.clone(),
+                reason: "invalid or unsupported key file".into(),
             })?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(Error::io("read", &path)(error)),

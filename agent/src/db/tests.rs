@@ -94,6 +94,27 @@ pub(crate) fn record() -> ContainerRecord {
 }
 
 #[tokio::test]
+async fn options_of_a_plugin_volume_are_encrypted_and_their_loss_makes_it_external() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.db");
+    let bare = VolumeSpec { driver: Some("rclone".into()), ..VolumeSpec::default() };
+    let spec = VolumeSpec { driver_opts: BTreeMap::from([("pass".into(), "hunter2".into())]), ..bare.clone() };
+    let volume = VolumeRecord { name: "data".into(), spec, created_at: Timestamp(3), anonymous: false, owner: None };
+
+    let (db, _) = Db::open(&path).unwrap();
+    db.save_volume(&volume);
+    db.save_assigned(&Assignments::default(), false);
+    db.create_container(&record(), std::slice::from_ref(&volume)).await.unwrap();
+    drop(db);
+
+    assert!(!std::fs::read(&path).unwrap().windows(7).any(|bytes| bytes == b"hunter2"));
+    assert_eq!(Db::open(&path).unwrap().1.volumes["data"], volume);
+
+    std::fs::remove_file(dir.path().join(VOLUME_KEY_FILE)).unwrap();
+    assert_eq!(Db::open(&path).unwrap().1.volumes["data"].spec, VolumeSpec { external: true, ..bare });
+}
+
+#[tokio::test]
 async fn records_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");

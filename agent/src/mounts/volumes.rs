@@ -38,6 +38,14 @@ pub struct VolumeRecord {
     pub owner: Option<VolumeOwner>,
 }
 
+impl VolumeRecord {
+    /// Returns whether `spec` has options for this volume's plugin, and the node knows none.
+    pub fn lacks_options_of(&self, spec: &VolumeSpec) -> bool {
+        let has_same_plugin = spec.driver.is_some() && spec.driver == self.spec.driver;
+        has_same_plugin && self.spec.driver_opts.is_empty() && !spec.driver_opts.is_empty()
+    }
+}
+
 /// The node's volumes. Methods that access the disk are blocking.
 #[derive(Debug)]
 pub struct Volumes {
@@ -150,7 +158,7 @@ impl Volumes {
         self.root.join(name).join(DATA)
     }
 
-    /// Registers a volume, or returns the existing volume with that name unchanged. Its directory is created on first
+    /// Registers a volume, or returns the existing volume with that name. Its directory is created on first
     /// use, by [`source`](Self::source).
     ///
     /// # Errors
@@ -202,7 +210,8 @@ impl Volumes {
         Driver::from_spec(name, spec).map(drop)
     }
 
-    /// Registers `wanted` unless a volume with that name exists. Returns whether the volume is new.
+    /// Registers `wanted` unless a volume with that name exists. Returns whether the volume is new. An existing volume
+    /// gets the options that it lacks, because they are needed when its plugin forgets it.
     ///
     /// # Errors
     /// See [`create`](Self::create).
@@ -211,11 +220,16 @@ impl Volumes {
         let spec = &wanted.spec;
         Self::check(name, spec)?;
         let mut records = self.records.lock();
-        if let Some(existing) = records.get(name) {
+        if let Some(existing) = records.get_mut(name) {
             if spec.driver.is_some() && spec.driver != existing.spec.driver {
                 let driver = existing.spec.driver_name();
                 let reason = format!("it already exists with driver {driver}; remove it, or use another name");
                 return Err(Error::Volume { name: name.into(), reason });
+            }
+
+            if existing.lacks_options_of(spec) {
+                existing.spec.driver_opts.clone_from(&spec.driver_opts);
+                existing.spec.external = spec.external;
             }
             return Ok(false);
         }

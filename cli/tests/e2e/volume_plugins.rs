@@ -68,6 +68,17 @@ fn plugin_volumes_are_created_found_and_removed_over_tls() {
     ok("volume prune -af");
     assert!(volumes.join("shared/file").exists());
 
+    // The plugin forgets it. Once the node has its options, that needs no operator.
+    let read_options = "run --rm -v shared:/d busybox cat /d/options";
+    fs::remove_dir_all(volumes.join("shared")).unwrap();
+    assert!(String::from_utf8_lossy(&node.orca(&words(read_options)).stderr).contains("orca volume create -d fake"));
+    assert!(fails("volume create -d fake -o bad=1 shared").contains("unknown option"));
+    ok("volume create -d fake -o size=2 shared");
+    ok("volume create -d fake -o size=3 shared");
+    fs::remove_dir_all(volumes.join("shared")).unwrap();
+    assert_eq!(ok(read_options), r#"{"size": "2"}"#);
+    node.wait_for("the containers are removed", || ok("ps -aq").is_empty());
+
     // Another node removes it.
     fs::remove_dir_all(volumes.join("data")).unwrap();
     ok("volume rm data shared");
@@ -120,25 +131,30 @@ mod rclone {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().display();
         fs::create_dir(dir.path().join("remote")).unwrap();
-        let node = start_node(dir.path());
+        fs::create_dir(dir.path().join("media")).unwrap();
+        let mut node = start_node(dir.path());
         let serve =
             format!("serve docker --base-dir {root}/mounts --cache-dir {root}/cache --socket-addr {root}/rclone.sock");
-        let start = || Process(node.host_command("rclone").args(words(&serve)).spawn().unwrap());
-        let plugin = start();
+        let start = |node: &Node| Process(node.host_command("rclone").args(words(&serve)).spawn().unwrap());
+        let plugin = start(&node);
         node.wait_for("info lists the plugin", || node.ok(&words("info -f {{.Plugins.Volume}}")).contains("rclone"));
+
+        node.ok(&words(&format!("volume create -d rclone -o remote={root}/media media")));
+        node.kill_daemon();
+        node.start_daemon();
 
         let project = format!(
             "name: shop\n\
-             services: {{app: {{image: busybox, command: sleep 1000, init: true, volumes: ['data:/d']}}}}\n\
-             volumes: {{data: {{driver: rclone, driver_opts: {{remote: {root}/remote}}}}}}"
+             services: {{app: {{image: busybox, command: sleep 1000, init: true, volumes: ['data:/d', 'media:/m']}}}}\n\
+             volumes: {{media: {{external: true}}, data: {{driver: rclone, driver_opts: {{remote: {root}/remote}}}}}}"
         );
         node.file("compose.yml", &project);
         node.ok(&words("up -d"));
-        node.ok(&["exec", "shop-app-1", "sh", "-c", "echo hello >/d/file"]);
+        node.ok(&["exec", "shop-app-1", "sh", "-c", "echo hello >/d/file && echo hello >/m/file"]);
         node.ok(&words(&format!("cp shop-app-1:/d/file {root}/copy")));
         assert_eq!(fs::read_to_string(dir.path().join("copy")).unwrap(), "hello\n");
 
-        let can_read = || node.orca(&words("exec shop-app-1 cat /d/file")).status.success();
+        let can_read = || node.orca(&words("exec shop-app-1 cat /d/file /m/file")).status.success();
         drop(plugin);
         node.wait_for("why names the driver", || {
             node.ok(&words("why shop-app")).contains("driver rclone does not respond")
@@ -146,9 +162,10 @@ mod rclone {
         assert!(!can_read());
 
         fs::remove_file(dir.path().join("rclone.sock")).unwrap();
-        let _plugin = start();
+        let _plugin = start(&node);
         node.wait_for("the container has a new mount", can_read);
         node.ok(&words("down -v"));
+        node.ok(&words("volume rm media"));
 
         assert_eq!(fs::read_to_string(dir.path().join("remote/file")).unwrap(), "hello\n");
         node.wait_for("rclone has removed the volume", || node.ok(&words("volume ls -q")).is_empty());

@@ -76,6 +76,12 @@ impl PluginVolume {
     async fn ensure(&self, endpoint: &Endpoint, spec: &VolumeSpec) -> Outcome<()> {
         match self.get(endpoint).await {
             Err(Failure::Refused(_)) if !spec.external => {}
+            Err(Failure::Refused(reason)) => {
+                let command = format!("orca volume create -d {} -o KEY=VALUE {}", self.driver, self.name);
+                return Err(Failure::Refused(format!(
+                    "{reason}; give this node the volume's options with `{command}`"
+                )));
+            }
             found => return found.map(drop),
         }
 

@@ -146,6 +146,9 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
     match top.unwrap_or_default() {
         DATABASE => format!("run {} to remove this node's containers and keep its volumes", aside(DATABASE)),
         agent::db::KEY_FILE => format!("run {}, and the managers send the secrets again", aside(agent::db::KEY_FILE)),
+        agent::db::VOLUME_KEY_FILE => {
+            format!("run {}, and repeat `orca volume create` for each plugin volume", aside(agent::db::VOLUME_KEY_FILE))
+        }
         RAFT_DIR if !data_dir.join(SWARM_DIR).join(MEMBERSHIP).exists() => {
             format!("run {} to remove this node's projects and secrets and keep its volumes", aside(RAFT_DIR))
         }
