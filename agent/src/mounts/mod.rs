@@ -5,7 +5,7 @@
 //! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
 //! - [`late_disk`]: refuses host paths whose disk is not mounted yet
 //! - [`plugins`]: volume plugins
-//! - `populate`: copies files from the image into empty volumes
+//! - `populate`: copies files from the image into empty volumes, with `staged_copy` for those on other file systems
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
@@ -23,6 +23,7 @@ mod relabel;
 mod resolv_conf;
 mod secrets;
 mod spec_mounts;
+mod staged_copy;
 mod templated;
 mod user_database;
 mod volume_aside;

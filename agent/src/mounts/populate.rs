@@ -4,16 +4,19 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use image::MergedRoot;
 use model::{ContainerSpec, MountSource, clean_container_path};
 use oci::manifest::RunConfig;
+use rustix::io::Errno;
 use sys::fs::Durability;
 
 use super::Volumes;
 use super::spec_mounts::open_subpath;
+use super::staged_copy::Directory;
 use super::volumes::{make_dir, remove_tree, sync_dir};
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
@@ -88,26 +91,44 @@ impl Volumes {
                 move_into_place(&complete_copy(staging, data)?, data, copy.durability)?;
             }
 
-            // An invalid subpath is also reported when it is mounted.
-            let Ok(directory) = open_subpath(data, copy.subpath.unwrap_or(".")) else { return Ok(()) };
+            let directory = match open_subpath(data, copy.subpath.unwrap_or(".")) {
+                Ok(directory) => directory,
+                // The plugin has crashed, so the next start must try again.
+                Err(errno @ (Errno::NOTCONN | Errno::CONNABORTED | Errno::IO)) => {
+                    return Err(Error::io("open", data)(errno));
+                }
+                // An invalid subpath is also reported when it is mounted.
+                Err(_) => return Ok(()),
+            };
             let opened = PathBuf::from(format!("/proc/self/fd/{}/.", directory.as_raw_fd()));
-            if !is_empty(&opened) {
-                return Ok(());
-            }
 
             match staging {
                 // Files cannot be renamed to another disk.
-                Some(staging) if copy.subpath.is_none() && !self.has_own_disk(copy.volume)? => {
+                Some(staging) if copy.subpath.is_none() && is_empty(&opened) && !self.has_own_disk(copy.volume)? => {
                     copy_through(staging, root, copy, data)
                 }
-                // As in Docker, an interruption leaves the directory half-populated.
-                _ => copy_files(root, copy, &opened).map_err(|error| Error::Volume {
+                _ => copy_within(root, copy, &opened).map_err(|error| Error::Volume {
                     name: copy.volume.into(),
                     reason: format!("{error} (to skip the image's files, mount the volume with `nocopy`)"),
                 }),
             }
         })
     }
+}
+
+/// Populates `to` through a directory inside it if it is unused, or finishes an interrupted copy.
+fn copy_within(root: &MergedRoot, copy: VolumeCopy<'_>, to: &Path) -> io::Result<()> {
+    let Some(directory) = Directory::open(to)? else { return Ok(()) };
+    if !directory.is_unused()? {
+        return directory.finish_copies();
+    }
+
+    root.copy_attributes(copy.target, to).map_err(io::Error::other)?;
+    // A database on another node may insist on an empty directory, so do not stage an empty copy.
+    if !root.has_entries(copy.target).map_err(io::Error::other)? {
+        return Ok(());
+    }
+    directory.fill(|staging| copy_files(root, copy, staging).map_err(io::Error::other))
 }
 
 fn is_empty(dir: &Path) -> bool {

@@ -165,7 +165,30 @@ mod rclone {
         let _plugin = start(&node);
         node.wait_for("the container has a new mount", can_read);
         node.ok(&words("down -v"));
+
+        // A node has crashed during its first copy.
+        let media = dir.path().join("media");
+        node.ok(&[
+            "run",
+            "--name",
+            "seed",
+            "busybox",
+            "sh",
+            "-c",
+            "mkdir -p /s/sub && echo whole >/s/sub/a && echo >/s/b",
+        ]);
+        node.ok(&words("commit seed seeded"));
         node.ok(&words("volume rm media"));
+        fs::remove_file(media.join("file")).unwrap();
+        fs::create_dir_all(media.join(".orca-copies/1/files/sub")).unwrap();
+        fs::write(media.join(".orca-copies/1/pending"), "\n").unwrap();
+        fs::write(media.join(".orca-copies/1/files/sub/a"), "wh").unwrap();
+
+        node.ok(&words(&format!("volume create -d rclone -o remote={root}/media site")));
+        assert_eq!(node.ok(&words("run --name reader -v site:/s seeded cat /s/sub/a")), "whole\n");
+        assert_eq!(count(&media), 2);
+        node.ok(&words("rm reader"));
+        node.ok(&words("volume rm site"));
 
         assert_eq!(fs::read_to_string(dir.path().join("remote/file")).unwrap(), "hello\n");
         node.wait_for("rclone has removed the volume", || node.ok(&words("volume ls -q")).is_empty());

@@ -56,6 +56,20 @@ impl MergedRoot {
         Ok(true)
     }
 
+    /// Returns whether the image has a directory with entries at `path`.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotFoundInRootfs`] or [`Error::Io`].
+    pub fn has_entries(&self, path: &str) -> Result<bool> {
+        let MergedEntry::Dir(dir) = self.resolve(path)? else { return Ok(false) };
+        for name in dir.names(path)? {
+            if dir.lookup(&name, path)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Gives the directory `dst` the owner, mode, xattrs and timestamps of the image's directory `path`.
     ///
     /// # Errors
