@@ -72,7 +72,7 @@ fn chosen_set(
             "this is a backup of the cluster, not of a volume: see `orca backup rebuild`",
         ));
     }
-    let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, copy_key(state, it))));
+    let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, &it.owner)));
     if copies.len() > 1 && (selector.backup.is_empty() || is_alone) {
         let names = Vec::from_iter(found.iter().take(10).map(|it| format!("{} of {}", it.volume, it.copy_name())));
         return Err(Status::invalid_argument(format!(
@@ -99,15 +99,6 @@ fn chosen_set(
     Ok(set)
 }
 
-/// Identifies the copy that `repository` holds, whichever IDs its node has had: by its member, or else by its name.
-fn copy_key(state: &State, repository: &BackupRepository) -> (Option<NodeId>, String) {
-    let member = state.nodes.get(&state.home_of(repository)).filter(|node| !state.has_left(node));
-    match (&repository.owner, member) {
-        (BackupOwner::Node(_), Some(node)) => (Some(node.id), String::new()),
-        _ => (None, repository.copy_name()),
-    }
-}
-
 fn damaged(what: &str) -> Status {
     Status::data_loss(format!(
         "{what} is damaged: choose another one, or repair the target's files and run `orca backup verify`"
@@ -125,9 +116,8 @@ fn destination<'a>(state: &'a State, set: &[BackupRepository], requested: &str) 
         return requests::node(state, requested);
     }
 
-    let homes = BTreeSet::from_iter(
-        set.iter().map(|it| bound_copy(state, it).map_or_else(|| state.home_of(it), |copy| copy.node)),
-    );
+    // A worker chooses its hostname, so only the ID says whose data this is.
+    let homes = BTreeSet::from_iter(set.iter().map(|it| bound_copy(state, it).map_or(it.node, |copy| copy.node)));
     if homes.len() > 1 {
         return Err(Status::failed_precondition("the backup's volumes are on different nodes now: restore each alone"));
     }

@@ -7,7 +7,7 @@ use api::backup::S3Access;
 pub use backup::Password;
 use imbl::OrdMap;
 use model::access::ReadScope;
-use model::{BackupOwner, BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, VolumeUser};
+use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, VolumeUser};
 
 use super::State;
 use super::rebuild::Rebuild;
@@ -103,22 +103,6 @@ impl Backups {
 }
 
 impl State {
-    /// Returns the node to which the backups in `repository` belong now. A node that rejoins has a new ID, so the own
-    /// volumes of a former member pass to the only member with its hostname.
-    pub fn home_of(&self, repository: &BackupRepository) -> NodeId {
-        let BackupOwner::Node(owner) = repository.owner else { return repository.node };
-        let is_member = self.nodes.get(&owner).is_some_and(|node| !self.has_left(node));
-        if is_member || self.volumes.get(&repository.volume, owner).is_some() {
-            return owner;
-        }
-
-        // A worker chooses its hostname, so one that was a member already must not get the data by renaming itself.
-        let last = self.backups.repositories.get(&repository.id).and_then(|whole| whole.backups.last());
-        let later = self.nodes.values().filter(|node| last.is_none_or(|backup| backup.at <= node.meta.created_at));
-        let namesakes = Vec::from_iter(later.filter(|node| !self.has_left(node) && node.name() == repository.hostname));
-        if let [only] = namesakes.as_slice() { only.id } else { owner }
-    }
-
     /// Returns the backup policies of the Compose projects in this state, for [`model::NodeDescription`].
     pub fn project_backups(&self) -> Vec<ProjectBackup> {
         self.services.values().flat_map(model::Service::project_backups).collect()

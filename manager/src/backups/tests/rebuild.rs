@@ -332,23 +332,25 @@ fn remove(world: &mut TestCluster, number: u128) {
 }
 
 #[test]
-fn backups_follow_the_hostname_of_a_node_that_rejoins() {
-    for has_new_backup in [false, true] {
-        let mut world = deployed(database(&[]));
-        join_with_data(&mut world, 4, "db1");
-        let old = back_up_by_hand(&mut world, 4);
-        remove(&mut world, 4);
-        join_with_data(&mut world, 5, "db1");
-        let newest = if has_new_backup { back_up_by_hand(&mut world, 5) } else { old };
+fn backups_of_a_removed_node_pass_to_a_later_namesake_only_on_request() {
+    let mut world = deployed(database(&[]));
+    join_with_data(&mut world, 4, "db1");
+    back_up_by_hand(&mut world, 4);
+    remove(&mut world, 4);
+    join_with_data(&mut world, 5, "db1");
+    assert!(restore::prepare(&world.state, None, &restore_data()).unwrap_err().message().contains("--node"));
 
-        let restore = restore::prepare(&world.state, None, &restore_data()).unwrap();
-        assert_eq!((restore.node, restore.volumes[0].1.backups[0].id), (node(5), newest));
+    let request = RestoreBackupRequest { node: node(5).to_string(), ..restore_data() };
+    assert_eq!(restore::prepare(&world.state, None, &request).unwrap().node, node(5));
 
-        lose_all_nodes(&mut world, 1);
-        join(&mut world, 11);
-        assert_eq!(awaited_backups(&world), [newest]);
-        assert_eq!(restore_all(&mut world), ["data"]);
-    }
+    let mut rebuilt = world.clone();
+    lose_all_nodes(&mut rebuilt, 1);
+    assert!(awaited_backups(&rebuilt).is_empty());
+
+    // The namesake's own backup is not taken for a newer one of the same volume.
+    back_up_by_hand(&mut world, 5);
+    remove(&mut world, 5);
+    assert!(restore::prepare(&world.state, None, &request).unwrap_err().message().contains("several volumes"));
 }
 
 #[test]

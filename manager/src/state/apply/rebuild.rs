@@ -40,7 +40,6 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
         return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
-    let saved = &with_current_owners(saved);
     let version = saved.version + 1;
     let mut draft = Draft { state: saved.clone(), now, actor: "", events: BTreeSet::new(), version, newest_task: None };
     saved.services.values().for_each(|service| draft.carry_over(service, node));
@@ -73,17 +72,6 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     plan.places = places(saved);
     state.backups.rebuild = Some(Arc::new(plan));
     Ok(state)
-}
-
-/// Returns `saved` with the backups of nodes that have rejoined under their new IDs.
-fn with_current_owners(saved: &State) -> State {
-    let mut state = saved.clone();
-    for repository in saved.backups.all().filter(|it| matches!(it.owner, BackupOwner::Node(_))) {
-        let node = saved.home_of(repository);
-        let next = BackupRepository { owner: BackupOwner::Node(node), node, ..repository.clone() };
-        state.backups.repositories.insert(next.id, Arc::new(next));
-    }
-    state
 }
 
 /// Names the backups that are not restored because their node has no place.
