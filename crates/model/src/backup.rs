@@ -133,6 +133,7 @@ impl BackupRepository {
         self.failures.clear();
         self.due_at = Timestamp::NEVER;
         self.upkeep.is_inherited = true;
+        self.upkeep.restore = None;
         self.upkeep.prune_at = Timestamp::NEVER;
     }
 
@@ -184,6 +185,20 @@ pub struct RepositoryUpkeep {
     pub is_inherited: bool,
     /// For the repository of the cluster, the state version of the last backup.
     pub saved_version: u64,
+    /// The restore that the leader has yet to finish. All its repositories have the same value.
+    pub restore: Option<RestoreIntent>,
+}
+
+/// A restore that an admin has ordered onto a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreIntent {
+    pub backup: BackupId,
+    /// The only volume to restore. `None` for all volumes of the backup.
+    pub volume: Option<String>,
+    pub node: NodeId,
+    pub accepts_data_loss: bool,
+    /// Whether slots follow the volumes to the node.
+    pub moves_slots: bool,
 }
 
 /// A snapshot that the leader has found complete.

@@ -129,6 +129,12 @@ impl Runner {
             tracing::error!(%error, "a volume is not backed up");
         }
 
+        // If the queue is full, the end of an operation causes another plan.
+        for (intent, repositories) in plan.restores {
+            let Ok(claim) = self.claims.claim(Claimant::Admin, repositories) else { break };
+            session.spawn(claim, operations::resume_restore(session.clone(), intent));
+        }
+
         for set in plan.backups {
             let Some(run) = Run::of(&set) else { continue };
             let claim = self.claims.claim(Claimant::Schedule(run), set.iter().map(|it| it.repository).collect())?;

@@ -8,13 +8,13 @@ use api::backup::leader_message::Message as ToNode;
 use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, RunResult, VolumeResult};
 use backup::job::{Damage, Prune, Verify};
 use backup::{Access, Confined, SharedStore};
-use model::{Backup, BackupId, BackupKind, BackupOperation, BackupRepository, RepositoryId, Timestamp};
+use model::{Backup, BackupId, BackupKind, BackupOperation, BackupRepository, RepositoryId, RestoreIntent, Timestamp};
 use tonic::Status;
 
 use super::guard::{Guard, is_snapshot_id};
 use super::plan::Item;
 use super::records::{self, DAY, VERIFY_INTERVAL};
-use super::restore::Restore;
+use super::restore::{Restore, resume};
 use super::session::Session;
 use super::sources::Source;
 use super::{cluster, nodes, repair, requests};
@@ -201,11 +201,27 @@ pub async fn check_snapshot(
     Err(Status::data_loss(format!("the new backup of {subject} is incomplete: {}", sanitize_line(&damage.reason, 500))))
 }
 
+/// Repeats a restore that was interrupted.
+pub async fn resume_restore(session: Session, intent: RestoreIntent) -> Result<Outcome, Status> {
+    let resumed = resume(&session.state(), &intent)?;
+    restore(session, resumed, Some(intent)).await
+}
+
 /// Writes the volumes, and then binds the slots of lost copies to them. Repeating it completes an interrupted one.
-pub async fn restore(session: Session, restore: Restore) -> Result<Outcome, Status> {
+/// The record of `intent` is removed once the node has finished or refused.
+pub async fn restore(session: Session, restore: Restore, intent: Option<RestoreIntent>) -> Result<Outcome, Status> {
     let ids = Vec::from_iter(restore.volumes.iter().map(|(_, repository)| repository.id));
     let RunResult { volumes: results, warning, refusal } =
         session.attempt(BackupOperation::Restore, &ids, try_restore(&session, &restore, &ids)).await?;
+
+    let finish = |it: &mut BackupRepository| {
+        let own = it.upkeep.restore.take_if(|recorded| Some(&*recorded) == intent.as_ref());
+        // No user reads the refusal of a repeated restore.
+        if let Some(refusal) = refusal.as_ref().filter(|_| own.is_some() && session.progress.is_none()) {
+            records::fail(it, BackupOperation::Restore, refusal, now());
+        }
+    };
+    session.update(&ids, finish).await?;
     if let Some(refusal) = refusal {
         return Err(Status::failed_precondition(refusal));
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use model::backoff::exponential;
 use model::{
     BackupFailure, BackupKind, BackupOperation, BackupOwner, BackupRepository, NodeId, NodeState, RepositoryId,
-    Timestamp, Timetable,
+    RestoreIntent, Timestamp, Timetable,
 };
 
 use super::records::{self, DAY, VERIFY_INTERVAL};
+use super::restore;
 use super::sources::{self, Source};
 use crate::state::backups::{BackupChange, Backups};
 use crate::state::{IdSource, State};
@@ -24,6 +25,9 @@ pub const TENANT_RUNS_MAX: usize = 2;
 /// The longest wait for a volume's first backup. It lets a new database finish its initialization.
 pub const FIRST_DELAY: Duration = Duration::from_secs(60);
 pub(super) const FIRST_RETRY: Duration = Duration::from_secs(30);
+pub(super) const FIRST_RESTORE_RETRY: Duration = Duration::from_secs(2);
+/// The number of failures after which an admin's restore is given up.
+pub(super) const RESTORE_ATTEMPTS_MAX: u32 = 30;
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 /// How far the clocks of managers may differ before a recorded time counts as wrong.
 const SKEW: Duration = Duration::from_secs(300);
@@ -84,6 +88,8 @@ pub struct Plan {
     pub changes: Vec<BackupChange>,
     /// The sets of volumes to back up now.
     pub backups: Vec<Vec<Item>>,
+    /// The interrupted restores to repeat now, each with its repositories.
+    pub restores: Vec<(RestoreIntent, BTreeSet<RepositoryId>)>,
     /// A verification or pruning to start.
     pub upkeep: Option<(RepositoryId, BackupOperation)>,
     /// Why a volume has no repository, in which a failure could be recorded.
@@ -120,6 +126,7 @@ pub fn plan(state: &State, activity: Activity, now: Timestamp, ids: &mut IdSourc
     }
     for repository in state.backups.all() {
         planner.by_volume.entry(&repository.volume).or_default().push(repository);
+        planner.resume_restore(repository);
     }
 
     let mut due = Vec::from_iter(sources::sets(state).into_iter().filter_map(|set| planner.due_set(set, ids)));
@@ -150,6 +157,37 @@ impl<'a> Planner<'a> {
 
     fn put(&mut self, repository: BackupRepository) {
         self.change(repository.id, BackupChange::PutRepository(Box::new(repository)));
+    }
+
+    /// Repeats a recorded restore that is not running, or gives it up.
+    fn resume_restore(&mut self, repository: &BackupRepository) {
+        let Some(intent) = &repository.upkeep.restore else { return };
+        if self.activity.busy.contains(&repository.id) {
+            return;
+        }
+
+        let failure = repository.failure(BackupOperation::Restore);
+        if let Some(last) = failure.filter(|it| it.count >= RESTORE_ATTEMPTS_MAX) {
+            return self.give_up_restore(repository, &last.error);
+        }
+        let ids = match restore::resume(self.state, intent) {
+            Ok(restore) => restore.repositories(),
+            Err(status) => return self.give_up_restore(repository, status.message()),
+        };
+
+        let at = failure.map_or(self.now, |it| retry_at(it, FIRST_RESTORE_RETRY, HOUR, self.now));
+        let is_ready = self.state.nodes.get(&intent.node).is_some_and(|node| node.state == NodeState::Ready);
+        if is_ready && ids.is_disjoint(&self.activity.busy) && self.has_come(at) {
+            self.activity.busy.extend(&ids);
+            self.plan.restores.push((intent.clone(), ids));
+        }
+    }
+
+    fn give_up_restore(&mut self, repository: &BackupRepository, reason: &str) {
+        let mut next = repository.clone();
+        next.upkeep.restore = None;
+        records::fail(&mut next, BackupOperation::Restore, &format!("it is not tried again: {reason}"), self.now);
+        self.put(next);
     }
 
     /// Updates the records of a set. If one of its volumes is due, returns the set and the time since when.

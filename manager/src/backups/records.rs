@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{
     Backup, BackupFailure, BackupHooks, BackupId, BackupKind, BackupOperation, BackupOwner, BackupPolicy,
-    BackupRepository, DEFAULT_MAX_PAUSE, RepositoryId, RepositoryUpkeep, Retention, Timestamp, VolumeId,
+    BackupRepository, DEFAULT_MAX_PAUSE, RepositoryId, RepositoryUpkeep, RestoreIntent, Retention, Timestamp, VolumeId,
 };
 
 use super::sources::Source;
@@ -126,6 +126,14 @@ pub fn fail(repository: &mut BackupRepository, operation: BackupOperation, error
 /// Forgets that `operation` has failed.
 pub fn clear_failure(repository: &mut BackupRepository, operation: BackupOperation) {
     repository.failures.retain(|failure| failure.operation != operation);
+}
+
+/// Replaces the unfinished restore, if there is one. Earlier failures do not count towards the attempts of `intent`.
+pub fn order_restore(repository: &mut BackupRepository, intent: Option<RestoreIntent>) {
+    if intent.is_some() {
+        clear_failure(repository, BackupOperation::Restore);
+    }
+    repository.upkeep.restore = intent;
 }
 
 /// Asks for pruning at `at`, or earlier.

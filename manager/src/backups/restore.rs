@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use api::backup::{RestoreBackupRequest, Selector};
 use model::access::Scope;
-use model::{BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, SlotVolume};
+use model::{
+    BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, RepositoryId, RestoreIntent,
+    SlotVolume,
+};
 use tonic::Status;
 
 use super::records;
@@ -51,6 +54,28 @@ pub fn prepare(state: &State, scope: Option<&Scope>, request: &RestoreBackupRequ
     }
 
     restore.note_volumes_left_behind(state);
+    Ok(restore)
+}
+
+/// Resolves a recorded restore. Fails if it would no longer do what the admin has agreed to.
+pub fn resume(state: &State, intent: &RestoreIntent) -> Result<Restore, Status> {
+    let volume = intent.volume.clone().unwrap_or_default();
+    let request = RestoreBackupRequest {
+        selector: Some(Selector { volume, backup: intent.backup.to_string(), ..Selector::default() }),
+        alone: intent.volume.is_some(),
+        node: intent.node.to_string(),
+        accept_data_loss: intent.accepts_data_loss,
+        ..RestoreBackupRequest::default()
+    };
+    let restore = prepare(state, None, &request)?;
+
+    let recorded = |id: &RepositoryId| state.backups.repositories.get(id).and_then(|it| it.upkeep.restore.as_ref());
+    if restore.repositories().iter().any(|id| recorded(id) != Some(intent)) {
+        return Err(Status::aborted("a later restore has replaced it"));
+    }
+    if restore.intent(state, &request).as_ref() != Some(intent) {
+        return Err(Status::aborted("the volume is available now; check that it has the data that you expect"));
+    }
     Ok(restore)
 }
 
@@ -135,6 +160,37 @@ fn shrinkage(state: &State, chosen: &BackupRepository) -> Option<String> {
 }
 
 impl Restore {
+    /// Returns the repositories that the restore reads.
+    pub fn repositories(&self) -> BTreeSet<RepositoryId> {
+        self.volumes.iter().map(|(_, repository)| repository.id).collect()
+    }
+
+    /// Returns the record from which the leader can repeat `request`, unless that could overwrite newer data.
+    pub fn intent(&self, state: &State, request: &RestoreBackupRequest) -> Option<RestoreIntent> {
+        let reported = &state.nodes.get(&self.node)?.description;
+        let moves_slots = !self.rebinds.is_empty();
+
+        // The copy of a slot gets its identity when a task starts on it. Any other volume may be used once it exists.
+        let may_have_writes = |name: &String| {
+            reported.volume_ids.contains_key(name)
+                || state.volumes.get(name, self.node).is_some_and(|copy| copy.id.is_some())
+                || !moves_slots && reported.volumes.contains(name)
+        };
+        let is_relocation = !request.node.is_empty() && request.name.is_empty();
+        if !is_relocation || self.volumes.iter().any(|(name, _)| may_have_writes(name)) {
+            return None;
+        }
+
+        let (name, first) = self.volumes.first()?;
+        Some(RestoreIntent {
+            backup: first.last_good()?.id,
+            volume: request.alone.then(|| name.clone()),
+            node: self.node,
+            accepts_data_loss: request.accept_data_loss,
+            moves_slots,
+        })
+    }
+
     /// Returns the changes that let tasks use the restored volumes.
     pub fn changes(&self) -> Vec<BackupChange> {
         let mut changes = self.rebinds.clone();

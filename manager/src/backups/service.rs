@@ -218,17 +218,27 @@ impl Backups for BackupsApi {
     async fn restore_backup(&self, request: Request<RestoreBackupRequest>) -> Result<Response<ProgressStream>, Status> {
         let call = Call::new(&self.0, &request)?;
         let mut request = request.into_inner();
-        let volumes = restore::prepare(&call.session.state(), call.scope.as_ref(), &request)?.volumes;
+        let state = call.session.state();
+        let planned = restore::prepare(&state, call.scope.as_ref(), &request)?;
+        let intent = planned.intent(&state, &request);
 
         // A backup that finishes during the wait may already contain what the user wants to undo.
-        if let Some(backup) = volumes.first().and_then(|(_, repository)| repository.last_good()) {
+        if let Some(backup) = planned.volumes.first().and_then(|(_, repository)| repository.last_good()) {
             request.selector.get_or_insert_default().backup = backup.id.to_string();
         }
 
-        let claim = call.claim(volumes.iter().map(|(_, repository)| repository.id).collect())?;
+        let claim = call.claim(planned.repositories())?;
+        if request.name.is_empty() {
+            let ids = Vec::from_iter(planned.repositories());
+            call.session.update(&ids, |it| records::order_restore(it, intent.clone())).await?;
+        }
+        if intent.is_some() {
+            call.session.begin("", "Starting; the leader retries this restore if it is interrupted");
+        }
+
         Ok(call.start(claim, |session, scope| async move {
             let restore = restore::prepare(&session.state(), scope.as_ref(), &request)?;
-            operations::restore(session, restore).await
+            operations::restore(session, restore, intent).await
         }))
     }
 

@@ -14,7 +14,7 @@ use model::{
 };
 use tonic::Code;
 
-use super::plan::{Activity, FIRST_DELAY, Item, Plan, Run, TENANT_RUNS_MAX, plan};
+use super::plan::{Activity, FIRST_DELAY, Item, Plan, RESTORE_ATTEMPTS_MAX, Run, TENANT_RUNS_MAX, plan};
 use super::records::{self, DAY};
 use super::{requests, restore};
 use crate::state::backups::{BackupChange, Password, StoredTarget};
@@ -292,6 +292,71 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     after(&mut world, Duration::ZERO);
     assert_eq!(Vec::from_iter(world.live("db").iter().map(|task| task.node)), [Some(node(3))]);
     assert_eq!(Vec::from_iter(world.state.backups.all().map(|it| it.node)), [node(3); 2]);
+}
+
+fn change_records(world: &mut TestCluster, change: impl Fn(&mut BackupRepository)) {
+    for mut repository in Vec::from_iter(world.state.backups.all().cloned()) {
+        change(&mut repository);
+        put(world, repository);
+    }
+}
+
+/// Returns what a new leader finds after a restore from the lost node 1 to node 3 has written the files.
+fn interrupted_restore() -> TestCluster {
+    let mut world = deployed(database(&["data", "wal"]));
+    back_up(&mut world, FIRST_DELAY, 100);
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+
+    let request = RestoreBackupRequest { node: node(3).to_string(), accept_data_loss: true, ..restore_data() };
+    let intent = restore::prepare(&world.state, None, &request).unwrap().intent(&world.state, &request);
+    change_records(&mut world, |it| records::order_restore(it, intent.clone()));
+    world.state.nodes.modify(node(3), |it| it.description.volumes = ["data".into(), "wal".into()].into());
+    world
+}
+
+#[test]
+fn interrupted_restore_is_finished_once_when_its_node_is_ready() {
+    let mut world = interrupted_restore();
+    world.state.nodes.modify(node(3), |it| it.state = NodeState::Down);
+    assert!(after(&mut world, DAY).restores.is_empty());
+
+    world.state.nodes.modify(node(3), |it| it.state = NodeState::Ready);
+    let restores = after(&mut world, Duration::ZERO).restores;
+    assert_eq!(restores.len(), 1);
+
+    let changes = restore::resume(&world.state, &restores[0].0).unwrap().changes();
+    commit(&mut world, changes);
+    assert!(after(&mut world, Duration::ZERO).restores.is_empty());
+
+    world.finish();
+    assert_eq!(Vec::from_iter(world.live("db").iter().map(|task| task.node)), [Some(node(3))]);
+}
+
+#[test]
+fn interrupted_restore_is_given_up_if_a_copy_may_have_newer_data() {
+    for number in [1, 3] {
+        let mut world = interrupted_restore();
+        let ids = world.state.nodes.get(&node(1)).unwrap().description.volume_ids.clone();
+        world.state.nodes.modify(node(number), |it| {
+            it.state = NodeState::Ready;
+            it.description.volume_ids.clone_from(&ids);
+        });
+
+        assert!(after(&mut world, Duration::ZERO).restores.is_empty(), "node {number}");
+        assert!(world.state.backups.all().all(|it| it.upkeep.restore.is_none()));
+        assert!(first(&world).failure(BackupOperation::Restore).is_some());
+    }
+}
+
+#[test]
+fn failing_restore_is_retried_with_a_delay_and_a_limit() {
+    let mut world = interrupted_restore();
+    for attempt in 1..=RESTORE_ATTEMPTS_MAX {
+        let now = world.now;
+        change_records(&mut world, |it| records::fail(it, BackupOperation::Restore, "the disk is full", now));
+        assert!(after(&mut world, Duration::ZERO).restores.is_empty());
+        assert_eq!(after(&mut world, HOUR).restores.is_empty(), attempt == RESTORE_ATTEMPTS_MAX);
+    }
 }
 
 #[test]

@@ -35,7 +35,10 @@ messages! {
         labels,
         is_inherited,
         saved_version,
+        restore: Optional<Message>,
     }
+
+    RestoreIntent as "restore_intent" { backup: Text, volume, node: Text, accepts_data_loss, moves_slots }
 
     Backup as "backup" {
         id: Text,

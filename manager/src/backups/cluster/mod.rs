@@ -98,7 +98,7 @@ pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status>
         session.spawn(claim, back_up(session.clone(), vec![id], BackupKind::Scheduled));
     }
     for restore in plan.restores {
-        let Ok(claim) = claims.claim(Claimant::Rebuild(restore.node), repositories_of(&restore)) else { break };
+        let Ok(claim) = claims.claim(Claimant::Rebuild(restore.node), restore.repositories()) else { break };
         session.spawn(claim, restore_lost(session.clone(), restore));
     }
 
@@ -130,10 +130,6 @@ async fn back_up_if_unaware(session: Session, volume: Arc<BackupRepository>) -> 
     back_up(session, ids, BackupKind::Scheduled).await
 }
 
-fn repositories_of(restore: &Restore) -> BTreeSet<RepositoryId> {
-    restore.volumes.iter().map(|(_, repository)| repository.id).collect()
-}
-
 /// Returns the repositories from which lost volumes have yet to be restored.
 fn awaited_repositories(session: &Session) -> BTreeSet<RepositoryId> {
     let state = session.state();
@@ -142,11 +138,11 @@ fn awaited_repositories(session: &Session) -> BTreeSet<RepositoryId> {
 
 async fn restore_lost(session: Session, restore: Restore) -> Result<Outcome, Status> {
     // An operator may have restored or given up a volume during the wait.
-    if !repositories_of(&restore).is_subset(&awaited_repositories(&session)) {
+    if !restore.repositories().is_subset(&awaited_repositories(&session)) {
         return Ok(Outcome::default());
     }
 
-    let outcome = operations::restore(session, restore).await?;
+    let outcome = operations::restore(session, restore, None).await?;
     for note in &outcome.notes {
         tracing::warn!(%note, "restored volumes after a rebuild");
     }

@@ -10,7 +10,7 @@ use model::{
 
 use super::DIRECTORY;
 use super::forecast::Forecast;
-use crate::backups::plan::{Activity, FIRST_RETRY, HOUR, retry_at};
+use crate::backups::plan::{Activity, FIRST_RESTORE_RETRY, FIRST_RETRY, HOUR, retry_at};
 use crate::backups::records::DAY;
 use crate::backups::restore::Restore;
 use crate::scheduler::volume_move::check_room;
@@ -21,7 +21,6 @@ use crate::state::{IdSource, State};
 pub const DEBOUNCE: Duration = Duration::from_secs(10);
 /// The shortest time between two automatic backups.
 pub const INTERVAL_MIN: Duration = Duration::from_secs(60);
-const FIRST_RESTORE_RETRY: Duration = Duration::from_secs(2);
 
 /// What the leader does next.
 #[derive(Debug, Default)]
