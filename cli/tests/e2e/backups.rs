@@ -232,6 +232,23 @@ fn new_target_finds_the_backups_in_its_location() {
 }
 
 #[test]
+fn volumes_of_a_node_share_its_size_limit() {
+    let node = Node::start().with_busybox();
+    create_target(&node);
+    ok(&node, "backup target update --node-limit 1m disk");
+    for volume in ["one", "two"] {
+        ok(&node, &format!("run --rm -v {volume}:/d busybox dd if=/dev/urandom of=/d/f bs=1k count=700"));
+    }
+
+    ok(&node, "backup create one");
+    fails(&node, "backup create two", "--node-limit");
+    ok(&node, "backup verify one");
+
+    ok(&node, "backup target update --node-limit 0 disk");
+    ok(&node, "backup create two");
+}
+
+#[test]
 fn repository_is_repaired_or_replaced_without_a_person() {
     let node = Node::start().with_busybox();
     let password = create_target(&node);

@@ -21,6 +21,9 @@ const fn shared(text: &'static str, phrases: &'static [&'static str]) -> Cause {
     Cause { text, is_shared: true, phrases }
 }
 
+/// The text for a node whose backups take all the space that a target allows it.
+pub const NODE_LIMIT: &str = "the node has reached its size limit; remove backups, or raise the target's --node-limit";
+
 const UNKNOWN: Cause = own("an error occurred that an admin can read in the dashboard or with `orca backup ls`", &[]);
 const UNKNOWN_OF_STANDBY: Cause =
     own("an error occurred that an admin can read in the dashboard or with `orca why SERVICE`", &[]);
@@ -33,6 +36,7 @@ const CAUSES: &[Cause] = &[
     own("the new backup is incomplete; check the target's storage", &["is incomplete: ", "has not written"]),
     own("backups are damaged; check the target's storage", &["are damaged: "]),
     own("there are too many backups; remove some with `orca backup rm`", &["a volume can have "]),
+    own(NODE_LIMIT, &["has reached its size limit"]),
     own("the volume is no longer available on its node", &["is no longer available on", "node's access to"]),
     shared("the target or a disk is full", &["target is full", "No space left", "uota exceeded"]),
     own("the disk of a node is too full for the copy", &["has no space", "No space left", "uota exceeded"]),

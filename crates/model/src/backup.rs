@@ -20,6 +20,8 @@ pub struct BackupTarget {
     pub is_held: bool,
     /// When an operator last started a hold.
     pub held_at: Timestamp,
+    /// The space that the repositories of one node may take, or 0 for no limit.
+    pub node_limit_bytes: u64,
     pub created_at: Timestamp,
 }
 

@@ -9,6 +9,7 @@
 //! - [`cluster`]: the backup of the cluster itself, and the rebuild
 //! - `nodes`: the calls to nodes
 //! - `guard`: the checks before each change to a target
+//! - `upload`: the limits on what a node adds to a target
 
 mod claims;
 pub mod cluster;
@@ -26,6 +27,7 @@ pub mod sources;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

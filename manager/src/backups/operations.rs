@@ -7,16 +7,20 @@ use std::time::Duration;
 use api::backup::leader_message::Message as ToNode;
 use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, RunResult, VolumeResult};
 use backup::job::{Damage, Prune, Verify};
-use backup::{Access, Confined, SharedStore};
-use model::{Backup, BackupId, BackupKind, BackupOperation, BackupRepository, RepositoryId, RestoreIntent, Timestamp};
+use backup::{Access, Confined, ErrorKind, SharedStore};
+use model::{
+    Backup, BackupId, BackupKind, BackupOperation, BackupOwner, BackupRepository, NodeId, RepositoryId, RestoreIntent,
+    Timestamp,
+};
 use tonic::Status;
 
 use super::guard::{Guard, is_snapshot_id};
 use super::plan::Item;
 use super::records::{self, DAY, VERIFY_INTERVAL};
 use super::restore::{Restore, resume};
-use super::session::Session;
+use super::session::{RUN_HOURS_MAX, Session};
 use super::sources::Source;
+use super::upload::{Overflow, Upload};
 use super::{cluster, nodes, repair, requests};
 use crate::grpc_status::to_status;
 use crate::state::State;
@@ -25,6 +29,8 @@ use crate::worker_input::sanitize_line;
 
 /// The most that a node may upload in one run.
 const RUN_BYTES_MAX: u64 = 16 << 40;
+/// Shorter than the operation's limit, so that a node cannot avoid the cleanup by stalling.
+const UPLOAD_HOURS_MAX: u64 = RUN_HOURS_MAX - 1;
 /// The number of a volume's labels that a restore brings back, and the size limit of each in bytes.
 const LABELS_MAX: usize = 16;
 const LABEL_BYTES_MAX: usize = 512;
@@ -57,16 +63,26 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     let order = backup_order(session, &guard, set, id, at)?;
     let sources = Vec::from_iter(set.iter().map(|item| item.source.clone()));
     let is_held = move |state: &State| sources.iter().all(|source| source.is_current(state));
-    let store = confine(session, &guard, ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
-    let RunResult { volumes: results, warning, .. } =
-        nodes::run(session, first.node, ToNode::Backup(order), store).await?;
+    let upload = begin_upload(session, &guard, ids, first.node).await?;
+    let store = confine(session, upload.clone(), ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
 
     let mut checked = BTreeMap::new();
-    for item in set {
-        let result = results.iter().find(|it| it.name == item.source.volume).cloned().unwrap_or_default();
-        check_snapshot(session, &guard, item.repository, &result.snapshot).await?;
-        checked.insert(item.repository, (item, result));
-    }
+    let run = async {
+        let RunResult { volumes: results, warning, .. } =
+            nodes::run(session, first.node, ToNode::Backup(order), store).await?;
+        for item in set {
+            let result = results.iter().find(|it| it.name == item.source.volume).cloned().unwrap_or_default();
+            check_snapshot(session, &guard, item.repository, &result.snapshot).await?;
+            checked.insert(item.repository, (item, result));
+        }
+        Ok::<_, Status>(warning)
+    };
+    let ended = tokio::time::timeout(Duration::from_secs(UPLOAD_HOURS_MAX * 3600), run).await;
+    let too_slow = Status::deadline_exceeded(format!("the upload took more than {UPLOAD_HOURS_MAX} hours"));
+    let warning = match ended.unwrap_or(Err(too_slow)) {
+        Ok(warning) => warning,
+        Err(status) => return Err(clean_up(session, &guard, ids, &upload, first, status).await),
+    };
 
     let may_expire = session.state().backups.may_prune(&first.policy.target);
     let record = |repository: &mut BackupRepository| {
@@ -93,6 +109,68 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     };
     session.update(ids, record).await?;
     Ok(warning)
+}
+
+/// Applies the target's limit to all repositories of `node`, because a worker can invent volumes.
+async fn begin_upload(
+    session: &Session,
+    guard: &Arc<Guard>,
+    ids: &[RepositoryId],
+    node: NodeId,
+) -> Result<Arc<Upload>, Status> {
+    let target = &guard.target.target;
+    let mut own = Vec::new();
+    let mut others = Vec::new();
+    for it in session.state().backups.all().filter(|it| it.target == target.name) {
+        if ids.contains(&it.id) {
+            own.push(it.path.clone());
+        } else if it.node == node && it.owner != BackupOwner::Cluster && !it.upkeep.is_inherited {
+            others.push(it.path.clone());
+        }
+    }
+    Ok(Arc::new(Upload::begin(guard.clone(), &own, &others, target.node_limit_bytes).await?))
+}
+
+/// Deletes the files of a failed run if they block other backups, and returns the error to record. Harmless files stay
+/// until the next pruning, so that a large upload can continue.
+async fn clean_up(
+    session: &Session,
+    guard: &Arc<Guard>,
+    ids: &[RepositoryId],
+    upload: &Upload,
+    source: &Source,
+    status: Status,
+) -> Status {
+    let overflow = upload.overflow().await;
+    if overflow.is_none() && (upload.is_empty().await || !is_unreadable(session, guard, ids).await) {
+        return status;
+    }
+    if let Err(error) = upload.undo().await {
+        tracing::warn!(%error, "failed to delete the files of a failed backup");
+    }
+
+    let node = format!("node {} ({})", source.hostname, source.node);
+    if overflow == Some(Overflow::NodeLimit) {
+        return Status::failed_precondition(format!(
+            "{node} has reached its size limit: remove backups, or run `orca backup target update --node-limit SIZE {}`",
+            source.policy.target
+        ));
+    }
+    Status::new(status.code(), format!("the upload of {node} was discarded: {}", status.message()))
+}
+
+/// Returns whether the helper fails on one of the repositories, for example because the index exceeds its memory.
+async fn is_unreadable(session: &Session, guard: &Arc<Guard>, ids: &[RepositoryId]) -> bool {
+    for id in ids {
+        let Ok(repository) = session.repository(*id) else { continue };
+        let snapshots = Vec::from_iter(repository.last_good().map(|backup| backup.snapshot.clone()));
+        let job = Verify { password: guard.target.password_of(&repository.path), snapshots, read_data: false };
+        if backup::run(job, guard.files_of(&repository)).await.is_err_and(|error| error.kind != ErrorKind::Unavailable)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn bound_labels(labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -157,7 +235,7 @@ fn backup_order(
 /// Returns the store for a node: the repositories `ids`, while they are recorded and `is_allowed` holds.
 fn confine(
     session: &Session,
-    guard: &Arc<Guard>,
+    target: SharedStore,
     ids: &[RepositoryId],
     access: Access,
     is_allowed: impl Fn(&State) -> bool + Send + Sync + 'static,
@@ -174,7 +252,7 @@ fn confine(
         let state = store.snapshot();
         ids.iter().all(|id| state.backups.repositories.contains_key(id)) && is_allowed(&state)
     };
-    Ok(Arc::new(Confined::new(guard.clone(), keys, access, lasts)))
+    Ok(Arc::new(Confined::new(target, keys, access, lasts)))
 }
 
 /// Checks that this run has written `snapshot`, and that the target has everything that it refers to.
@@ -254,7 +332,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     let node = restore.node;
     let names = Vec::from_iter(volumes.iter().map(|volume| volume.name.clone()));
     let stays = move |state: &State| names.iter().all(|name| state.move_of(name, node).is_none());
-    let store = confine(session, &guard, ids, Access::ReadOnly, stays)?;
+    let store = confine(session, guard.clone(), ids, Access::ReadOnly, stays)?;
     let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
     if let Some(refusal) = result.refusal.clone() {
         // A user reads the refusal immediately. A rebuild needs the record, for its status and to delay the retry.

@@ -264,7 +264,14 @@ impl<'a> Planner<'a> {
         // A schedule that is always due must not keep its repositories from being pruned.
         let state = self.state;
         let records = set.iter().filter_map(|item| state.backups.repositories.get(&item.repository));
-        records.filter(|it| it.upkeep.discarded.len() >= PRUNE_BATCH).for_each(|it| self.maintain(it));
+        let now = self.now;
+        let has_leftovers = |it: &BackupRepository| {
+            let is_due = it.upkeep.prune_at.is_set() && it.upkeep.prune_at <= now;
+            is_due && it.failure(BackupOperation::Backup).is_some() && state.backups.may_prune(&it.target)
+        };
+        records
+            .filter(|it| it.upkeep.discarded.len() >= PRUNE_BATCH || has_leftovers(it))
+            .for_each(|it| self.maintain(it));
         if set.iter().all(|item| !self.activity.busy.contains(&item.repository)) {
             self.activity.runs.push(run);
             self.activity.busy.extend(set.iter().map(|item| item.repository));

@@ -19,7 +19,7 @@ use crate::state::{ApplyError, Command, State};
 use crate::store::{RequestMeta, now};
 
 /// The time limit of an operation, in hours.
-const RUN_HOURS_MAX: u64 = 48;
+pub const RUN_HOURS_MAX: u64 = 48;
 
 /// Gives an operation access to the records, in the name of the user who started it.
 #[derive(Clone)]

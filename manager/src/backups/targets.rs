@@ -185,10 +185,10 @@ pub async fn mark_location(stored: &StoredTarget, store: SharedStore) {
     }
 }
 
-/// Changes the credentials, the node or the hold of a target.
+/// Changes the credentials, the node, the limit or the hold of a target.
 pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRequest) -> Result<(), Status> {
     check_size(&request)?;
-    let UpdateTargetRequest { name, access_key, secret_key, ca_pem, node, is_held } = request;
+    let UpdateTargetRequest { name, access_key, secret_key, ca_pem, node, is_held, node_limit_bytes } = request;
     let state = runner.store.snapshot();
     let current = requests::target(&state, &name)?;
 
@@ -196,6 +196,7 @@ pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRe
     next.s3.access_key = access_key.unwrap_or(next.s3.access_key);
     next.s3.secret_key = secret_key.unwrap_or(next.s3.secret_key);
     next.s3.ca_pem = ca_pem.or(next.s3.ca_pem).filter(|pem| !pem.is_empty());
+    next.target.node_limit_bytes = node_limit_bytes.unwrap_or(next.target.node_limit_bytes);
     next.target.is_held = is_held.unwrap_or(next.target.is_held);
     if next.target.is_held && !current.target.is_held {
         next.target.held_at = now();

@@ -191,6 +191,19 @@ fn failed_backup_is_retried_with_backoff_but_not_during_a_move() {
 }
 
 #[test]
+fn retries_do_not_postpone_the_pruning_of_failed_runs() {
+    let mut world = deployed(database(&["data"]));
+    let now = world.now;
+    change_records(&mut world, |it| {
+        records::prune_by(it, now.plus(DAY));
+        records::fail(it, BackupOperation::Backup, "the node has stopped", now);
+    });
+
+    assert_eq!(after(&mut world, HOUR).backups.len(), 1);
+    assert_eq!(after(&mut world, DAY).upkeep, Some((first(&world).id, BackupOperation::Prune)));
+}
+
+#[test]
 fn only_scheduled_backups_expire_and_only_while_the_policy_exists() {
     let mut world = deployed(database(&["data"]));
     let mut set = after(&mut world, FIRST_DELAY).backups.remove(0);

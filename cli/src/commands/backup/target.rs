@@ -30,7 +30,7 @@ pub enum Command {
         #[arg(long, value_parser = format::parse)]
         format: Option<Format>,
     },
-    /// Change the keys or the node of a target, or suspend its retention
+    /// Change the keys, the node or the size limit of a target, or suspend its retention
     Update(UpdateArgs),
     /// Confirm that this rebuilt cluster replaces the original, and let its backups expire
     Confirm {
@@ -97,6 +97,9 @@ pub struct UpdateArgs {
     /// Node that has the directory now: ID, hostname, or self
     #[arg(long)]
     node: Option<String>,
+    /// Space that the backups of each node's volumes may take, such as 200g, or 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = docker_types::parse::bytes)]
+    node_limit: Option<u64>,
     /// Keep all backups, regardless of their retention
     #[arg(long)]
     hold: bool,
@@ -109,8 +112,8 @@ pub struct UpdateArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.backupTargetContext",
-    columns: "{{.Name}}\t{{.Location}}\t{{.Node}}\t{{.Retention}}\t{{.CreatedSince}}",
-    headers: &[("CreatedSince", "CREATED"), ("CreatedAt", "CREATED AT")],
+    columns: "{{.Name}}\t{{.Location}}\t{{.Node}}\t{{.Retention}}\t{{.NodeLimit}}\t{{.CreatedSince}}",
+    headers: &[("CreatedSince", "CREATED"), ("CreatedAt", "CREATED AT"), ("NodeLimit", "LIMIT PER NODE")],
 };
 
 /// Runs an `orca backup target` subcommand.
@@ -171,12 +174,15 @@ fn row(target: &BackupTarget, nodes: &[Node]) -> Value {
         None => format!("{id} (removed)"),
     });
     let retention = if target.is_held { "held" } else { "active" };
+    let limit =
+        if target.node_limit_bytes == 0 { "none".to_owned() } else { human::binary_size(target.node_limit_bytes) };
     let row = json!({
         "CreatedAt": target.created_at.to_rfc3339_trimmed(),
         "CreatedSince": human::ago(target.created_at, clock::now()),
         "Location": target.location,
         "Name": target.name,
         "Node": node.unwrap_or_default(),
+        "NodeLimit": limit,
         "Retention": retention,
     });
     Value::row(&row, Default::default())
@@ -194,6 +200,7 @@ async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         ca_pem: args.cacert.as_deref().map(read_pem).transpose()?,
         node: node_id(&mut client, args.node.as_deref()).await?,
         is_held: (args.hold || args.release).then_some(args.hold),
+        node_limit_bytes: args.node_limit,
         ..UpdateTargetRequest::default()
     };
     if changes == UpdateTargetRequest::default() {

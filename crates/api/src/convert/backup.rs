@@ -4,7 +4,15 @@ use super::encoding::{Encoding, List, Message, Nanos, OmitDefault, Optional, Sam
 use crate::{Error, backup as types};
 
 messages! {
-    BackupTarget as "backup_target" { name, location, node: Optional<Text>, is_held, held_at: Time, created_at: Time }
+    BackupTarget as "backup_target" {
+        name,
+        location,
+        node: Optional<Text>,
+        is_held,
+        held_at: Time,
+        node_limit_bytes,
+        created_at: Time,
+    }
 
     BackupRepository as "backup_repository" {
         id: Text,

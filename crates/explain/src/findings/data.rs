@@ -75,6 +75,9 @@ fn repository(repository: &BackupRepository, now: Timestamp) -> Option<Finding<'
     } else {
         return None;
     };
+
+    let is_at_limit = repository.failures.iter().any(|it| causes::of_backup(&it.error).text == causes::NODE_LIMIT);
+    let title = if is_at_limit { format!("{title}: node {} is at its size limit", repository.hostname) } else { title };
     Some(backup_finding(severity, Target::Repository(repository), title, Vec::new()))
 }
 
@@ -244,6 +247,12 @@ mod tests {
             assert_eq!(titles(&snapshot).contains(&alert.title), persists);
             assert_eq!(alerts::may_persist(&snapshot, &alert), persists);
         }
+    }
+
+    #[test]
+    fn size_limit_is_reported_for_the_node_and_not_for_the_target() {
+        let snapshot = cluster(1, Some("node n1 has reached its size limit: run `orca backup target update`"));
+        assert_eq!(titles(&snapshot), ["The backup of volume v1 (n1) failed: node n1 is at its size limit"]);
     }
 
     #[test]
