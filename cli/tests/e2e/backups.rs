@@ -155,6 +155,17 @@ fn stack_and_project_of_a_lost_worker_are_restored_on_another_node() {
 }
 
 #[test]
+fn leaving_the_swarm_warns_about_the_lost_targets() {
+    let node = Node::start();
+    ok(&node, "swarm init --advertise-addr 127.0.0.1");
+    create_target(&node);
+
+    let warning = String::from_utf8(node.orca(&words("swarm leave --force")).stderr).unwrap();
+    assert!(warning.contains("no longer has the backup targets (disk)"), "{warning}");
+    assert!(!warning.contains("alert"), "{warning}");
+}
+
+#[test]
 fn faults_of_the_target_are_reported_and_damage_no_volume() {
     let node = Node::start().with_busybox();
     let write = |bytes: u32| {

@@ -1,6 +1,7 @@
 //! Role transitions between standalone node, worker and manager. Each change is persisted before it takes effect, so a
 //! daemon that is killed between two steps resumes from there.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -53,6 +54,28 @@ fn last_manager_summary(running: &Components) -> String {
     let is_last = running.manager.as_ref().is_some_and(|manager| is_last_manager(manager));
     let state = if is_last { local_state(running) } else { String::new() };
     if state.is_empty() { state } else { format!(" ({state})") }
+}
+
+/// Names the backup and alert targets that this node loses by leaving. A worker knows only those of its projects.
+fn lost_target_warnings(running: &Components) -> Vec<String> {
+    let policies = running.projects.iter().flat_map(|projects| projects.store().snapshot().project_backups());
+    let mut backup = BTreeSet::from_iter(policies.map(|it| it.policy.target));
+    let mut alert = BTreeSet::new();
+    if let Some(manager) = &running.manager {
+        let state = manager.store().snapshot();
+        backup.extend(state.backups.targets.keys().cloned());
+        alert.extend(state.alerts.targets.keys().cloned());
+    }
+
+    let kinds = [
+        ("backup", backup, "makes no backups until you run `orca backup target create --password-file FILE`"),
+        ("alert", alert, "sends no alerts until you run `orca alert target create`"),
+    ];
+    let lost = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());
+    lost.map(|(kind, names, effect)| {
+        format!("this node no longer has the {kind} targets ({}), and {effect}", Vec::from_iter(names).join(", "))
+    })
+    .collect()
 }
 
 fn is_last_manager(manager: &Manager) -> bool {
@@ -372,10 +395,12 @@ impl ClusterNode {
         if !lost.is_empty() {
             tracing::warn!(reason = lost, "leaving although the managers have not removed this node");
         }
-        self.become_standalone(&mut running).await?;
 
+        warnings.insert(0, lost);
         warnings.extend(lost_networks);
-        Ok(format!("{lost}\n{}", warnings.join("\n")).trim().to_owned())
+        warnings.extend(lost_target_warnings(&running));
+        self.become_standalone(&mut running).await?;
+        Ok(warnings.join("\n").trim().to_owned())
     }
 
     async fn become_standalone(&self, running: &mut Components) -> Result<(), Status> {
