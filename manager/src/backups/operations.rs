@@ -152,7 +152,7 @@ async fn clean_up(
     let node = format!("node {} ({})", source.hostname, source.node);
     if overflow == Some(Overflow::NodeLimit) {
         return Status::failed_precondition(format!(
-            "{node} has reached its size limit: remove backups, or run `orca backup target update --node-limit SIZE {}`",
+            "{node} has reached its size limit: remove backups or run `orca backup target update --node-limit SIZE {}`",
             source.policy.target
         ));
     }

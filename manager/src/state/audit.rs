@@ -154,6 +154,7 @@ fn backup_target(before: &State, after: &State) -> ObjectChange {
 
     if let Some((old, new)) = old.get(&name).zip(new.get(&name)) {
         changes.record("held", old.target.is_held, new.target.is_held);
+        changes.record("node-limit", old.target.node_limit_bytes, new.target.node_limit_bytes);
         changes.record_names((old.s3 != new.s3).then_some("credentials").as_slice());
         changes.record_names((old.target.node != new.target.node).then_some("node").as_slice());
     }
