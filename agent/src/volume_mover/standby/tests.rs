@@ -176,6 +176,20 @@ fn idle_volumes_only_get_a_new_time() {
 }
 
 #[test]
+fn copy_of_an_idle_volume_is_repaired_after_a_write_on_the_holder() {
+    let mut pair = Pair::new();
+    fs::File::open(pair.source("data").join("file")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    pair.fingerprint = Some([1; 32]);
+    pair.transfer(2).unwrap();
+
+    for is_second in [false, true] {
+        fs::write(pair.holder().standby(ID).unwrap().data("data", is_second).join("file"), "bad").unwrap();
+    }
+    pair.transfer(3).unwrap();
+    pair.assert_copy("old", 3);
+}
+
+#[test]
 fn revoked_capture_and_emptied_source_do_not_replace_the_copy() {
     let mut pair = Pair::new();
     pair.write("new");

@@ -86,6 +86,8 @@ pub(super) struct Cache {
     receivers: BTreeMap<(String, bool), Receiver>,
     /// The source's fingerprint of each complete tree.
     fingerprints: BTreeMap<String, Fingerprint>,
+    /// The fingerprint that each tree had on this node after its last pass. It has the keys of `receivers`.
+    received: BTreeMap<(String, bool), Option<Fingerprint>>,
 }
 
 /// One transfer on the holder.
@@ -105,6 +107,7 @@ impl Pull<'_> {
         annotate: impl FnOnce(&mut StandbyState),
     ) -> Result<Pulled> {
         self.cache.receivers.retain(|(name, _), _| self.names.contains(name));
+        self.cache.received.retain(|(name, _), _| self.names.contains(name));
         self.files.remove_spares(|name| self.names.iter().all(|wanted| wanted != name))?;
 
         let (offer, mut next) = match self.download(connection) {
@@ -158,11 +161,14 @@ impl Pull<'_> {
         Ok(Download::Complete(offer, next))
     }
 
-    /// Returns the complete tree of a volume if it equals the offered one.
+    /// Returns the complete tree of a volume if it was copied from the offered one, and has not changed since.
     fn unchanged(&self, name: &str, offered: &OfferedVolume) -> Option<StandbyVolume> {
         let is_same =
             *self.cache.fingerprints.get(name)? == offered.fingerprint? && self.files.complete(name).is_some();
-        self.files.state().volumes.get(name).filter(|_| is_same).cloned()
+        let volume = self.files.state().volumes.get(name).filter(|_| is_same)?;
+
+        let received = self.cache.received.get(&(name.to_owned(), volume.is_second)).copied().flatten()?;
+        (exact::fingerprint_of_copy(&self.files.data(name, volume.is_second))? == received).then(|| volume.clone())
     }
 
     /// Updates the spare tree of a volume. It is one transfer behind, and takes those blocks from the complete tree.
@@ -174,6 +180,9 @@ impl Pull<'_> {
 
         let receiver = self.cache.receivers.entry((name.to_owned(), is_second)).or_insert(fresh);
         receiver.receive(connection)?;
+
+        let received = exact::fingerprint_of_copy(&self.files.data(name, is_second));
+        self.cache.received.insert((name.to_owned(), is_second), received);
         Ok(StandbyVolume { is_second, omissions: receiver.omissions().warning(), ..StandbyVolume::default() })
     }
 

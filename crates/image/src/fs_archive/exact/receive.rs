@@ -1,7 +1,7 @@
 //! The receiving side of a pass.
 //!
 //! A file is verified once a pass has read it on both sides and found equal digests. Later passes skip it for as long
-//! as its stamp stays the same. Writing a file never counts as verifying it.
+//! as its stamps on both sides stay the same. Writing a file never counts as verifying it.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -238,6 +238,8 @@ impl Incoming {
         let content = Content::open(&node, &entry.path, OFlags::RDWR)?;
         let old_size = node.stat.st_size.cast_unsigned();
         let differs = old_size != size;
+        // Another process on this machine may have changed the copy.
+        let stamp = stamp.and_then(|sent| super::send::stamp(&sent, &node.stat));
         let is_verified = !differs && stamp.is_some_and(|stamp| known.contains(&stamp));
 
         let basis = basis.filter(|_| size > 0 && !is_verified).and_then(|basis| open_basis(basis, &entry.path));

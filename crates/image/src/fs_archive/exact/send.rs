@@ -77,23 +77,40 @@ pub type Fingerprint = [u8; SHA256_OUTPUT_LEN];
 /// # Errors
 /// Fails if the tree cannot be read.
 pub fn fingerprint(root: &Path) -> Result<Option<Fingerprint>> {
-    let started_at = clock_gettime(ClockId::RealtimeCoarse).tv_sec;
+    fingerprint_until(root, clock_gettime(ClockId::RealtimeCoarse).tv_sec - MIN_AGE)
+}
+
+/// Computes the fingerprint of a received tree, however recent. Its files have the sender's mtimes, which a write
+/// replaces. Returns `None` if the tree cannot be read.
+pub fn fingerprint_of_copy(root: &Path) -> Option<Fingerprint> {
+    fingerprint_until(root, i64::MAX).ok().flatten()
+}
+
+fn fingerprint_until(root: &Path, latest_ctime: i64) -> Result<Option<Fingerprint>> {
     let mut hash = Context::new(&SHA256);
     for found in Walk::new(root)? {
         let (entry, inode) = found?;
-        let is_settled = inode.stat().st_ctime <= started_at - MIN_AGE;
+        let is_settled = inode.stat().st_ctime <= latest_ctime;
         let Some(stamp) = stamp(&entry.path, inode.stat()).filter(|_| is_settled) else { return Ok(None) };
         hash.update(&stamp);
     }
     Ok(hash.finish().as_ref().first_chunk().copied())
 }
 
-fn stamp(path: &[u8], stat: &Stat) -> Option<Stamp> {
+/// Identifies one version of the file that `key` stands for.
+pub(super) fn stamp(key: &[u8], stat: &Stat) -> Option<Stamp> {
     let mut hash = Context::new(&SHA256);
-    for number in [stat.st_ino.cast_signed(), stat.st_size, stat.st_ctime, stat.st_ctime_nsec as i64] {
+    for number in [
+        stat.st_ino.cast_signed(),
+        stat.st_size,
+        stat.st_ctime,
+        stat.st_ctime_nsec as i64,
+        stat.st_mtime,
+        stat.st_mtime_nsec as i64,
+    ] {
         hash.update(&number.to_be_bytes());
     }
-    hash.update(path);
+    hash.update(key);
     hash.finish().as_ref().first_chunk().copied()
 }
 
