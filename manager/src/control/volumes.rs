@@ -135,9 +135,8 @@ pub fn requested_promotion(
 fn describe_loss(state: &State, standby: &Standby, as_of: Timestamp) -> Option<String> {
     let cause = state.available_source(standby).err()?;
     let is_unfenced = state.is_unfenced(standby);
-    let lost_at = if standby.lost_at.is_set() && !is_unfenced { standby.lost_at } else { now() };
-    let end = if is_unfenced { "so far, because no lease stops its tasks" } else { "before the managers noticed" };
-    let seconds = lost_at.unix_seconds().saturating_sub(as_of.unix_seconds()).max(0) + 1;
+    let end = if is_unfenced { "so far, because no lease stops its tasks" } else { "so far" };
+    let seconds = now().unix_seconds().saturating_sub(as_of.unix_seconds()).max(0) + 1;
 
     Some(format!(
         "node {} {cause}, so the writes to {} since {} will be lost (up to {} {end})",

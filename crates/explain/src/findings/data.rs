@@ -144,7 +144,9 @@ pub fn standby(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
 fn failover(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
     let last = standby.last_failover.as_ref().filter(|it| now.since(it.at) < FAILOVER_WARNING)?;
     let end = if last.lost_at.is_set() { last.lost_at } else { last.at };
-    let seconds = end.since(last.as_of).as_secs();
+    // Times are shown in whole seconds, and the end is an upper bound.
+    let end = end.plus(Duration::from_nanos(999_999_999));
+    let seconds = end.unix_seconds().saturating_sub(last.as_of.unix_seconds()).max(0);
 
     Some(Finding {
         kind: AlertKind::Standby,

@@ -356,7 +356,7 @@ fn removal_of_a_dead_source_advises_a_promotion() {
 }
 
 #[test]
-fn loss_window_runs_until_the_promotion_only_without_a_lease() {
+fn loss_window_runs_until_the_promotion() {
     for failover in [Failover::Manual, Failover::Auto] {
         let mut world = protected(failover);
         set_state(&mut world, 1, NodeState::Down);
@@ -369,7 +369,8 @@ fn loss_window_runs_until_the_promotion_only_without_a_lease() {
         activate(&mut world, MoveOutcome::Done);
 
         let last = standby(&world).last_failover.as_ref().unwrap();
-        assert_eq!(last.lost_at, if failover == Failover::Manual { last.at } else { noticed });
+        assert_eq!(last.lost_at, last.at);
+        assert!(last.lost_at > noticed);
     }
 }
 

@@ -155,15 +155,14 @@ impl Draft<'_> {
     fn follow_move(&mut self, mut standby: Standby, moved: &VolumeMove) {
         let used = standby.copies.iter().find(|copy| copy.holder == moved.target);
         if let Some(promotion) = moved.promotion {
-            // Without a lease, a source that was only cut off has kept writing.
-            let is_unfenced = standby.is_unfenced || self.state.is_unfenced(&standby);
             standby.last_failover = Some(FailoverRecord {
                 id: moved.id,
                 at: self.now,
                 from: self.state.source_name(&standby),
                 to: self.state.nodes.get(&moved.target).map(Node::name).unwrap_or_default(),
                 as_of: used.map_or(Timestamp::NEVER, |copy| copy.report.as_of),
-                lost_at: if is_unfenced { self.now } else { standby.lost_at },
+                // A task that was only cut off keeps writing after its node is marked as down.
+                lost_at: self.now,
                 is_automatic: promotion.is_automatic,
             });
         }
