@@ -42,6 +42,9 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
             .repositories()
             .any(|it| it.id == id && (!it.failures.is_empty() || it.is_overdue(snapshot.now)));
     }
+    if let Some(id) = alert.key.strip_prefix("standby/waiting:").and_then(|id| id.parse::<model::StandbyId>().ok()) {
+        return snapshot.standbys().any(|it| it.id == id && !it.waiting.is_empty());
+    }
     if let Some(id) = alert.key.strip_prefix("standby/").and_then(|id| id.parse::<model::StandbyId>().ok()) {
         return snapshot.standbys().any(|it| it.id == id && data::standby(it, snapshot.now).is_some());
     }
@@ -61,7 +64,9 @@ fn is_part_of_node_alert(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
         Target::Storage(name) => snapshot.backup_targets.get(name).and_then(|it| it.node).is_some_and(is_on_lost),
         // An operator who reads that a node is down expects an automatic failover to happen.
         Target::Standby(it) if !it.waiting.is_empty() => !it.settings.is_automatic && is_on_lost(it.source),
-        Target::Standby(it) => is_on_lost(it.source) || it.holder().is_some_and(is_on_lost),
+        Target::Standby(it) => {
+            is_on_lost(it.source) || it.holder().is_some_and(is_on_lost) && !it.is_stale(snapshot.now)
+        }
         Target::Repository(it) => {
             it.owner != BackupOwner::Cluster
                 && is_on_lost(it.node)
@@ -92,6 +97,7 @@ fn object_of(finding: &Finding<'_>) -> String {
         Target::Service(Service { update: Some(update), .. }) if finding.kind == AlertKind::Release => {
             format!("{id}:{}", update.started_at.0)
         }
+        Target::Standby(standby) if !standby.waiting.is_empty() => format!("waiting:{id}"),
         _ => id,
     }
 }

@@ -297,6 +297,23 @@ mod tests {
     }
 
     #[test]
+    fn waiting_failover_recovers_while_the_copy_stays_stale() {
+        let stale = Standby { services: ["db".to_owned()].into(), ..copied() };
+        let mut snapshot = Snapshot { now: START.plus(HOLD_MAX), ..cluster(0, None) };
+        snapshot.state.put_node(Node { state: NodeState::Down, ..node(2, "n2") });
+        let find = |snapshot: &Snapshot| alerts::find(snapshot).into_iter().find(|it| it.kind == AlertKind::Standby);
+
+        snapshot.state.put_standby(Standby { waiting: "the standby node is down".into(), ..stale.clone() });
+        let waiting = find(&snapshot).unwrap();
+        snapshot.state.put_standby(stale);
+        assert!(!alerts::may_persist(&snapshot, &waiting));
+
+        let warning = find(&snapshot).unwrap();
+        assert_eq!(warning.title, "The standby copy of volume v1 is stale");
+        assert_ne!(warning.key, waiting.key);
+    }
+
+    #[test]
     fn failover_is_reported_for_a_day_with_its_loss() {
         let at = START.plus(Duration::from_secs(40));
         let last = FailoverRecord {
