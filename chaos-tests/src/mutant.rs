@@ -88,6 +88,8 @@ pub enum Mutant {
     KeepsMovedIdentity,
     /// A move waits for a target that was lost after the verification. Only [`crate::standby`] detects this.
     WaitsForLostTarget,
+    /// A move waits for a source that was lost after the verification. Only [`crate::standby`] detects this.
+    WaitsForLostSource,
     /// A holder gives its standby copy a new date without new data. Only [`crate::standby`] detects this.
     SkipsTransfers,
     /// A node keeps the copy that a failover has replaced. Only [`crate::standby`] detects this.
@@ -225,6 +227,9 @@ impl Mutant {
                     && spec.placement == model::Placement::default()
                     && spec.container.resources.reservations == model::Reservations::default()
             }),
+            Self::WaitsForLostSource => {
+                commands.retain(|it| !matches!(it, Command::PutMove(next) if next.warning().is_some()));
+            }
             Self::WaitsForLostTarget => {
                 commands
                     .retain(|it| !matches!(it, Command::PutMove(next) if next.phase == model::MovePhase::Returning));

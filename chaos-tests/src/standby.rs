@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use model::{
-    Availability, Failover, MoveId, MovePhase, ServiceMode, ServiceSpec, Standby, StandbyPolicy, VolumePolicy,
+    Availability, Failover, MoveId, MovePhase, NodeId, ServiceMode, ServiceSpec, Standby, StandbyPolicy, VolumePolicy,
 };
 
 use crate::placement::deploy;
@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The time from the loss of a node until its task serves on another one.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const DOWNTIME: Duration = Duration::from_secs(45);
+/// Shorter than the time until a node reports a step.
+const STEP: Duration = Duration::from_millis(4);
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// Runs the simulation. After each fault, every slot must serve and have a fresh standby copy.
@@ -41,6 +43,8 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
         lose_nothing(world, "a drain", drain)?;
         lose_target(world, false)?;
         lose_target(world, true)?;
+        lose_source(world, MovePhase::Releasing)?;
+        lose_source(world, MovePhase::Returning)?;
 
         for downtime in [DOWNTIME, FOREVER, FOREVER] {
             // A process writes when it starts and when it exits.
@@ -83,9 +87,6 @@ fn drain(world: &mut World, node: usize) {
 
 /// Drains the node, and loses the target of the move after the verification.
 fn lose_target(world: &mut World, has_activated: bool) -> Result<(), String> {
-    /// Shorter than the time until a node reports a step.
-    const STEP: Duration = Duration::from_millis(4);
-
     let source = settle(world)?;
     let id = world.nodes[source].id;
     world.set_availability(id, Availability::Drain);
@@ -104,15 +105,46 @@ fn lose_target(world: &mut World, has_activated: bool) -> Result<(), String> {
         world.lose_node(target, DOWNTIME);
     }
 
+    recover(world, id, "target")
+}
+
+/// Drains the node, and loses it when its move is in `phase`.
+fn lose_source(world: &mut World, phase: MovePhase) -> Result<(), String> {
+    let source = settle(world)?;
+    let id = world.nodes[source].id;
+    world.set_availability(id, Availability::Drain);
+
+    let target = await_phase(world, id, MovePhase::Releasing)?;
+    if phase == MovePhase::Returning {
+        world.lose_node(target, DOWNTIME / 2);
+        await_phase(world, id, phase)?;
+    }
+
+    world.lose_node(source, DOWNTIME);
+    recover(world, id, "source")
+}
+
+/// Waits until the move from `source` is in `phase`, and returns its target.
+fn await_phase(world: &mut World, source: NodeId, phase: MovePhase) -> Result<usize, String> {
+    let found = (0..DOWNTIME.as_millis() / STEP.as_millis()).find_map(|_| {
+        world.run_until(world.now() + STEP);
+        let moving = world.state().move_of(WATCHED, source).filter(|it| it.phase == phase)?;
+        world.nodes.iter().position(|node| node.id == moving.target)
+    });
+    found.ok_or_else(|| format!("the move has not reached {phase:?}"))
+}
+
+/// Checks that the service runs without the `lost` node of its move, and ends the drain of the node `id`.
+fn recover(world: &mut World, id: NodeId, lost: &str) -> Result<(), String> {
     if !poll(world, FAILOVER_TIMEOUT, |world| watched(world).is_some_and(|it| serves(world, it)))? {
-        return Err("the service waits for the lost target of its move".into());
+        return Err(format!("the service waits for the lost {lost} of its move"));
     }
 
     world.set_availability(id, Availability::Active);
     world.run_until(world.now() + DOWNTIME);
     converge(world, |world| {
         let copies = world.nodes.iter().filter(|node| node.volumes.contains(WATCHED)).count();
-        (copies != 1).then(|| "the copy of the lost target was not set aside".into())
+        (copies != 1).then(|| format!("the copy of the lost {lost} was not set aside"))
     })
 }
 

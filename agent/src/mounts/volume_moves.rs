@@ -147,11 +147,16 @@ impl Volumes {
         self.verify(&claims)
     }
 
-    /// Gives the files of a released copy to the new volume `kept_name`. The caller updates the records of both.
+    /// Gives the files of a moved copy to the new volume `kept_name`. The caller updates the records of both.
     ///
     /// # Errors
     /// Returns [`Error::Volume`] if the name is taken, or [`Error::Io`].
     pub fn keep_as(&self, name: &str, kept_name: &str) -> Result<()> {
+        // A source that was lost during the move still has an identity.
+        let path = id_file(&self.mountpoint(name));
+        sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
+        self.ids.lock().remove(name);
+
         let spec = VolumeSpec::default();
         let record =
             VolumeRecord { name: kept_name.into(), spec, created_at: clock::wall(), anonymous: false, owner: None };
@@ -234,6 +239,11 @@ impl Volumes {
                 }
                 self.install(record, &dir)?;
             } else if self.mountpoint(name).exists() {
+                // After `Returning`, the step is repeated with a later generation.
+                let data = self.mountpoint(name);
+                if let Some(id) = id.filter(|id| read_id(&data).is_some_and(|own| id.supersedes(own))) {
+                    write_id(&data, id)?;
+                }
                 self.records.lock().insert(name.clone(), record);
             } else {
                 return Err(Error::NoSuchVolume(name.clone()));
@@ -411,6 +421,10 @@ mod tests {
             volumes.activate(&moving).unwrap();
             assert_eq!(volumes.get("data").unwrap().spec.labels["tier"], "db");
         }
+
+        let moving = VolumeMove { volumes: moving.next_identities(), ..moving.clone() };
+        restart(&dir).activate(&moving).unwrap();
+        assert_eq!(restart(&dir).reload_id("data"), moving.volumes["data"]);
 
         restart(&dir).discard_incoming(|_| false).unwrap();
         assert!(!restart(&dir).incoming_root(moving.id).exists());

@@ -63,7 +63,10 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
         let cluster = persistently(async || ClusterVolumes::fetch_on(client, &nodes).await).await.map_err(lost)?;
         let current = cluster.moves.iter().find(|it| it.id == started.id);
         let current = current.ok_or_else(|| Error::NotFound { kind: "volume move", name: names.clone() })?;
-        let is_source_down = cluster.nodes.get(&current.source).is_none_or(|node| node.state == NodeState::Down);
+        let is_source_lost = cluster
+            .nodes
+            .get(&current.source)
+            .is_none_or(|node| node.state == NodeState::Down || node.has_failed_disk());
         match current.phase {
             MovePhase::Failed => {
                 let [source, target] = [current.source, current.target].map(|id| cluster.node_name(id));
@@ -74,7 +77,7 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
             }
             MovePhase::Complete => break cluster,
             // The source deals with its copy when it returns, or when its disk works again.
-            MovePhase::Cleaning if is_source_down || current.promotion.is_some() => break cluster,
+            MovePhase::Cleaning if is_source_lost || current.promotion.is_some() => break cluster,
             _ => {}
         }
 

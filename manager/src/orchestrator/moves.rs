@@ -136,9 +136,10 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
             volumes: current.next_identities(),
             ..current.failed("the target was lost after the verification".into())
         },
-        (Returning, _) if source.is_none() || outcome == Some(Retrying) && !is_lost(target) => current.next(Activating),
+        (Returning, _) if source.is_none() || outcome == Some(Retrying) && !is_lost(target) => activate(current),
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
         (Releasing, _) if source.is_none() || outcome == Some(Done) => activate(current),
+        (Releasing | Returning, _) if is_lost(source) && !is_lost(target) => take_over(state, current)?,
         (Activating, Some(Done)) => current.next(Cleaning),
         (Cleaning, _) if source.is_none() || outcome == Some(Done) => current.next(Complete),
         _ => return None,
@@ -182,7 +183,28 @@ fn has_lost_target(state: &State, current: &VolumeMove) -> bool {
 
 fn activate(current: &VolumeMove) -> VolumeMove {
     // The old identity may come back, with a machine that joins again or with a backup of its disk.
-    VolumeMove { volumes: current.next_identities(), ..current.next(MovePhase::Activating) }
+    let mut next = VolumeMove { volumes: current.next_identities(), ..current.next(MovePhase::Activating) };
+    if current.phase == MovePhase::Returning {
+        // The source may have taken that generation unnoticed.
+        next.volumes = next.next_identities();
+    }
+    next
+}
+
+/// Activates the verified copy without the lost source. That needs no lease, because the source's copy has been fenced
+/// on its disk since the verification.
+fn take_over(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
+    // Restored managers do not know whether the source has taken its volumes back and runs the tasks.
+    if state.standby_of_move(current).is_some_and(|standby| state.is_unfenced(standby)) {
+        return None;
+    }
+
+    let mut next = activate(current);
+    if next.error.is_empty() {
+        // The source has not confirmed that its copy is unchanged. A warning makes it keep the files.
+        next.error = "the old node was lost after the copy was verified".into();
+    }
+    Some(next)
 }
 
 /// Activates a standby copy once nothing writes on its lost source (ADR 119).

@@ -52,7 +52,11 @@ impl Invariant for Moves {
                 for moving in moves().filter(|it| it.phase == MovePhase::Cleaning) {
                     let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
                         let left = world.node(moving.source).and_then(|node| node.volume_ids.get(name));
-                        id.zip(left).is_some_and(|(id, left)| id == *left || id.supersedes(*left))
+                        // Only a source that was lost, and so keeps its files, may still have an older generation.
+                        let is_released = moving.kept_name(name).is_none();
+                        id.zip(left).is_some_and(|(id, left)| {
+                            id == *left || left.supersedes(id) || is_released && id.supersedes(*left)
+                        })
                     };
                     if moving.volumes.iter().any(has_identity) {
                         return Err(format!("two copies of volume {} have the same identity", moving.names()));

@@ -23,8 +23,10 @@ impl Invariant for Volumes {
         {
             for ((.., name), data) in &mut self.written {
                 let next = data.successor(moving.id.bits());
-                if moving.volumes.get(name) == Some(&Some(next)) {
-                    *data = next;
+                // An activation after `Returning` skips the generation of the source.
+                let allowed = [next, next.successor(moving.id.bits())];
+                if let Some(id) = moving.volumes.get(name).copied().flatten().filter(|id| allowed.contains(id)) {
+                    *data = id;
                 }
             }
         }

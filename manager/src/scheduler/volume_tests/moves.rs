@@ -140,6 +140,28 @@ fn move_waits_for_its_target_if_the_source_cannot_take_the_volume_back() {
 }
 
 #[test]
+fn move_completes_if_the_source_dies_while_it_releases() {
+    let mut world = database_in(MovePhase::Releasing);
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Cleaning);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
+fn target_supersedes_a_source_that_dies_while_it_takes_the_volume_back() {
+    let mut world = database_in(MovePhase::Activating);
+    set_state(&mut world, 2, NodeState::Down);
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(current(&world).phase, MovePhase::Returning);
+    let taken = current(&world).next_identities()["data"].unwrap();
+
+    set_state(&mut world, 2, NodeState::Ready);
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Cleaning);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+    assert!(world.live("db")[0].volumes["data"].unwrap().supersedes(taken));
+}
+
+#[test]
 fn unsuitable_target_is_rejected_before_a_task_stops() {
     let mut world = with_database();
     report_volumes(&mut world, 2, &["data"]);

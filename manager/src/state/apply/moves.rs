@@ -25,6 +25,9 @@ impl Draft<'_> {
         self.move_standby(next)?;
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
             (_, MovePhase::Stopping) => self.relax_serving_constraints(next),
+            (Some(MovePhase::Returning), MovePhase::Activating) => {
+                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.target, next.target, *id))
+            }
             (_, MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
             }
