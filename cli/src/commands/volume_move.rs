@@ -69,10 +69,11 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
             .is_none_or(|node| node.state == NodeState::Down || node.has_failed_disk());
         match current.phase {
             MovePhase::Failed => {
-                let [source, target] = [current.source, current.target].map(|id| cluster.node_name(id));
+                let target = cluster.node_name(current.target);
                 return Err(Error::NotConverged(format!(
-                    "cannot move volume {names} to {target}: {}. The files are still on {source}",
-                    current.error
+                    "cannot move volume {names} to {target}: {}. {}",
+                    current.error,
+                    cluster.locate_files(current)
                 )));
             }
             MovePhase::Complete => break cluster,

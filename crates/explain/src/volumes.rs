@@ -103,6 +103,29 @@ impl ClusterVolumes {
         self.moves.iter().find(|it| it.involves(copy.node) && it.volumes.contains_key(&copy.name))
     }
 
+    /// Returns whether another node's copy has taken the place of this one.
+    pub fn is_replaced(&self, copy: &ClusterVolume) -> bool {
+        self.move_of(copy).is_some_and(|it| it.phase == MovePhase::Cleaning)
+    }
+
+    /// Says where the files of a failed move are.
+    pub fn locate_files(&self, failed: &VolumeMove) -> String {
+        let source = self.node_name(failed.source);
+        let is_promoted = self.moves.iter().skip_while(|it| it.id != failed.id).any(|it| {
+            let has_same_files =
+                it.source == failed.source && it.volumes.keys().any(|name| failed.volumes.contains_key(name));
+            has_same_files && it.promotion.is_some() && it.phase != MovePhase::Failed
+        });
+
+        if is_promoted {
+            format!(
+                "Node {source} was lost, and the standby copy may lack its last writes: see `orca volume ls --cluster`"
+            )
+        } else {
+            format!("The files are still on {source}")
+        }
+    }
+
     /// Explains why the last move of a copy failed, if it did. The command that started it may not have seen its end.
     pub fn describe_failed_move(&self, copy: &ClusterVolume) -> Option<String> {
         let last = self.moves.iter().rfind(|it| it.source == copy.node && it.volumes.contains_key(&copy.name))?;
@@ -203,5 +226,13 @@ mod tests {
 
         cluster.moves.push(VolumeMove { id: model::MoveId::from_random(2), ..started });
         assert_eq!(cluster.describe_failed_move(&copy("data", source)), None);
+        assert!(cluster.locate_files(&cluster.moves[0]).contains("still on"));
+        assert!(!cluster.is_replaced(&copy("data", source)));
+
+        cluster.moves[1].promotion = Some(model::StandbyPromotion { is_automatic: true, is_source_off: false });
+        cluster.moves[1].phase = MovePhase::Cleaning;
+        assert!(cluster.locate_files(&cluster.moves[0]).contains("standby copy"));
+        assert!(cluster.is_replaced(&copy("data", source)));
+        assert!(!cluster.is_replaced(&copy("data", target)));
     }
 }

@@ -123,7 +123,12 @@ impl Drain {
 
     async fn volumes(&mut self) -> Result<Vec<ClusterVolume>> {
         let cluster = persistently(async || ClusterVolumes::fetch_on(&mut self.client, &[self.node.id]).await).await?;
-        Ok(cluster.copies.into_iter().filter(|copy| copy.node == self.node.id).collect())
+        Ok(cluster
+            .copies
+            .iter()
+            .filter(|copy| copy.node == self.node.id && !cluster.is_replaced(copy))
+            .cloned()
+            .collect())
     }
 
     /// Moves the volumes that have a standby, or `all` that services use.
