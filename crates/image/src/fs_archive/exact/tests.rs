@@ -174,6 +174,10 @@ fn change_that_keeps_the_size_and_mtime_of_a_verified_file_is_copied() {
     assert_ne!(fingerprint(source.path()).unwrap().unwrap(), before);
     assert_eq!(pass(source.path(), &mut receiver, u64::MAX).unwrap(), 1);
     assert_is_sample(source.path(), copy.path());
+
+    shell(copy.path(), "echo 0 1<>many/2; touch -d @1000 many/2");
+    assert_eq!(pass(source.path(), &mut receiver, u64::MAX).unwrap(), 1, "a change of the copy is repaired too");
+    assert_is_sample(source.path(), copy.path());
 }
 
 #[test]
