@@ -57,7 +57,11 @@ fn rebuild_waits_for_restores_and_for_the_confirmation() {
     use chaos_tests::backups::rebuild::{Mutant, run};
 
     assert_eq!(parallel_filter_map(4, |seed| Some((seed, run(seed, None).err()?))), []);
-    for (mutant, reason) in [(Mutant::ForgetsLostVolumes, "assigned before"), (Mutant::NoHold, "expired before")] {
+    for (mutant, reason) in [
+        (Mutant::ForgetsLostVolumes, "assigned before"),
+        (Mutant::NoHold, "expired before"),
+        (Mutant::KeepsPlace, "no restore"),
+    ] {
         let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());
         assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
     }

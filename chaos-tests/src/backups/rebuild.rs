@@ -1,6 +1,7 @@
 //! A simulation of a rebuild (ADR 122), with the real scheduler and restore planner. Its invariants:
 //!
 //! - no task is assigned before its lost volume is restored, and one is assigned afterwards
+//! - a replacement gets the volume of a successor that is lost before the restore
 //! - nothing expires or is pruned before the confirmation, and backups expire afterwards
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use manager::state::backups::{BackupChange, StoredTarget};
 use manager::state::rebuild::Rebuild;
 use manager::state::{self, Command, Entry, IdSource, NewCluster, apply, codec};
 use model::{
-    BackupId, BackupOperation, BackupRepository, ClusterId, Mount, MountSource, NodeDescription, NodeId,
+    BackupId, BackupOperation, BackupRepository, ClusterId, Mount, MountSource, NodeDescription, NodeId, NodeState,
     RestartCondition, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig,
 };
 
@@ -25,6 +26,8 @@ pub enum Mutant {
     ForgetsLostVolumes,
     /// The rebuilt cluster does not wait for a confirmation.
     NoHold,
+    /// A successor keeps its place when it is down.
+    KeepsPlace,
 }
 
 /// Runs the simulation for one seed.
@@ -40,9 +43,12 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
     match mutant {
         Some(Mutant::ForgetsLostVolumes) => world.state.volumes = Default::default(),
         Some(Mutant::NoHold) => world.confirm()?,
-        None => {}
+        Some(Mutant::KeepsPlace) | None => {}
     }
 
+    if seed.is_multiple_of(2) {
+        world.replace_node(mutant)?;
+    }
     world.check_restore()?;
     world.check_retention()
 }
@@ -83,6 +89,31 @@ impl Simulation {
 
         self.state = state::rebuild(&self.state, new, self.now).map_err(|error| error.to_string())?;
         self.commit(Command::RegisterNode { node: self.node, description: NodeDescription::default() })
+    }
+
+    /// Loses the successor. Its replacement joins before or after the leader notices.
+    fn replace_node(&mut self, mutant: Option<Mutant>) -> Result<(), String> {
+        let plan = self.state.backups.rebuild.clone();
+        let lost = std::mem::replace(&mut self.node, NodeId::from_random(7));
+        let mut commands = [
+            Command::RegisterNode { node: self.node, description: NodeDescription::default() },
+            Command::SetNodeState { node: lost, state: NodeState::Down },
+        ];
+        if self.random.chance(50) {
+            commands.reverse();
+        }
+
+        for command in commands {
+            self.commit(command)?;
+            if self.schedule()? {
+                return Err("a task was assigned before the replacement had its volume".into());
+            }
+        }
+
+        if mutant == Some(Mutant::KeepsPlace) {
+            self.state.backups.rebuild = plan;
+        }
+        Ok(())
     }
 
     fn check_restore(&mut self) -> Result<(), String> {

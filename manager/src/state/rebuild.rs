@@ -147,7 +147,8 @@ impl State {
 
     /// Returns why the rebuild keeps `task` from getting a node.
     pub fn rebuild_obstacle(&self, task: &Task) -> Option<String> {
-        let nodes = self.backups.rebuild.as_ref()?.awaited_nodes;
+        let rebuild = self.backups.rebuild.as_ref()?;
+        let nodes = rebuild.awaited_nodes;
         if nodes > 0 {
             return Some(format!(
                 "the rebuild waits for {nodes} nodes: join them, or repeat `orca backup rebuild` with fewer"
@@ -157,7 +158,9 @@ impl State {
         let service = self.services.get(&task.service)?;
         let is_needed = |copy: &&ClusterVolume| match task.pinned_node.or(service.spec.placement.node) {
             Some(node) => self.place_of(copy).is_some_and(|place| {
-                place.successor == Some(node) && pinned_volumes(service, &place.node).contains(&copy.name)
+                // A node without a place may yet take this one, so it must not create an empty volume.
+                let may_take = !rebuild.has_successor(node) && self.backup_of_lost(copy).is_some();
+                (may_take || place.successor == Some(node)) && pinned_volumes(service, &place.node).contains(&copy.name)
             }),
             None => SlotVolume::of_task(service, task).any(|it| copy.users.contains(&it.user()) && it.matches(copy)),
         };
@@ -167,7 +170,16 @@ impl State {
     /// Says what a lost copy waits for. Viewers read this, so it quotes no error.
     pub fn describe_lost(&self, copy: &ClusterVolume) -> String {
         let ClusterVolume { name, hostname, .. } = copy;
+        let successor = self.successor_of(copy).and_then(|id| self.nodes.get(&id));
+        let holder = successor.filter(|node| node.description.volumes.contains(name)).map(Node::name);
+        let has_backup = || self.backups.all().any(|it| is_backup_of(it, copy) && it.last_good().is_some());
+
         match self.backup_of_lost(copy) {
+            None if let Some(holder) = holder.as_ref().filter(|_| has_backup()) => format!(
+                "volume {name} of {hostname} is not restored, because {holder} has its own: replace that with \
+                 `orca backup restore --backup ID --node {holder} {name}`, or keep it with \
+                 `orca volume rm --cluster --accept-data-loss --node {hostname} {name}`"
+            ),
             None => format!(
                 "volume {name} of {hostname} has no backup to restore: import its data if you have any, and then run \
                  `orca volume rm --cluster --accept-data-loss --node {hostname} {name}`"

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::backup::{ClusterContents, LostVolumeStatus, PlaceStatus, RebuildStatus, SavedImage};
-use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, Task};
+use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, NodeState, Task};
 
 use super::plan::destinations;
 use crate::state::State;
@@ -18,16 +18,21 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
     let place = |place: &Place| PlaceStatus {
         hostname: place.node.name(),
         is_manager: place.node.spec.role == NodeRole::Manager,
-        successor: place.successor.map(|id| state.nodes.get(&id).map_or_else(|| id.to_string(), Node::name)),
+        successor: place
+            .successor
+            .map(|id| state.nodes.get(&id).map_or_else(|| id.to_string(), |node| label(state, node))),
     };
 
     let mut volumes = Vec::new();
     for (group, node) in destinations(state, &BTreeMap::new()) {
-        let mut members = Vec::from_iter(group.into_iter().map(|copy| volume_status(state, copy)));
-        let advances = node.is_some() && members.iter().all(|it| it.error.is_none());
+        let mut members = Vec::from_iter(group.iter().map(|copy| volume_status(state, copy, node.is_some())));
+        let advances = node.is_some() && !group.iter().any(|copy| keeps_failing(state, copy));
         members.iter_mut().for_each(|it| it.is_restoring = advances && it.saved_at.is_some());
         volumes.extend(members);
     }
+
+    let mut notes = rebuild.notes.clone();
+    notes.extend(state.nodes.down().map(|node| format!("The {}.", describe_down(node))));
 
     let services = state.services.values().filter(|it| !it.removing).map(|it| it.spec.name.clone());
     Some(RebuildStatus {
@@ -40,7 +45,7 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
         places: rebuild.places.iter().map(place).collect(),
         volumes,
         skipped: skipped(state, rebuild),
-        notes: rebuild.notes.clone(),
+        notes,
         awaited_nodes: rebuild.awaited_nodes,
     })
 }
@@ -58,7 +63,30 @@ fn skipped(state: &State, rebuild: &Rebuild) -> Vec<LostVolumeStatus> {
     statuses.collect()
 }
 
-fn volume_status(state: &State, copy: &ClusterVolume) -> LostVolumeStatus {
+/// Names a successor, with its address if other nodes have the same hostname.
+fn label(state: &State, node: &Node) -> String {
+    let name = node.name();
+    let is_ambiguous = state.nodes.values().any(|it| it.id != node.id && it.description.hostname == name);
+    let name = if is_ambiguous { format!("{name} at {}", node.address) } else { name };
+    if node.state == NodeState::Down { format!("{name} (down)") } else { name }
+}
+
+fn describe_down(node: &Node) -> String {
+    let id = node.id;
+    let demote =
+        if node.spec.role == NodeRole::Manager { format!("`orca node demote {id}` and ") } else { String::new() };
+    format!("node {} is down: start it, or remove it with {demote}`orca node rm {id}`", node.name())
+}
+
+fn keeps_failing(state: &State, copy: &ClusterVolume) -> bool {
+    let chosen = state.backup_of_lost(copy);
+    chosen.as_ref().and_then(|it| it.failure(BackupOperation::Restore)).is_some_and(|it| it.count >= ATTEMPTS)
+}
+
+fn volume_status(state: &State, copy: &ClusterVolume, has_destination: bool) -> LostVolumeStatus {
+    let successor = state.successor_of(copy).and_then(|id| state.nodes.get(&id));
+    let down = successor.filter(|node| !has_destination && node.state == NodeState::Down);
+
     let chosen = state.backup_of_lost(copy);
     let failure = chosen.as_ref().and_then(|it| it.failure(BackupOperation::Restore));
     LostVolumeStatus {
@@ -67,7 +95,7 @@ fn volume_status(state: &State, copy: &ClusterVolume) -> LostVolumeStatus {
         saved_at: chosen.as_ref().and_then(|it| it.last_good()).map(|backup| backup.at.0),
         is_restoring: false,
         reason: state.describe_lost(copy),
-        error: failure.filter(|it| it.count >= ATTEMPTS).map(|it| it.error.clone()),
+        error: down.map(describe_down).or_else(|| failure.map(|it| it.error.clone())),
     }
 }
 

@@ -226,6 +226,69 @@ fn place_of_a_removed_successor_goes_to_the_next_node() {
     assert_eq!(successor(&world, 2), Some(node(13)));
 }
 
+/// Returns a cluster in which the nodes 11 to 13 await the volumes of a global service.
+fn half_rebuilt() -> TestCluster {
+    let mut world = deployed(ServiceSpec { mode: ServiceMode::Global, ..database(&["data"]) });
+    (1..=3).for_each(|number| join_with_data(&mut world, number, &format!("old{number}")));
+    // Only two backups of a stack run at a time.
+    back_up_all(&mut world);
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 3);
+    (11..=13).for_each(|number| join(&mut world, number));
+    world
+}
+
+fn mark_down(world: &mut TestCluster, number: u128) {
+    world.apply([Command::SetNodeState { node: node(number), state: model::NodeState::Down }]);
+}
+
+#[test]
+fn forcing_a_new_cluster_vacates_the_places_of_the_other_managers() {
+    let mut world = half_rebuilt();
+    world.state.cluster_mut().identity = TestCluster::joined().state.cluster_mut().identity.take();
+    world.state.nodes.modify(node(12), |it| it.spec.role = model::NodeRole::Manager);
+
+    let manager = model::RaftMember { raft: 1, address: String::new() };
+    let seed = state::ForceNewCluster { node: node(11), key: vec![1], manager, address: String::new() };
+    world.apply([Command::ForceNewCluster(Box::new(seed))]);
+    assert_eq!([1, 2].map(|old| successor(&world, old)), [Some(node(11)), None]);
+}
+
+#[test]
+fn early_replacement_waits_and_then_gets_the_place_and_its_data() {
+    for lose in [mark_down, remove] {
+        let mut world = half_rebuilt();
+        join(&mut world, 14);
+        assert!(nodes_with_tasks(&world).is_empty());
+
+        lose(&mut world, 12);
+        assert_eq!(successor(&world, 2), Some(node(14)));
+        assert_eq!(restore_all(&mut world).len(), 3);
+        assert_eq!(nodes_with_tasks(&world), BTreeSet::from([11, 13, 14].map(node)));
+    }
+}
+
+#[test]
+fn down_successor_with_data_keeps_its_place() {
+    let mut world = half_rebuilt();
+    join(&mut world, 14);
+    restore_all(&mut world);
+    assert!(nodes_with_tasks(&world).contains(&node(14)));
+
+    mark_down(&mut world, 12);
+    assert_eq!(successor(&world, 2), Some(node(12)));
+}
+
+#[test]
+fn down_successor_that_blocks_a_restore_is_an_error() {
+    let mut world = half_rebuilt();
+    mark_down(&mut world, 12);
+    restore_all(&mut world);
+
+    let error = crate::backups::cluster::status(&world.state).unwrap().volumes.remove(0).error.unwrap();
+    assert!(error.contains("new12 is down"), "{error}");
+}
+
 #[test]
 fn awaited_node_gets_the_place_with_its_hostname_although_it_joins_last() {
     let mut world = deployed(database(&["data"]));

@@ -66,7 +66,6 @@ impl Draft<'_> {
         let is_swarm = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         let is_new = self.state.nodes.get(&id).is_none_or(|node| node.state != NodeState::Ready);
         let had_conditions = self.state.nodes.get(&id).is_some_and(|node| node.description.conditions.is_impaired());
-        let has_connected = self.state.nodes.get(&id).is_some_and(Node::has_connected);
         let has_booted = self.state.nodes.get(&id).is_some_and(|node| node.description.boot_id != description.boot_id);
         let node = match self.state.nodes.get(&id) {
             Some(node) => Node { description: description.clone(), state: NodeState::Ready, ..node.clone() },
@@ -76,9 +75,6 @@ impl Draft<'_> {
         self.put_node(node);
         self.update_claims(id, &description.claims);
         self.observe_node_volumes(id);
-        if !has_connected {
-            self.offer_place(id);
-        }
         if has_booted {
             self.start_with_node(id);
         }
@@ -318,6 +314,8 @@ impl Draft<'_> {
             self.put_network(network);
         }
 
+        // This returns the node's firewall rules to its place before they are deleted.
+        self.vacate_places(id);
         self.state.nodes.remove(&id);
         self.events.insert(Event::Node(id));
         let mut cluster = self.cluster()?;

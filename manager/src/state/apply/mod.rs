@@ -103,6 +103,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
         draft.apply_command(before, command)?;
     }
 
+    draft.settle_places();
     draft.keep_protection(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();

@@ -20,16 +20,79 @@ impl Draft<'_> {
         }
     }
 
-    /// Gives a node that has just connected for the first time a vacant place, unless the rebuild is over.
-    pub(super) fn offer_place(&mut self, id: NodeId) {
+    /// Matches the places to the nodes as they are now, if this entry has changed a node.
+    pub(super) fn settle_places(&mut self) {
+        let Some(rebuild) = self.state.backups.rebuild.clone() else { return };
+        let has_changed = self.events.iter().any(|event| matches!(event, Event::Node(_)));
+        if !has_changed || rebuild.awaited_nodes == 0 && !self.state.has_open_rebuild() {
+            return;
+        }
+
+        for id in rebuild.places.iter().filter_map(|place| place.successor) {
+            if self.state.nodes.get(&id).is_none_or(|node| self.state.has_left(node)) {
+                self.vacate_places(id);
+            }
+        }
+
         // Unless the hostnames are known, any awaited node may have that of a vacant place.
-        let needs_hostname =
-            self.state.backups.rebuild.iter().any(|it| it.awaited_nodes > 0 && it.hostnames.is_empty());
-        self.choose_place(id, needs_hostname);
+        let needs_hostname = rebuild.awaited_nodes > 0 && rebuild.hostnames.is_empty();
+        for id in self.spare_nodes() {
+            self.choose_place(id, needs_hostname);
+        }
         self.share_vacant_places();
+
+        for down in Vec::from_iter(self.state.nodes.down().cloned()) {
+            self.replace_successor(down);
+        }
     }
 
-    /// Makes the places of a node that is being removed vacant again, unless the rebuild is over.
+    /// Returns the ready nodes without a place: managers first, and otherwise in the order in which they have joined.
+    fn spare_nodes(&self) -> Vec<NodeId> {
+        let Some(rebuild) = &self.state.backups.rebuild else { return Vec::new() };
+        let ready = self.state.nodes.values().filter(|node| node.state == NodeState::Ready);
+        let mut spare = Vec::from_iter(ready.filter(|node| !rebuild.has_successor(node.id)));
+        spare.sort_by_key(|node| (node.spec.role != NodeRole::Manager, node.meta.created_at));
+        spare.into_iter().map(|node| node.id).collect()
+    }
+
+    /// Passes the places of a node that is `down` to a spare one, unless it has begun to fill them.
+    fn replace_successor(&mut self, mut down: Node) {
+        let id = down.id;
+        let Some(rebuild) = self.state.backups.rebuild.clone() else { return };
+        if rebuild.awaited_nodes > 0 || !rebuild.has_successor(id) || !self.is_replaceable(&down) {
+            return;
+        }
+
+        let spare = self.spare_nodes().into_iter().filter_map(|id| self.state.nodes.get(&id));
+        let best = spare.min_by_key(|node| (node.name() != down.name(), node.spec.role != down.spec.role));
+        let Some(next) = best.map(|node| node.id) else { return };
+
+        self.inherit_settings(id, next);
+        self.inherit_completed_jobs(id, next);
+        for Place { node: old, .. } in rebuild.places.iter().filter(|place| place.successor == Some(id)) {
+            // If the node returns, it must not attract the tasks of its former place.
+            down.spec.labels.retain(|key, _| key != Constraint::MET_LABEL && !old.spec.labels.contains_key(key));
+            if let Some(node) = self.state.nodes.get(&next).cloned() {
+                self.take_place(old, node);
+            }
+        }
+        self.put_node(down);
+    }
+
+    /// Returns whether `node` has no data, and either blocks a restore or has no tasks.
+    fn is_replaceable(&self, node: &Node) -> bool {
+        let state = &self.state;
+        let has_data = state.volumes.on(node.id).next().is_some()
+            || !self.global_data(node).is_empty()
+            || state.backups.targets.values().any(|it| it.target.node == Some(node.id))
+            // A restore moves the repository before the node reports the volume.
+            || state.backups.all().any(|it| it.node == node.id && it.upkeep.is_inherited);
+
+        let blocks_restore = state.lost_volumes().any(|copy| state.successor_of(copy) == Some(node.id));
+        !has_data && (blocks_restore || state.tasks_on(node.id).next().is_none())
+    }
+
+    /// Makes the places of a node vacant again, unless the rebuild is over.
     pub(super) fn vacate_places(&mut self, id: NodeId) {
         let Some(rebuild) = self.state.backups.rebuild.clone().filter(|_| self.state.has_open_rebuild()) else {
             return;
@@ -40,6 +103,7 @@ impl Draft<'_> {
         self.change_rebuild(|rebuild| {
             for place in rebuild.places.iter_mut().filter(|place| place.successor == Some(id)) {
                 place.successor = None;
+                rebuild.hostnames.retain(|name| *name != place.node.name());
             }
         });
     }
@@ -81,10 +145,7 @@ impl Draft<'_> {
             return;
         }
 
-        let unplaced = self.state.nodes.values().filter(is_ready).filter(|node| !rebuild.has_successor(node.id));
-        let order = unplaced.map(|node| (node.spec.role != NodeRole::Manager, node.meta.created_at, node.id));
-        let order = BTreeSet::from_iter(order);
-        for (_, _, id) in order {
+        for id in self.spare_nodes() {
             self.choose_place(id, false);
         }
 
@@ -138,6 +199,8 @@ impl Draft<'_> {
         // A server that has survived has newer data than any backup.
         let is_first_place = !self.state.backups.rebuild.iter().any(|it| it.has_successor(node.id));
         let names = self.state.volumes.on(old.id).map(|copy| copy.name.clone());
+        // A copy that is bound to another slot has only the name in common.
+        let names = names.filter(|name| self.state.volumes.get(name, node.id).is_none());
         let present = Vec::from_iter(names.filter(|name| is_first_place && node.description.volumes.contains(name)));
         self.change_rebuild(|rebuild| {
             rebuild.volumes.extend(present.iter().map(|name| ((name.clone(), old.id), None)));

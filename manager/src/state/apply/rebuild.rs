@@ -44,6 +44,8 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     let mut draft = Draft { state: saved.clone(), now, actor: "", events: BTreeSet::new(), version, newest_task: None };
     saved.services.values().for_each(|service| draft.carry_over(service, node));
     draft.withdraw_one_offs(|_| true);
+    // The nodes keep their settings, even if they stood in for those of an earlier rebuild.
+    draft.state.backups.rebuild = None;
     for old in saved.nodes.keys() {
         draft.state.nodes.modify(*old, |it| {
             it.spec.role = NodeRole::Worker;

@@ -313,7 +313,7 @@ impl Draft<'_> {
     }
 
     /// Returns the volumes in which global services have data on `node`. No slot is bound to them.
-    fn global_data(&self, node: &Node) -> Vec<String> {
+    pub(super) fn global_data(&self, node: &Node) -> Vec<String> {
         let names = self.state.services.values().flat_map(|service| model::global_volumes(service, node));
         names.filter(|name| node.description.volumes.contains(name)).collect()
     }
@@ -343,7 +343,6 @@ impl Draft<'_> {
         let last = self.state.standbys.values().filter(|standby| self.state.has_last_copy(standby, id));
         let last = Vec::from_iter(last.flat_map(|standby| standby.volumes.keys().cloned()));
 
-        self.vacate_places(id);
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
