@@ -126,6 +126,11 @@ async fn start(host: &DaemonTarget) -> Result<()> {
         .stdout(Stdio::null())
         .stderr(file);
 
+    // The keys of a bucket are meant for this command, and the daemon outlives it.
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"AWS_")) {
+        command.env_remove(name);
+    }
+
     // SAFETY: setsid(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
         command.pre_exec(|| {
