@@ -93,6 +93,7 @@ fn run_helper() -> Option<ExitCode> {
         Some("changeover") => daemon::upgrade::trampoline::main(args),
         Some("formats") => commands::daemon::print_formats(),
         Some("probe") => commands::daemon::probe::main(),
+        Some("rebuild-preview") => daemon::backup::preview_main(),
         Some("demo") => demo::main(args),
         _ => return None,
     })

@@ -4,6 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use api::backup::RebuildStatus;
+use api::swarm::RebuildRequest;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost::Message;
 use testkit::{Cluster, Host, busybox, stdout_of};
 
 use crate::cluster::start;
@@ -82,9 +86,22 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
 
     let new = cluster.host(3);
     assert!(ok(new, &rebuild).contains("host4 takes the place of host2"));
+    fails(new, &rebuild.replace("/copy", "/typo"), "other arguments: the URL");
     assert_eq!(ok(new, "backup target ls --format {{.Location}},{{.Retention}}"), format!("{path}/copy,held\n"));
     ok(new, "backup target confirm disk");
     assert_eq!(ok(new, "backup target ls --format {{.Retention}}"), "active\n");
+}
+
+/// Runs the helper that `--dry-run` uses on a server without Orca.
+fn preview_without_daemon(host: &Host, dir: &Path) -> RebuildStatus {
+    let password = fs::read_to_string(dir.join("password")).unwrap().trim().to_owned();
+    let request = RebuildRequest { url: format!("{}/disk", dir.display()), password, ..RebuildRequest::default() };
+    let file = dir.join("request");
+    fs::write(&file, request.encode_to_vec()).unwrap();
+
+    let reply = host.orca_command(&["rebuild-preview"]).stdin(fs::File::open(file).unwrap()).output().unwrap();
+    assert!(reply.status.success(), "{reply:?}");
+    RebuildStatus::decode(BASE64_STANDARD.decode(reply.stdout.trim_ascii()).unwrap().as_slice()).unwrap()
 }
 
 #[test]
@@ -98,6 +115,7 @@ fn rehearsal_with_a_project_is_kept_apart_from_its_original() {
     ok(old, "backup create --cluster");
 
     let rebuild = format!("backup rebuild {0}/disk --password-file {0}/password", dir.path().display());
+    assert_eq!(preview_without_daemon(new, dir.path()).volumes[0].name, "shop_data");
     ok(new, &rebuild);
     wait_for_log(&cluster, 2, "tigertiger");
 

@@ -13,7 +13,7 @@
 //! - `stop`: stops the whole node
 //! - `reload`: applies a changed configuration on SIGHUP
 //! - `metrics`: the Prometheus endpoint
-//! - [`backup`]: verifies backup files offline
+//! - [`backup`]: verifies backup files and previews a rebuild, without a daemon
 //! - [`host_check`]: reports what would go wrong on this host
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]

@@ -34,7 +34,7 @@ pub struct RebuildArgs {
     /// Ignore backups after this time, such as 2026-01-02T15:04:05Z or 3h
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
-    /// Check the servers, and show what the backup has; the current daemon reads it
+    /// Check the servers, and show what the backup has
     #[arg(long)]
     dry_run: bool,
     /// Start nothing until this many nodes have joined, and then let them share all places
@@ -87,14 +87,30 @@ pub async fn rebuild(choice: &ConnectionOptions, host: &DaemonTarget, args: Rebu
             return on_servers(choice, &request, source).await;
         }
         let console = Console::default();
-        let checked = servers::check_rebuild(&request, &console).await;
-        console.finish(checked)?;
+        let checked = servers::check_rebuild(&request, source, &console).await;
+        return preview(&console.finish(checked)?);
+    }
+
+    eprintln!("Reading the backup");
+    if args.dry_run {
+        return preview(&read_backup(host, source).await?);
     }
 
     let mut client = Client::connect_or_start(host).await?;
-    eprintln!("Reading the backup");
     let planned = client::rebuild::start(&mut client, source).await?;
-    if args.dry_run { preview(&planned) } else { follow(&mut client, &planned).await }
+    follow(&mut client, &planned).await
+}
+
+/// Does a dry run in the daemon, or in this process where a rebuild would start one.
+async fn read_backup(host: &DaemonTarget, source: RebuildRequest) -> Result<RebuildStatus> {
+    let connected = Client::connect(host).await;
+    #[cfg(feature = "daemon")]
+    if !host.explicit && connected.as_ref().is_err_and(crate::client::autostart::is_daemon_down) {
+        return Ok(daemon::backup::preview_rebuild(&source, &registry::Proxies::from_environment()).await?);
+    }
+
+    let mut client = connected?;
+    Ok(client::rebuild::start(&mut client, source).await?)
 }
 
 async fn on_servers(choice: &ConnectionOptions, request: &Request, source: RebuildRequest) -> Result<()> {
@@ -140,15 +156,18 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
     let status = client::rebuild::follow(client, |status| {
         for volume in &planned.volumes {
             let Some(at) = volume.saved_at else { continue };
-            let (text, step) = match status.volumes.iter().find(|it| title(it) == title(volume)) {
+            let current = status.volumes.iter().find(|it| title(it) == title(volume));
+            let (text, step) = match current {
                 None if status.skipped.iter().any(|it| title(it) == title(volume)) => ("Skipped", StepStatus::Done),
                 None => ("Done", StepStatus::Done),
+                Some(now) if now.error.is_some() && now.is_restoring => ("Retrying", StepStatus::Working),
                 Some(now) if now.error.is_some() => ("Error", StepStatus::Failed),
                 Some(now) if now.is_restoring => ("Restoring", StepStatus::Working),
                 Some(_) => continue,
             };
             if shown.insert(title(volume), text) != Some(text) {
-                display.set(&title(volume), &format!("{text} (backup of {})", date(at)), step);
+                let cause = current.and_then(|it| it.error.as_ref()).map(|it| format!(": {it}")).unwrap_or_default();
+                display.set(&title(volume), &format!("{text} (backup of {}){cause}", date(at)), step);
             }
         }
     });
@@ -166,7 +185,8 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
 }
 
 fn summary(status: &RebuildStatus) -> String {
-    let mut lines = vec![format!("Rebuilt cluster {} from its backup of {}.", status.source, date(status.saved_at))];
+    let verb = if status.volumes.iter().any(|it| it.error.is_some()) { "Partly rebuilt" } else { "Rebuilt" };
+    let mut lines = vec![format!("{verb} cluster {} from its backup of {}.", status.source, date(status.saved_at))];
     lines.extend(status.places.iter().map(|place| match &place.successor {
         Some(successor) => format!("{successor} takes the place of {}.", place.hostname),
         None if status.awaited_nodes > 0 => {

@@ -1,13 +1,18 @@
 //! Rebuilds a cluster from a backup target on blank servers (ADR 122).
 
+use std::io;
+
 use api::backup::{PlaceStatus, RebuildStatus};
 use api::client::Connection;
 use api::swarm::RebuildRequest;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
 use model::NodeRole;
+use prost::Message;
 
 use super::cluster::{Cluster, rejected};
 use super::server::Server;
+use super::ssh::quote;
 use super::{Added, Error, Failure, Failures, Frontend, Plan, Request, all, check, connect, failed, finish, install};
 
 /// A cluster whose servers have joined. Its volumes may not be restored yet.
@@ -34,18 +39,52 @@ pub async fn rebuild(request: &Request, source: RebuildRequest, frontend: &impl 
     result.map(|(added, manager, status)| Rebuilt { added, manager, status, _servers: servers })
 }
 
-/// Runs only the checks of [`rebuild`].
+/// Runs only the checks of [`rebuild`], and returns what it would restore.
 ///
 /// # Errors
 /// Names each server that is not suitable.
-pub async fn check_rebuild(request: &Request, frontend: &impl Frontend) -> Result<(), Error> {
+pub async fn check_rebuild(
+    request: &Request,
+    source: RebuildRequest,
+    frontend: &impl Frontend,
+) -> Result<RebuildStatus, Error> {
     let mut servers = connect(request, frontend).await?;
-    let result = check_blank(&mut servers, request, frontend).await;
+    let result = match check_blank(&mut servers, request, frontend).await {
+        Ok(_) => preview(&servers, source, frontend).await.map_err(Failures::from),
+        Err(failures) => Err(failures),
+    };
     join_all(servers.iter_mut().map(Server::delete_upload)).await;
 
-    result.map_err(Error::Check)?;
+    let status = result.map_err(Error::Check)?;
     servers.iter().for_each(|server| frontend.done(server.name(), "Suitable"));
-    Ok(())
+    Ok(status)
+}
+
+async fn preview(
+    servers: &[Server],
+    mut source: RebuildRequest,
+    frontend: &impl Frontend,
+) -> Result<RebuildStatus, Failure> {
+    let first = servers.first().ok_or_else(|| Failure::new("the request", "check", "it lists no server"))?;
+    source.dry_run = true;
+    source.nodes = u32::try_from(servers.len()).unwrap_or(u32::MAX);
+
+    frontend.step(first.name(), "Reading the backup");
+    let status = match first.running_daemon() {
+        // It may have its own proxy settings.
+        Some(mut daemon) => crate::rebuild::start(&mut daemon, source).await.map_err(rejected),
+        None => preview_without_daemon(first, &source).await,
+    };
+    status.map_err(failed(first.name(), "reading the backup"))
+}
+
+/// Sends the request on standard input, because it contains the password and the keys.
+async fn preview_without_daemon(server: &Server, source: &RebuildRequest) -> io::Result<RebuildStatus> {
+    let mut script = server.ssh.start(&format!("exec {} rebuild-preview", quote(&server.program))).await?;
+    script.write(&source.encode_to_vec()).await?;
+
+    let reply = BASE64_STANDARD.decode(script.finish().await?.trim()).map_err(io::Error::other)?;
+    RebuildStatus::decode(reply.as_slice()).map_err(io::Error::other)
 }
 
 async fn check_blank(servers: &mut [Server], request: &Request, frontend: &impl Frontend) -> Result<Plan, Failures> {

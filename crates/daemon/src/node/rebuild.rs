@@ -16,6 +16,7 @@ use manager::backups::cluster::{self, SavedCluster};
 use manager::control::to_status;
 use manager::recovery;
 use manager::state::State;
+use manager::state::rebuild::Rebuild;
 use oci::{Digest, Reference};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -30,21 +31,28 @@ impl ClusterNode {
     pub(super) async fn rebuild(&self, request: RebuildRequest) -> Result<RebuildStatus, Status> {
         // The request of a killed client may still be running.
         let _alone = self.rebuilding.lock().await;
-        if !request.dry_run {
-            let state = self.manager().await.map(|manager| manager.store().snapshot());
-            if let Some(state) = state.filter(|state| is_result_of(state, &request)) {
-                return status(&state);
-            }
-            self.check_blank().await?;
+        if request.dry_run {
+            return crate::backup::preview_rebuild(&request, &self.proxies).await;
         }
 
-        // A dry run also works on a node of the original.
-        let node = if request.dry_run { model::NodeId::from_random(0) } else { self.node_id() };
-        let mut saved = SavedCluster::load(&request, node, &self.proxies).await?;
-        let preview = status(&saved.rebuilt(&request, node)?.state)?;
-        if request.dry_run {
-            return Ok(preview);
+        let state = self.manager().await.map(|manager| manager.store().snapshot());
+        if let Some(state) = &state
+            && let Some(rebuild) = &state.backups.rebuild
+        {
+            let Some(difference) = difference(state, rebuild, &request) else { return status(state) };
+            if self.check_blank().await.is_err() {
+                return Err(Status::failed_precondition(format!(
+                    "this cluster was rebuilt with other arguments: {difference}. Repeat the original command to \
+                     continue, or use blank servers to start again"
+                )));
+            }
         }
+        self.check_blank().await?;
+
+        let node = self.node_id();
+        let mut saved = SavedCluster::load(&request, node, &self.proxies).await?;
+        // An unsuitable request must fail before any image is restored.
+        saved.rebuilt(&request, node)?;
 
         check_rehearsal(&saved.state).await?;
         self.restore_contents(&mut saved).await?;
@@ -187,14 +195,18 @@ fn status(state: &State) -> Result<RebuildStatus, Status> {
     cluster::status(state).ok_or_else(|| internal("the state has no rebuild"))
 }
 
-fn is_result_of(state: &State, request: &RebuildRequest) -> bool {
-    state.backups.rebuild.as_ref().is_some_and(|rebuild| {
-        state.backups.targets.get(&rebuild.target).is_some_and(|target| target.url == request.url)
-            && rebuild.is_from(&request.cluster)
-            && request
-                .until
-                .is_none_or(|until| rebuild.saved_at.unix_seconds() <= model::Timestamp(until).unix_seconds())
-    })
+/// Says why `request` does not repeat the one that has led to `rebuild`.
+fn difference(state: &State, rebuild: &Rebuild, request: &RebuildRequest) -> Option<String> {
+    let is_earlier = |until: i64| model::Timestamp(until).unix_seconds() < rebuild.saved_at.unix_seconds();
+    if state.backups.targets.get(&rebuild.target).is_none_or(|target| target.url != request.url) {
+        Some(format!("the URL is not that of its target {} (see `orca backup target ls`)", rebuild.target))
+    } else if !rebuild.is_from(&request.cluster) {
+        Some(format!("--cluster does not match {}", rebuild.history))
+    } else if request.until.is_some_and(is_earlier) {
+        Some(format!("--at is before its backup of {}", rebuild.saved_at.to_rfc3339_trimmed()))
+    } else {
+        None
+    }
 }
 
 /// Refuses to start a second writer of data that a running original uses.
