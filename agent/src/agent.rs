@@ -61,6 +61,8 @@ pub struct AgentConfig {
     pub runtimes: BTreeMap<String, PathBuf>,
     /// The `--userns-remap` configuration, or `None` if containers use the host's user IDs.
     pub users: Option<UsernsConfig>,
+    /// The user who runs the daemon, unless that is root.
+    pub rootless: Option<model::Rootless>,
     /// The directories that contain CDI specifications. `None` selects `/etc/cdi` and `/var/run/cdi`.
     pub cdi: Option<Vec<PathBuf>>,
     /// The ulimits of containers that do not set them, by name.
@@ -109,6 +111,7 @@ impl Agent {
             logging,
             runtimes,
             users,
+            rootless,
             cdi,
             default_ulimits,
             cgroup_parent,
@@ -145,6 +148,7 @@ impl Agent {
             tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
         }
         let mut host = executor::host(&runtimes);
+        host.rootless = rootless;
         if let Some(warning) = executor::host::memory_warning(&host) {
             tracing::warn!("{warning}");
         }

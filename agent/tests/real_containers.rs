@@ -120,6 +120,7 @@ impl Node {
             logging: agent::Logging { default: model::LogConfig::default(), journal: "/nonexistent/journal".into() },
             runtimes: Default::default(),
             users: None,
+            rootless: None,
             cdi: None,
             default_ulimits: Default::default(),
             cgroup_parent: None,

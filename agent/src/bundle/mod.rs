@@ -114,6 +114,8 @@ pub struct HostInfo {
     pub users: Option<IdMap>,
     /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
     pub idmapped_binds: bool,
+    /// The user who runs the daemon, unless that is root.
+    pub rootless: Option<model::Rootless>,
 }
 
 impl HostInfo {

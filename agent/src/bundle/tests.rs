@@ -32,6 +32,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         runtimes: std::sync::Arc::new(parking_lot::RwLock::new([("crun".into(), "/usr/bin/crun".into())].into())),
         users: None,
         idmapped_binds: false,
+        rootless: None,
         cdi: Vec::new(),
         default_ulimits: BTreeMap::new(),
     }

@@ -49,6 +49,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         runtimes: Arc::new(runtimes.clone().into()),
         users: None,
         idmapped_binds: false,
+        rootless: None,
         cdi: super::cdi::DIRECTORIES.map(PathBuf::from).to_vec(),
         default_ulimits: BTreeMap::new(),
     }

@@ -67,6 +67,7 @@ fn security_options(host: &HostInfo) -> Vec<String> {
         (host.default_profile, "name=apparmor"),
         (true, "name=seccomp,profile=builtin"),
         (host.selinux, "name=selinux"),
+        (host.rootless.is_some(), "name=rootless"),
         (host.unified_cgroups, "name=cgroupns"),
         (host.users.is_some(), "name=userns"),
     ];

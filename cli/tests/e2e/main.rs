@@ -81,6 +81,7 @@ mod recovery;
 mod registry;
 mod releases;
 mod remote_containers;
+mod rootless;
 mod route_certificates;
 mod route_cluster;
 mod routes;

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
 use testkit::{HostDir, TIMEOUT, Wait, busybox, netns_command, stdout_of};
 
+use crate::rootless::{self, Account};
+
 /// Returns the absolute path of the binary under test: `ORCA_TEST_BINARY`, or the one that Cargo built for the tests.
 pub fn orca_binary() -> &'static str {
     static CONFIGURED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("ORCA_TEST_BINARY").ok());
@@ -17,6 +19,8 @@ pub fn orca_binary() -> &'static str {
 
 /// A test node. Dropping it resets the node and removes its files.
 pub struct Node {
+    /// The user who runs the daemon and the CLI, unless that is root.
+    account: Option<Account>,
     dir: TempDir,
     host_dir: HostDir,
     daemon: Option<Child>,
@@ -53,6 +57,7 @@ impl Node {
         let prefix = format!("orca-t{}-{}-", std::process::id(), NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
         let node = Self {
+            account: None,
             host_dir: HostDir(dir.path().into()),
             dir,
             daemon: None,
@@ -64,6 +69,25 @@ impl Node {
         net::netlink::netns::create(&node.netns_path()).unwrap();
         node.in_host(&["ip", "link", "set", "lo", "up"]);
         node
+    }
+
+    /// Makes the node rootless. Call this before the daemon starts.
+    pub fn set_account(&mut self, account: Account) {
+        self.account = Some(account);
+    }
+
+    /// Returns the user of a rootless node.
+    pub fn account(&self) -> &Account {
+        self.account.as_ref().unwrap()
+    }
+
+    /// Returns a command that runs `program` on the host, as the user who runs the daemon.
+    pub fn user_command(&self, program: &str) -> Command {
+        self.account.as_ref().map_or_else(|| self.host_command(program), |account| account.command(program))
+    }
+
+    fn binary(&self) -> String {
+        self.account.as_ref().map_or_else(|| orca_binary().to_owned(), Account::binary)
     }
 
     /// Adds daemon arguments. Call this before the daemon starts.
@@ -91,6 +115,11 @@ impl Node {
         let path = self.files().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, text).unwrap();
+        if self.account.is_some() {
+            for created in path.ancestors().take_while(|it| it.starts_with(self.dir())) {
+                std::os::unix::fs::chown(created, Some(rootless::UID), Some(rootless::GID)).unwrap();
+            }
+        }
         path
     }
 
@@ -150,12 +179,12 @@ impl Node {
 
     /// Starts the daemon and waits until it responds.
     pub fn start_daemon(&mut self) {
-        self.start_daemon_from(orca_binary());
+        self.start_daemon_from(&self.binary());
     }
 
     /// Like [`start_daemon`](Self::start_daemon), with another binary.
     pub fn start_daemon_from(&mut self, program: &str) {
-        let mut daemon = self.host_dir.daemon_command(self.host_command(program), &self.args);
+        let mut daemon = self.host_dir.daemon_command(self.user_command(program), &self.args);
         // Skip the demo image, which takes seconds to create from a test build of the binary.
         daemon.env("ORCA_NO_DEMO_IMAGE", "true").envs(self.env_vars.iter().map(|(name, value)| (name, value)));
 
@@ -198,7 +227,11 @@ impl Node {
 
     /// Returns an `orca` command for this node's daemon, for the caller to spawn.
     pub fn orca_command(&self, args: &[&str]) -> Command {
-        self.host_dir.cli_command(Path::new(orca_binary()), args)
+        let mut command = self.host_dir.cli_command(Path::new(&self.binary()), args);
+        if let Some(account) = &self.account {
+            account.apply(&mut command);
+        }
+        command
     }
 
     /// Runs `orca` and returns its output, whatever the exit code.

@@ -26,6 +26,8 @@ pub struct Config {
     pub runtimes: BTreeMap<String, PathBuf>,
     /// The user namespace remapping for containers.
     pub users: Option<UsernsConfig>,
+    /// The user who runs the daemon, unless that is root.
+    pub rootless: Option<model::Rootless>,
     /// The CDI specification directories. `None` selects the default directories.
     pub cdi: Option<Vec<PathBuf>>,
     /// The ulimits of containers that do not set them, by name.

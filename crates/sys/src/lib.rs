@@ -14,4 +14,5 @@ pub mod git;
 pub mod path;
 pub mod redact;
 pub mod tls;
+pub mod userns;
 pub mod watchdog;

@@ -194,6 +194,7 @@ impl DaemonArgs {
                 idmapped_binds: self.idmap_binds,
                 databases: self.user_databases,
             }),
+            rootless: None,
             cdi: Some(self.cdi_spec_dir).filter(|directories| !directories.is_empty()),
             default_ulimits: self.default_ulimit.into_iter().collect(),
             cgroup_parent: self.cgroup_parent,
