@@ -8,6 +8,7 @@
 //! - [`stdio`] and [`log_mux`]: the streams and logs of containers
 //! - [`compat`]: Docker's full command line, with the reason for each unsupported part
 //! - [`platform`]: what differs in the client-only build, which lacks the feature `daemon`
+//! - [`rootless`]: the files of an ordinary user's own daemon, and when commands use that daemon
 //! - [`demo`]: the program that runs in the `orca/demo` image
 //!
 //! Only `main` depends on [`commands`]. Neither the top-level modules nor the command groups depend on each other
@@ -39,6 +40,8 @@ mod platform;
 #[cfg(feature = "daemon")]
 mod process;
 mod registry;
+#[cfg(feature = "daemon")]
+mod rootless;
 mod server_tls;
 mod stdio;
 
@@ -87,6 +90,7 @@ fn run_helper() -> Option<ExitCode> {
             net::netd::main(args)
         }
         Some("proxy") => proxy::process::main(args),
+        Some("keeper") => daemon::rootless::keeper_main(),
         Some("unpack") => image::unpack_main(args),
         Some("files") => daemon::files_main(args),
         Some("backup-helper") => backup::helper_main(),
@@ -107,6 +111,7 @@ fn process_name(subcommand: Option<&str>) -> Option<&'static std::ffi::CStr> {
         Some("shim") => Some(c"orca-shim"),
         Some("netd") => Some(c"orca-netd"),
         Some("proxy") => Some(c"orca-proxy"),
+        Some("keeper") => Some(c"orca-keeper"),
         Some("unpack") => Some(c"orca-unpack"),
         Some("files") => Some(c"orca-files"),
         Some("backup-helper") => Some(c"orca-backup"),

@@ -118,6 +118,19 @@ fn ranges(owner: &[String], text: &str) -> Result<Vec<IdRange>, String> {
     }
 }
 
+/// Returns the ranges that the subuid(5) text grants to any of the names in `owner`.
+#[must_use]
+pub fn granted_ids(owner: &[String], text: &str) -> Vec<std::ops::Range<u32>> {
+    let owned = parse_subordinate_ranges(text).filter(|range| owner.iter().any(|name| name == range.owner));
+    owned.map(|range| range.first..range.first.saturating_add(range.count)).collect()
+}
+
+/// Returns the ID at which a new range can start, above all ranges in the subuid(5) text.
+#[must_use]
+pub fn first_free_id(text: &str) -> u32 {
+    parse_subordinate_ranges(text).map(|range| range.first.saturating_add(range.count)).fold(SUBID_MIN, u32::max)
+}
+
 /// Returns a subuid or subgid line that reserves IDs for [`DEFAULT_USER`] above all existing ranges. Returns `None` if
 /// that user already has a range or no IDs are left.
 #[must_use]
@@ -125,8 +138,7 @@ pub fn reservation(text: &str) -> Option<String> {
     if parse_subordinate_ranges(text).any(|range| range.owner == DEFAULT_USER) {
         return None;
     }
-    let end = parse_subordinate_ranges(text).map(|range| range.first.saturating_add(range.count)).max().unwrap_or(0);
-    let first = end.max(SUBID_MIN);
+    let first = first_free_id(text);
     first.checked_add(SUBID_COUNT)?;
     let before = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     Some(format!("{before}{DEFAULT_USER}:{first}:{SUBID_COUNT}\n"))

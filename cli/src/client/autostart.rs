@@ -1,15 +1,19 @@
 //! Starts a daemon in the background when a command finds that none is running, unless systemd manages the daemon.
 
+use std::fs::{File, TryLockError};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use super::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::rootless::{UserDaemon, systemctl};
 
-/// The log file of an automatically started daemon. The daemon rotates the file.
-pub const LOG_PATH: &str = "/var/log/orca.log";
+/// Returns the log file of an automatically started daemon. The daemon rotates the file.
+pub fn log_path(user: Option<&UserDaemon>) -> PathBuf {
+    user.map_or_else(|| "/var/log/orca.log".into(), UserDaemon::log)
+}
 
 /// The maximum time to wait for the daemon to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,17 +34,17 @@ enum UnitState {
 
 impl UnitState {
     /// Asks systemd for the state. Without an answer, it is not safe to assume that there is no unit.
-    fn query() -> Result<Self> {
-        // See sd_booted(3).
-        if !Path::new("/run/systemd/system").is_dir() {
+    fn query(user: Option<&UserDaemon>) -> Result<Self> {
+        // See sd_booted(3). A user without a unit may have no service manager to ask.
+        if !Path::new("/run/systemd/system").is_dir() || user.is_some_and(|user| !user.unit_file().exists()) {
             return Ok(Self::Absent);
         }
 
         let failed = |reason: &str| Error::Local {
             action: "connect to the daemon",
-            reason: format!("it is not running, and `systemctl show orca` failed: {reason}"),
+            reason: for_manager(user, format!("it is not running, and `systemctl show orca` failed: {reason}")),
         };
-        let output = Command::new("systemctl")
+        let output = systemctl(user)
             .args(["show", "--property=LoadState,ActiveState,Job", "orca.service"])
             .output()
             .map_err(|error| failed(&error.to_string()))?;
@@ -77,15 +81,26 @@ impl UnitState {
     }
 }
 
+/// Adapts the commands in `text` to the service manager of `user`.
+fn for_manager(user: Option<&UserDaemon>, text: String) -> String {
+    if user.is_some() { text.replace("`systemctl ", "`systemctl --user ") } else { text }
+}
+
+/// Returns whether a command may start the daemon at `host`. Rootless users name theirs in `DOCKER_HOST`.
+pub fn applies_to(host: &DaemonTarget) -> bool {
+    !host.dry_run && (!host.explicit || UserDaemon::at(&host.address).is_some())
+}
+
 /// Waits for `orca.service` if it exists, and otherwise starts a daemon. A daemon outside the unit would lack the
 /// unit's settings, and would keep the service from starting.
 ///
 /// # Errors
 /// Fails if the service is stopped, or if no daemon accepts connections in time.
 pub async fn ensure_running(host: &DaemonTarget) -> Result<()> {
-    let mut state = UnitState::query()?;
+    let user = UserDaemon::at(&host.address);
+    let mut state = UnitState::query(user)?;
     match state {
-        UnitState::Absent => return start(host).await,
+        UnitState::Absent => return start(host, user).await,
         UnitState::Changing | UnitState::Active => eprintln!("orca: waiting for orca.service"),
         UnitState::Masked | UnitState::Stopped => {}
     }
@@ -93,10 +108,13 @@ pub async fn ensure_running(host: &DaemonTarget) -> Result<()> {
     let began = tokio::time::Instant::now();
     while Client::connect(host).await.is_err_and(|error| is_daemon_down(&error)) {
         if let Some(reason) = state.reason_to_give_up(began.elapsed()) {
-            return Err(Error::Local { action: "connect to the daemon", reason: format!("orca.service {reason}") });
+            return Err(Error::Local {
+                action: "connect to the daemon",
+                reason: for_manager(user, format!("orca.service {reason}")),
+            });
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
-        state = UnitState::query()?;
+        state = UnitState::query(user)?;
     }
     Ok(())
 }
@@ -107,24 +125,74 @@ pub fn is_daemon_down(error: &Error) -> bool {
 }
 
 /// Starts `orca daemon` in a new session and waits until it accepts connections.
-async fn start(host: &DaemonTarget) -> Result<()> {
-    let log = PathBuf::from(LOG_PATH);
-    let failed = |reason: String| Error::DaemonStart { reason, log: log.clone() };
-    if !rustix::process::geteuid().is_root() {
-        return Err(failed("no daemon is running, and starting one requires root; try sudo".into()));
+async fn start(host: &DaemonTarget, user: Option<&UserDaemon>) -> Result<()> {
+    if let Some(user) = user {
+        user.create_dir()?;
+    } else if UserDaemon::current().is_some() {
+        let reason = "the system's daemon is not running, and starting it requires root; try sudo".into();
+        return Err(Error::Local { action: "connect to the daemon", reason });
     }
 
+    let log = log_path(user);
+    let failed = |reason: String| Error::DaemonStart { reason, log: log.clone() };
     let file = image::permissions::open_private_log(&log);
     let file = file.map_err(|source| Error::File { action: "open", path: log.clone(), source })?;
-    let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
-    let mut command = Command::new(program);
+
+    let _lock = lock(&log).await;
+    if Client::connect(host).await.is_ok() {
+        return Ok(());
+    }
+
+    let new_user = user.filter(|user| !user.exists());
+    let offset = file.metadata().map_or(0, |file| file.len());
+    let mut child = spawn(file).map_err(|error| failed(error.to_string()))?;
+    if new_user.is_none() {
+        eprintln!("orca: no daemon is running; starting one in the background (log: {})", log.display());
+    }
+
+    let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+    while Client::connect(host).await.is_err() {
+        if let Ok(Some(status)) = child.try_wait() {
+            return Err(logged_error(&log, offset).unwrap_or_else(|| failed(format!("it exited with {status}"))));
+        }
+        if tokio::time::Instant::now() > deadline {
+            return Err(failed(format!("it did not respond within {} s", START_TIMEOUT.as_secs())));
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+
+    if let Some(user) = new_user {
+        eprintln!("{}", user.introduction());
+    }
+    Ok(())
+}
+
+/// Waits for a limited time until no other command is starting the daemon.
+async fn lock(log: &Path) -> Option<File> {
+    let file = File::open(log).ok()?;
+    let began = tokio::time::Instant::now();
+    while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && began.elapsed() < START_TIMEOUT {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Some(file)
+}
+
+/// Returns the error with which a daemon has exited, from the part of its log after `offset`.
+fn logged_error(log: &Path, offset: u64) -> Option<Error> {
+    let bytes = std::fs::read(log).ok()?;
+    let text = format!("\n{}", String::from_utf8_lossy(bytes.get(usize::try_from(offset).ok()?..)?));
+    text.rsplit_once("\norca: ").map(|(_, message)| Error::Process(message.trim_end().to_owned()))
+}
+
+fn spawn(log: File) -> std::io::Result<Child> {
+    let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("daemon")
         .current_dir("/")
         .env_remove("ORCA_HOST")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(file);
+        .stderr(log);
 
     // The keys of a bucket are meant for this command, and the daemon outlives it.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"AWS_")) {
@@ -139,22 +207,7 @@ async fn start(host: &DaemonTarget) -> Result<()> {
         });
     }
 
-    let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
-    eprintln!("orca: no daemon is running; starting one in the background (log: {LOG_PATH})");
-
-    let deadline = tokio::time::Instant::now() + START_TIMEOUT;
-    loop {
-        if Client::connect(host).await.is_ok() {
-            return Ok(());
-        }
-        if let Ok(Some(status)) = child.try_wait() {
-            return Err(failed(format!("it exited with {status}")));
-        }
-        if tokio::time::Instant::now() > deadline {
-            return Err(failed(format!("it did not respond within {} s", START_TIMEOUT.as_secs())));
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    command.spawn()
 }
 
 #[cfg(test)]

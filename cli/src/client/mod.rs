@@ -25,9 +25,30 @@ use tonic::transport::Channel;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 use crate::platform::ClientPipes;
+#[cfg(feature = "daemon")]
+use crate::rootless::UserDaemon;
 
-/// The default daemon address.
-pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
+/// The address of the system's daemon.
+const SYSTEM_HOST: &str = "unix:///run/orca/orca.sock";
+
+/// Returns the address of the default context. It does not depend on which daemons are running at the moment.
+pub fn default_host() -> String {
+    #[cfg(feature = "daemon")]
+    if let Some(own) = UserDaemon::current().filter(|own| own.exists() || !own.has_system_access()) {
+        return own.address();
+    }
+    SYSTEM_HOST.into()
+}
+
+/// Returns the address for a client that arrives over SSH. Trying a rootless daemon on a server must not redirect the
+/// context of its cluster.
+pub fn incoming_host() -> String {
+    #[cfg(feature = "daemon")]
+    if let Some(own) = UserDaemon::current().filter(|own| own.exists() && !own.has_system_access()) {
+        return own.address();
+    }
+    SYSTEM_HOST.into()
+}
 
 /// How long a daemon may take for its first answer, after any SSH login.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,6 +88,11 @@ pub fn read_pem(path: &Path) -> Result<String> {
 async fn channel(host: &DaemonTarget, prompts: ssh::Prompts) -> Result<Channel> {
     if !host.explicit && !cfg!(feature = "daemon") {
         return Err(Error::NoContext);
+    }
+
+    #[cfg(feature = "daemon")]
+    if let Some(own) = UserDaemon::at(&host.address).filter(|_| !host.explicit) {
+        own.note_if_ambiguous();
     }
 
     let (name, port) = match Endpoint::parse(&host.address)? {
@@ -169,7 +195,7 @@ impl Client {
     pub async fn connect_or_start(host: &DaemonTarget) -> Result<Self> {
         let result = Self::connect(host).await;
         #[cfg(feature = "daemon")]
-        if result.as_ref().is_err_and(autostart::is_daemon_down) && !host.explicit && !host.dry_run {
+        if result.as_ref().is_err_and(autostart::is_daemon_down) && autostart::applies_to(host) {
             autostart::ensure_running(host).await?;
             return Self::connect(host).await;
         }

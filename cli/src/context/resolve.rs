@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::DEFAULT;
 use super::store::Store;
-use crate::client::{DEFAULT_HOST, DaemonTarget, read_pem};
+use crate::client::{DaemonTarget, default_host, incoming_host, read_pem};
 use crate::docker_config;
 use crate::error::{Error, Result};
 
@@ -93,11 +93,8 @@ impl ConnectionOptions {
     /// Returns the options for a connection that arrives over SSH. It is meant for this machine, whichever remote
     /// daemon the user's own commands go to, so only flags and a local socket in the environment apply.
     pub fn for_incoming(&self) -> Self {
-        Self {
-            environment_host: self.environment_host.clone().filter(|address| address.starts_with("unix://")),
-            environment_context: Some(DEFAULT.into()),
-            ..self.clone()
-        }
+        let local = self.environment_host.clone().filter(|address| address.starts_with("unix://"));
+        Self { environment_host: Some(local.unwrap_or_else(incoming_host)), ..self.clone() }
     }
 
     fn with_variables(self, variable: impl Fn(&str) -> Option<String>) -> Self {
@@ -166,7 +163,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
 
     if name == DEFAULT {
         return Ok(DaemonTarget {
-            address: DEFAULT_HOST.into(),
+            address: default_host(),
             explicit: false,
             context: name,
             identity: None,
@@ -214,7 +211,7 @@ mod tests {
         let address = |options: &ConnectionOptions| {
             resolve(options).map(|host| host.address).unwrap_or_else(|error| error.to_string())
         };
-        assert_eq!(address(&options("", "", "", "")), DEFAULT_HOST);
+        assert_eq!(address(&options("", "", "", "")), default_host());
         assert_eq!(address(&options("unix:///a", "", "unix:///b", "far")), "unix:///a");
         assert_eq!(address(&options("", "far", "unix:///b", "")), "ssh://far");
         assert_eq!(address(&options("", "", "unix:///b", "far")), "unix:///b");
@@ -229,10 +226,10 @@ mod tests {
         assert!(address(&options("", "nowhere", "", "")).contains("nowhere"));
         store.set_current("far").unwrap();
         assert_eq!(address(&options("", "", "", "")), "ssh://far");
-        assert_eq!(address(&options("", "default", "", "")), DEFAULT_HOST);
+        assert_eq!(address(&options("", "default", "", "")), default_host());
 
-        assert_eq!(address(&options("", "", "", "").for_incoming()), DEFAULT_HOST);
-        assert_eq!(address(&options("", "", "ssh://far", "far").for_incoming()), DEFAULT_HOST);
+        assert_eq!(address(&options("", "", "", "").for_incoming()), incoming_host());
+        assert_eq!(address(&options("", "", "ssh://far", "far").for_incoming()), incoming_host());
         assert_eq!(address(&options("", "", "unix:///b", "").for_incoming()), "unix:///b");
     }
 

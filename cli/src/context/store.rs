@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sys::fs::{AtomicFile, Durability};
 
 use super::DEFAULT;
-use crate::client::DEFAULT_HOST;
+use crate::client::default_host;
 use crate::client::failover::KnownCluster;
 use crate::error::{Error, Result};
 
@@ -118,7 +118,7 @@ impl Store {
     pub fn get(&self, name: &str) -> Result<Context> {
         if name == DEFAULT {
             let description = "The local daemon".into();
-            return Ok(Context { description, ..Context::new(DEFAULT, DEFAULT_HOST) });
+            return Ok(Context { description, ..Context::new(DEFAULT, &default_host()) });
         }
         validate_name(name)?;
         let path = self.context_path(name);

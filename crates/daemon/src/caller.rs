@@ -20,6 +20,13 @@ impl UserNameCache {
     /// Returns the name of a local client for the audit log, such as `root@host1`.
     pub fn peer_name(&self, stream: &UnixStream) -> String {
         let Ok(user) = stream.peer_cred().map(|credentials| credentials.uid()) else { return "unknown".into() };
+        let user = match crate::rootless::user() {
+            Some(owner) if user == 0 => owner.uid,
+            // The namespace does not map the host's other users.
+            Some(_) => return "unknown".into(),
+            None => user,
+        };
+
         self.get_or_look_up(user, Instant::now(), || {
             let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
             let host = rustix::system::uname();

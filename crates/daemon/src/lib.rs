@@ -15,6 +15,7 @@
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files and previews a rebuild, without a daemon
 //! - [`host_check`]: reports what would go wrong on this host
+//! - [`rootless`]: the namespaces of a daemon that an ordinary user runs
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -38,6 +39,7 @@ mod quota;
 mod reexec;
 mod relay;
 mod reload;
+pub mod rootless;
 mod router;
 pub mod sd_notify;
 mod serve;

@@ -41,7 +41,8 @@ enum Ending {
 /// Runs the daemon until a signal, `system stop` or `system reset` ends it, and returns its exit code. After an upgrade
 /// request, replaces this process with the new binary. After a signal, containers, ports and DNS keep working.
 ///
-/// Requires root. Sets the process's umask and file limit, installs signal handlers and starts a Tokio runtime.
+/// Requires root, which may be that of [`crate::rootless::enter`].
+/// Sets the process's umask and file limit, installs signal handlers and starts a Tokio runtime.
 ///
 /// # Errors
 /// Fails if a component cannot start, or if one of the API servers exits.
@@ -49,6 +50,7 @@ pub fn run(config: Config, source: Arc<dyn ConfigSource>) -> Result<u8> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    crate::rootless::drop_unneeded_profile();
     sys::crash::install_handlers();
     agent::open_files::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build();
@@ -189,8 +191,10 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
 
     let reset = Arc::new(Notify::new());
     let socket = run_dir.join("orca.sock");
-    let pipe_listener = listen(&api::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
-    let listener = listen(&socket, Access::Group)?;
+    // In a user namespace, the number of the group `orca` would stand for a group of the containers.
+    let access = if rootless.is_some() { Access::Root } else { Access::Group };
+    let pipe_listener = listen(&api::exec_fastpath::broker_socket_path(&socket), access)?;
+    let listener = listen(&socket, access)?;
     let node = node_service(&agent, data_dir.clone(), Arc::clone(&reset));
     tokio::spawn(node.pipe_broker().serve(pipe_listener));
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
@@ -225,12 +229,15 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         () = reset.notified() => {
             agent.clean_up();
             start_reserve::remove(&data_dir);
+            crate::rootless::release(&run_dir);
+            crate::rootless::forget(&data_dir, &socket);
             tracing::info!("shutting down after a reset");
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
         () = daemon_api.node_stop().requested() => {
             agent.end_boot();
             daemon_api.node_stop().run(agent.node(), &cluster).await;
+            crate::rootless::release(&run_dir);
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
         Some(Staged { path, is_rolling }) = upgrade_rx.recv() => {

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 /// The users that are allowed to connect to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Only root.
+    /// Only root, and the user of a rootless daemon.
     Root,
     /// Root and members of the `orca` group.
     Group,

@@ -65,5 +65,6 @@ fn host(unified_cgroups: bool) -> HostInfo {
         default_ulimits: Default::default(),
         users: None,
         idmapped_binds: false,
+        rootless: None,
     }
 }

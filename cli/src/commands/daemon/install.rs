@@ -2,20 +2,23 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 
 use clap::Args;
 use sys::fs::Durability;
 
 use super::{DEFAULT_RUN_DIR, DaemonArgs, absolute, config};
 use crate::error::{Error, Result};
+use crate::rootless::{UserDaemon, systemctl};
 
 /// Arguments of `orca daemon install`.
 #[derive(Debug, Args)]
 pub struct InstallArgs {
     /// Print the systemd unit instead of installing it
     #[arg(long)]
-    print: bool,
+    pub print: bool,
+    /// Install a rootless daemon as a service of your user, with its flags in ~/.config/orca/daemon.json
+    #[arg(long)]
+    pub user: bool,
 }
 
 const UNIT: &str = "/etc/systemd/system/orca.service";
@@ -29,13 +32,13 @@ const DROP_IN: &str = "/etc/systemd/system/orca.service.d/10-paths.conf";
 
 /// Stops the containers of the daemon at `$0` if the host is shutting down. It runs the daemon's own binary, so that
 /// only `ExecStart` depends on where Orca is installed. `$MAINPID` is unset if the daemon has exited.
-const STOP_AT_SHUTDOWN: &str = concat!(
+pub const STOP_AT_SHUTDOWN: &str = concat!(
     r#"test -z "$MAINPID" || test "$(systemctl is-system-running)" != stopping || "#,
     r#"exec /proc/$MAINPID/exe -H "unix://$0" system stop"#
 );
 
 /// Signals the daemon. A signal has no result, so the outcome comes from validating the daemon's own command line.
-const RELOAD: &str = concat!(
+pub const RELOAD: &str = concat!(
     "kill -s HUP $MAINPID && ",
     r#"xargs -0 sh -c 'exec /proc/$MAINPID/exe "$@" --validate' </proc/$MAINPID/cmdline"#
 );
@@ -94,7 +97,7 @@ fn unit(commands: &str) -> String {
 /// Renders the lines of the unit that contain paths.
 fn commands(program: &Path, run_dir: &Path, config_file: Option<&Path>) -> String {
     let socket = escape(&absolute(&run_dir.join("orca.sock")));
-    let flag = config_file.map(|path| format!(" \"--config-file={}\"", escape(&absolute(path)))).unwrap_or_default();
+    let flag = config_flag(config_file);
     format!(
         "ExecStartPre=-/bin/sh -c \"{}\" \"{socket}\"\n\
          ExecStart=\"{}\" daemon{flag}\n\
@@ -105,13 +108,18 @@ fn commands(program: &Path, run_dir: &Path, config_file: Option<&Path>) -> Strin
     )
 }
 
+/// Renders the argument that names the configuration file, with a leading space.
+pub fn config_flag(config_file: Option<&Path>) -> String {
+    config_file.map(|path| format!(" \"--config-file={}\"", escape(&absolute(path)))).unwrap_or_default()
+}
+
 /// Escapes text for use inside double quotes in a systemd command line (systemd.service(5)).
-fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$")
 }
 
 /// Replaces a file atomically. An existing file keeps its permissions, and a symbolic link is followed.
-fn write(path: &Path, text: &str) -> Result<()> {
+pub fn write(path: &Path, text: &str) -> Result<()> {
     let failed = |source: std::io::Error| Error::File { action: "write", path: path.into(), source };
     let target = path.canonicalize().or_else(|_| sys::path::absolute(path)).map_err(failed)?;
     let mode = match target.metadata() {
@@ -162,16 +170,32 @@ pub fn install(daemon: &DaemonArgs, args: &InstallArgs) -> Result<()> {
         std::env::current_exe().map_err(|error| Error::Start { action: "be installed", reason: error.to_string() })?;
     let config_file = daemon.config_file.as_deref();
     let path = config_file.unwrap_or(Path::new(config::DEFAULT_PATH));
-    let has_settings = daemon.given.keys().any(|flag| flag != "config-file");
 
     // Packages are built from this output, so it must not depend on the host's files.
     if args.print {
-        if has_settings {
+        if has_settings(daemon) {
             eprintln!("WARNING: the unit does not contain the daemon's flags; set their keys in {}", path.display());
         }
         return crate::output::format::write(&unit(&commands(&program, &daemon.run_dir, config_file)));
     }
 
+    if daemon.user.is_some() {
+        let reason = "the system's service needs root; use sudo, or add --user for a rootless daemon".into();
+        return Err(Error::Start { action: "be installed", reason });
+    }
+
+    let config = save_settings(daemon)?;
+    write_unit(&program, &config.run_dir, config_file)?;
+    super::host_setup::prepare(&program);
+    run_systemctl(None, &["daemon-reload"])?;
+    run_systemctl(None, &["enable", "--now", "orca.service"])?;
+
+    eprintln!("orca.service is installed and running");
+    Ok(())
+}
+
+/// Checks that the service could run, saves the flags in its configuration file, and returns its configuration.
+pub fn save_settings(daemon: &DaemonArgs) -> Result<daemon::Config> {
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(Error::Start {
             action: "be installed",
@@ -181,32 +205,50 @@ pub fn install(daemon: &DaemonArgs, args: &InstallArgs) -> Result<()> {
         });
     }
 
-    let (text, loaded) = config::merge(path, &daemon.given)?;
+    let path = daemon.config_file.clone().unwrap_or_else(|| config::default_path(daemon));
+    let (text, mut loaded) = config::merge(&path, &daemon.given)?;
+    if let Some(user) = daemon.user {
+        loaded.apply_user(user);
+        daemon::rootless::check(user.ids, &loaded.config.data_dir).map_err(|problem| Error::Server(problem.into()))?;
+    }
+
     // Without its disk, the service would keep `systemctl` waiting.
     config::check_disk(daemon, &loaded.config)?;
     for warning in loaded.warnings.iter().chain(&daemon::runtime_warnings(&loaded.config.runtimes)) {
         eprintln!("WARNING: {warning}");
     }
-    if has_settings || !path.exists() {
-        write(path, &text)?;
+    if has_settings(daemon) || !path.exists() {
+        write(&path, &text)?;
     }
-    if has_settings {
-        eprintln!("Saved the flags in {}. If the daemon was running, run `systemctl restart orca`.", path.display());
+    if has_settings(daemon) {
+        let flag = user_flag(daemon.user);
+        eprintln!(
+            "Saved the flags in {}. If the daemon was running, run `systemctl{flag} restart orca`.",
+            path.display()
+        );
+    }
+    Ok(loaded.config)
+}
+
+fn has_settings(daemon: &DaemonArgs) -> bool {
+    daemon.given.keys().any(|flag| flag != "config-file")
+}
+
+fn user_flag(user: Option<&UserDaemon>) -> &'static str {
+    if user.is_some() { " --user" } else { "" }
+}
+
+/// Runs `systemctl` for the service manager of `user`, or for the system's.
+pub fn run_systemctl(user: Option<&UserDaemon>, arguments: &[&str]) -> Result<()> {
+    let status = systemctl(user).args(arguments).status();
+    let status = status.map_err(|source| Error::File { action: "run", path: "systemctl".into(), source })?;
+    if status.success() {
+        return Ok(());
     }
 
-    write_unit(&program, &loaded.config.run_dir, config_file)?;
-    super::host_setup::prepare(&program);
-    for arguments in [&["daemon-reload"][..], &["enable", "--now", "orca.service"]] {
-        let status = Command::new("systemctl").args(arguments).status();
-        let status = status.map_err(|source| Error::File { action: "run", path: "systemctl".into(), source })?;
-        if !status.success() {
-            let reason = format!("`systemctl {}` failed with {status}; see `journalctl -u orca`", arguments.join(" "));
-            return Err(Error::Start { action: "be installed", reason });
-        }
-    }
-
-    eprintln!("orca.service is installed and running");
-    Ok(())
+    let flag = user_flag(user);
+    let command = arguments.join(" ");
+    Err(Error::Process(format!("`systemctl{flag} {command}` failed with {status}; see `journalctl{flag} -u orca`")))
 }
 
 #[cfg(test)]

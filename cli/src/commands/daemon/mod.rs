@@ -10,6 +10,7 @@ pub mod probe;
 mod registries;
 mod tcp;
 mod upgrade;
+mod user_service;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -25,6 +26,7 @@ use crate::error::{Error, Result};
 use crate::logging::{self, journal};
 use crate::opts::address_flags::AddressFlags;
 use crate::opts::{flags, service_flags};
+use crate::rootless::UserDaemon;
 
 pub use config::import::{SettingsImport, restart_in_place};
 pub use config::{DOCKER_PATH, read_config};
@@ -47,10 +49,10 @@ pub struct DaemonArgs {
     /// Validate the configuration and exit
     #[arg(long)]
     validate: bool,
-    /// Root directory of persistent state, images and volumes
+    /// Root directory of persistent state, images and volumes (rootless: ~/.local/share/orca/data)
     #[arg(long, global = true, default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Directory for the daemon's sockets
+    /// Directory for the daemon's sockets (rootless: ~/.local/share/orca/run)
     #[arg(long, global = true, default_value = DEFAULT_RUN_DIR, value_name = "DIR")]
     run_dir: PathBuf,
     /// Set the logging level: error, warn, info, debug, trace, or a list such as info,openraft=debug
@@ -124,6 +126,9 @@ pub struct DaemonArgs {
     /// The flags that are on the command line, as opposed to defaults.
     #[arg(skip)]
     given: config::Flags,
+    /// The defaults that replace the system's if an ordinary user runs the command.
+    #[arg(skip)]
+    user: Option<&'static UserDaemon>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -133,6 +138,8 @@ enum DaemonCommand {
         after_help = "Flags before `install` are saved in /etc/orca/daemon.json. See `orca daemon --help` for them."
     )]
     Install(install::InstallArgs),
+    /// Stop the containers of your rootless daemon and remove its systemd service, but keep its data
+    Uninstall(user_service::UninstallArgs),
     /// Replace the binary of a running daemon without interrupting containers, networking or DNS
     Upgrade(upgrade::UpgradeArgs),
 }
@@ -270,7 +277,7 @@ fn absolute(path: &Path) -> String {
 
 /// Runs the daemon until it is stopped, validates its configuration, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
-    match dispatch(args) {
+    match dispatch(DaemonArgs { user: UserDaemon::current(), ..args }) {
         Err(error) if journal::is_stderr() && !matches!(error, Error::Exit(_)) => {
             eprintln!("{}", journal::as_error(&format!("orca: {error}")));
             Err(Error::Exit(error.exit_code(1)))
@@ -294,24 +301,31 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
         return Ok(());
     }
 
-    if let Some(DaemonCommand::Install(install)) = &args.verb {
-        return install::install(&args, install);
-    }
-
-    if !rustix::process::geteuid().is_root() {
-        return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
+    match &args.verb {
+        Some(DaemonCommand::Install(install)) if install.user => return user_service::install(&args, install),
+        Some(DaemonCommand::Install(install)) => return install::install(&args, install),
+        Some(DaemonCommand::Uninstall(uninstall)) => return user_service::uninstall(&args, uninstall),
+        Some(DaemonCommand::Upgrade(_)) | None => {}
     }
 
     let loaded = load_with_disk(&args)?;
+    if let Some(user) = args.user.filter(|_| !rustix::process::geteuid().is_root()) {
+        return enter_namespaces(user, &loaded.config);
+    }
 
     // A daemon that is neither configured nor a service leaves nothing in /etc.
-    let has_file = Path::new(config::DEFAULT_PATH).exists();
+    let default_file = config::default_path(&args);
+    let has_file = default_file.exists();
     let disk_record = config::disk_record(&args).filter(|_| has_file || sd_notify::is_supervised());
     let skips_file = config::path(&args).is_none() && has_file;
+    let log = autostart::log_path(args.user);
     let source = Arc::new(config::Source::new(args, &loaded));
-    logging::init_daemon(loaded.filter, Path::new(autostart::LOG_PATH));
+    logging::init_daemon(loaded.filter, &log);
     if skips_file {
-        tracing::info!("with --data-dir or --run-dir, {} is read only if --config-file names it", config::DEFAULT_PATH);
+        tracing::info!(
+            "with --data-dir or --run-dir, {} is read only if --config-file names it",
+            default_file.display()
+        );
     }
     if let Some(record) = disk_record {
         daemon::late_disk::remember(&loaded.config.data_dir, record);
@@ -322,6 +336,28 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
         0 => Ok(()),
         code => Err(Error::Exit(code)),
     }
+}
+
+/// Runs this command again as root of the user's namespaces. Returns only if that fails.
+fn enter_namespaces(user: &UserDaemon, config: &daemon::Config) -> Result<()> {
+    if config.users.is_some() {
+        let instead = "its containers already use your subordinate IDs; remove the setting, or use sudo".into();
+        return Err(Error::Unsupported { what: "--userns-remap for a rootless daemon".into(), instead });
+    }
+
+    if let Err(error) = daemon::enter_user_manager() {
+        eprintln!("WARNING: resource limits will have no effect: {error}");
+    }
+
+    if config.run_dir == user.run_dir() {
+        user.create_dir()?;
+        if !user.exists() && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            eprintln!("{}", user.introduction());
+        }
+    }
+
+    let Err(problem) = daemon::rootless::enter(user.ids, &config.data_dir, &config.run_dir);
+    Err(Error::Server(problem.into()))
 }
 
 /// Fails with [`Error::LateDisk`] unless the disk of `path` is mounted.

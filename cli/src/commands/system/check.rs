@@ -16,6 +16,7 @@ use crate::commands::daemon::read_config;
 use crate::error::{Error, Result};
 use crate::output::findings::{self, Row};
 use crate::output::format::{self, Format, Listing};
+use crate::rootless::UserDaemon;
 
 /// How long the daemon may take to report its settings. A host whose daemon hangs must still be checked.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(15);
@@ -50,6 +51,7 @@ fn configured_settings(config: daemon::Config, daemon: DaemonState) -> Settings 
         networks: config.networks.bridge.address.iter().map(|(_, subnet)| ("bridge".to_owned(), *subnet)).collect(),
         proxy_ports: vec![http, https],
         is_in_cluster: false,
+        rootless: config.rootless,
     }
 }
 
@@ -63,7 +65,7 @@ pub async fn check(host: &DaemonTarget, args: CheckArgs) -> Result<()> {
     }
 
     // An invalid file is an error even while a daemon runs, because the next one would not start.
-    let config = read_config(args.config_file)?;
+    let config = read_config(args.config_file, UserDaemon::at(&host.address))?;
     let settings = match tokio::time::timeout(DAEMON_TIMEOUT, daemon_settings(host)).await {
         Ok(Ok(settings)) => settings,
         Ok(Err(error)) => configured_settings(
@@ -104,6 +106,7 @@ async fn daemon_settings(host: &DaemonTarget) -> Result<Settings> {
         networks,
         proxy_ports: node.proxy_ports.into_iter().filter_map(|port| u16::try_from(port).ok()).collect(),
         is_in_cluster: client.is_in_swarm().await?,
+        rootless: daemon::rootless::user().filter(|_| node.security_options.iter().any(|it| it == "name=rootless")),
     })
 }
 

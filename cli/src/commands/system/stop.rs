@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::process::Process;
+use crate::rootless::{UserDaemon, systemctl};
 
 /// How long the daemon may take to exit after its reply.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +28,7 @@ pub async fn stop(host: &DaemonTarget) -> Result<()> {
 
     if let Some(process) = process {
         if timeout(EXIT_TIMEOUT, process.exited()).await.is_ok() {
-            let _ = timeout(UNIT_TIMEOUT, left_unit(process.pid)).await;
+            let _ = timeout(UNIT_TIMEOUT, left_unit(host, process.pid)).await;
         } else if !is_forwarder(process.pid) {
             failures
                 .push(format!("the daemon (PID {}) did not exit within {EXIT_TIMEOUT:?}; see its log", process.pid));
@@ -56,8 +57,8 @@ fn is_forwarder(pid: i32) -> bool {
 
 /// Waits until systemd has noticed the exit, before which `systemctl start` does nothing. Waiting for the unit to
 /// become inactive would block its own `ExecStop`.
-async fn left_unit(pid: i32) {
-    let mut show = Command::new("systemctl");
+async fn left_unit(host: &DaemonTarget, pid: i32) {
+    let mut show = Command::from(systemctl(UserDaemon::at(&host.address)));
     show.args(["show", "--property=MainPID", "orca.service"]).kill_on_drop(true);
 
     let unchanged = format!("MainPID={pid}\n");

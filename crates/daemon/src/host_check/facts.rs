@@ -14,6 +14,7 @@ use rustix::fs::{Dir, FileType, StatVfsMountFlags};
 
 use super::{DaemonState, Settings};
 use crate::node::{CLUSTER_PORT, damage};
+use crate::rootless::{self, Problem};
 
 /// The kernel's maximum error of a clock that nothing synchronizes, in microseconds (`NTP_PHASE_LIMIT`).
 const UNSYNCHRONIZED_MICROS: libc::c_long = 16_000_000;
@@ -49,6 +50,8 @@ pub struct Facts {
     pub file_system: Fact<FileSystem>,
     /// The error with which the daemon would refuse its state files.
     pub damage: Fact<Option<String>>,
+    /// What the host lacks for a rootless daemon, if the settings are those of one.
+    pub rootless_problems: Vec<Problem>,
     pub is_clock_synchronized: Fact<bool>,
     /// The name prefix of the node's interfaces. `None` until a daemon has started for the first time.
     pub device_prefix: Option<String>,
@@ -125,12 +128,29 @@ pub fn gather(settings: &Settings) -> Facts {
         swap_accounting: host.swap_accounting,
         file_system: file_system(&settings.data_dir).map_err(Unknown::from),
         damage: find_damage(settings, &stored_id),
+        rootless_problems: rootless_problems(settings),
         is_clock_synchronized: is_clock_synchronized(),
         firewall: id.clone().and_then(|id| firewall(&NodeKey::from_node_id(id), is_nftables_unloaded)),
         ports: ports(settings, &stored_id),
         subnets: id.and_then(|id| subnets(settings, id)),
         device_prefix: stored_id.ok().flatten().map(|id| NodeKey::from_node_id(id).device_prefix()),
     }
+}
+
+fn rootless_problems(settings: &Settings) -> Vec<Problem> {
+    let Some(user) = settings.rootless else { return Vec::new() };
+    let mut problems = Vec::from_iter(rootless::check(user, &settings.data_dir).err());
+
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if !std::env::split_paths(&path).any(|dir| dir.join("pasta").exists()) {
+        let remedy = "run: sudo apt-get install passt".into();
+        problems.push(Problem { reason: "pasta is not installed".into(), remedy });
+    }
+    if let Err(error) = File::options().read(true).write(true).open("/dev/net/tun") {
+        let remedy = "run: sudo modprobe tun; sudo chmod 666 /dev/net/tun".into();
+        problems.push(Problem { reason: format!("cannot open /dev/net/tun: {error}"), remedy });
+    }
+    problems
 }
 
 fn is_root() -> bool {
@@ -231,7 +251,7 @@ fn firewall(key: &NodeKey, is_nftables_unloaded: bool) -> Fact<ForwardPolicy> {
 
 fn ports(settings: &Settings, id: &Fact<Option<NodeId>>) -> Vec<Port> {
     let mut wanted: Vec<_> = settings.proxy_ports.iter().map(|port| (PortUse::Proxy, Protocol::Tcp, *port)).collect();
-    if !settings.is_in_cluster {
+    if !settings.is_in_cluster && settings.rootless.is_none() {
         wanted.extend([(PortUse::Cluster, Protocol::Tcp, CLUSTER_PORT), (PortUse::Mesh, Protocol::Udp, MESH_PORT)]);
     }
 

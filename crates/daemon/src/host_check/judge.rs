@@ -10,6 +10,8 @@ use super::{Check, DaemonState, Level, Settings};
 use crate::start_reserve::AMPLE_BYTES;
 
 const MIN_KERNEL: (u32, u32) = (5, 10);
+/// The first kernel that mounts overlayfs in a user namespace.
+const MIN_ROOTLESS_KERNEL: (u32, u32) = (5, 11);
 
 /// A kernel option without the prefix `CONFIG_`, and its module if it can be one.
 type KernelOption = (&'static str, &'static str);
@@ -85,10 +87,16 @@ pub fn judge(settings: &Settings, facts: &Facts) -> Vec<Check> {
     let mut all = vec![daemon(&settings.daemon)];
     all.extend(kernel(facts));
     all.extend(features(facts));
+    if settings.rootless.is_some() {
+        all.extend(rootless(facts));
+    }
     all.extend(cgroups(facts));
     all.extend(storage(settings, facts));
     all.push(clock(facts));
-    all.extend(firewall(facts));
+    // The host forwards no packets for a rootless daemon.
+    if settings.rootless.is_none() {
+        all.extend(firewall(facts));
+    }
     all.extend(facts.ports.iter().map(port));
     all.extend(subnets(settings, facts));
     all
@@ -169,6 +177,19 @@ fn features(facts: &Facts) -> Vec<Check> {
     }
     if all.is_empty() {
         all.push(topic.ok("namespaces, seccomp, overlayfs, bridges and nftables are available"));
+    }
+    all
+}
+
+fn rootless(facts: &Facts) -> Vec<Check> {
+    let topic = Topic("rootless", "");
+    let problems = facts.rootless_problems.iter();
+    let mut all: Vec<Check> = problems.map(|it| topic.problem(Level::Error, &it.reason, &it.remedy)).collect();
+    if facts.kernel < MIN_ROOTLESS_KERNEL {
+        all.push(topic.problem(Level::Error, "overlayfs needs root", "upgrade to Linux 5.11 or later"));
+    }
+    if all.is_empty() {
+        all.push(topic.ok("user namespaces, subordinate IDs and pasta are available"));
     }
     all
 }
@@ -389,7 +410,7 @@ fn subnets(settings: &Settings, facts: &Facts) -> Vec<Check> {
         all.push(Topic("subnets", name).problem(level, message, overlap_remedy(name)));
     }
 
-    if !settings.is_in_cluster {
+    if !settings.is_in_cluster && settings.rootless.is_none() {
         let remedy = "if this host will be in a cluster, choose a range with `orca swarm init --default-addr-pool`";
         let found = manager::allocator::default_pools().into_iter().filter_map(|pool| overlap(pool.base));
         all.extend(found.map(|message| Topic("subnets", "cluster pool").problem(Level::Warning, message, remedy)));

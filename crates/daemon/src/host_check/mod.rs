@@ -26,6 +26,8 @@ pub struct Settings {
     pub proxy_ports: Vec<u16>,
     /// Whether the node is known to be in a cluster, which has its own ports and address pools.
     pub is_in_cluster: bool,
+    /// The user who runs the daemon, unless that is root.
+    pub rootless: Option<model::Rootless>,
 }
 
 /// The result of asking the local daemon for its settings.

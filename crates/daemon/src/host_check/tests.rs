@@ -38,6 +38,7 @@ fn healthy() -> Facts {
             disk,
         }),
         damage: Ok(None),
+        rootless_problems: Vec::new(),
         is_clock_synchronized: Ok(true),
         device_prefix: None,
         firewall: Ok(ForwardPolicy::default()),
@@ -55,6 +56,7 @@ fn problems(change: impl FnOnce(&mut Settings, &mut Facts)) -> Vec<Level> {
         networks: Vec::new(),
         proxy_ports: vec![80],
         is_in_cluster: false,
+        rootless: None,
     };
     let mut facts = healthy();
     change(&mut settings, &mut facts);

@@ -39,6 +39,17 @@ impl SwarmApi {
     }
 }
 
+/// Refuses to make a rootless node a member of a cluster.
+fn require_root() -> Result<(), Status> {
+    if crate::rootless::user().is_none() {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "clusters need root, and this daemon is rootless: run `sudo orca daemon install`, and repeat the command \
+         with sudo. On one node, `orca stack deploy` works without a cluster",
+    ))
+}
+
 #[tonic::async_trait]
 impl Swarm for SwarmApi {
     async fn get_swarm(&self, _: Request<GetSwarmRequest>) -> Result<Response<GetSwarmResponse>, Status> {
@@ -60,11 +71,13 @@ impl Swarm for SwarmApi {
     }
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
+        require_root()?;
         let request = request.into_inner();
         self.run_to_completion(|cluster| async move { cluster.init(request).await }).await
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        require_root()?;
         let request = request.into_inner();
         self.run_to_completion(|cluster| async move { cluster.join(request).await }).await
     }
@@ -78,11 +91,13 @@ impl Swarm for SwarmApi {
         &self,
         request: Request<tonic::Streaming<RestoreRequest>>,
     ) -> Result<Response<RestoreResponse>, Status> {
+        require_root()?;
         let (header, backup) = super::recover::receive(request.into_inner()).await?;
         self.run_to_completion(|cluster| async move { cluster.restore(header, backup).await }).await
     }
 
     async fn rebuild(&self, request: Request<RebuildRequest>) -> Result<Response<RebuildStatus>, Status> {
+        require_root()?;
         let request = request.into_inner();
         self.run_to_completion(|cluster| async move { Box::pin(cluster.rebuild(request)).await }).await
     }

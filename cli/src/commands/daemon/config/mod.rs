@@ -21,6 +21,7 @@ use self::document::{Document, Entry};
 use self::keys::{KEYS, Key, Shape};
 use super::DaemonArgs;
 use crate::error::{Error, Result};
+use crate::rootless::UserDaemon;
 
 /// The configuration file of the host's daemon.
 pub const DEFAULT_PATH: &str = "/etc/orca/daemon.json";
@@ -149,6 +150,25 @@ pub struct Loaded {
     flags: Flags,
 }
 
+impl Loaded {
+    /// Replaces the defaults of the system's daemon with those of `user`.
+    pub fn apply_user(&mut self, user: &UserDaemon) {
+        self.config.rootless = Some(user.ids);
+        if !self.flags.contains_key("data-dir") {
+            self.config.data_dir = user.data_dir();
+        }
+        if !self.flags.contains_key("run-dir") {
+            self.config.run_dir = user.run_dir();
+        }
+
+        // The system's directories may hold client keys that only root can read.
+        if !self.flags.contains_key("registry-certs") {
+            let directories = ["orca/certs.d", "docker/certs.d"].map(|name| user.config_home.join(name));
+            self.config.registries.certificates = directories.into();
+        }
+    }
+}
+
 fn validate(given: &Flags, document: &Document) -> Result<Loaded> {
     let flags = combine(given, document)?;
     let args = parse_flags(&flags).map_err(Error::Usage)?;
@@ -165,7 +185,12 @@ fn validate(given: &Flags, document: &Document) -> Result<Loaded> {
 /// Returns the file that the daemon reads. The host's file is not meant for a daemon with its own directories.
 pub fn path(args: &DaemonArgs) -> Option<PathBuf> {
     let is_default = super::are_default_dirs(&args.data_dir, &args.run_dir);
-    args.config_file.clone().or_else(|| is_default.then(|| DEFAULT_PATH.into()))
+    args.config_file.clone().or_else(|| is_default.then(|| default_path(args)))
+}
+
+/// Returns the configuration file of the system's daemon, or of the user's.
+pub fn default_path(args: &DaemonArgs) -> PathBuf {
+    args.user.map_or_else(|| DEFAULT_PATH.into(), UserDaemon::config_file)
 }
 
 /// Returns the record of the data directory's disk, which only the host's daemon has.
@@ -189,6 +214,9 @@ pub fn check_disk(args: &DaemonArgs, config: &daemon::Config) -> Result<()> {
 pub fn load(args: &DaemonArgs) -> Result<Loaded> {
     let document = path(args).map(|path| read(&path, args.config_file.is_some())).transpose()?.unwrap_or_default();
     let mut loaded = validate(&args.given, &document)?;
+    if let Some(user) = args.user {
+        loaded.apply_user(user);
+    }
 
     let has_default_dirs = super::are_default_dirs(&loaded.config.data_dir, &loaded.config.run_dir);
     if has_default_dirs || document.path == Path::new(DEFAULT_PATH) {
@@ -208,9 +236,9 @@ pub fn load(args: &DaemonArgs) -> Result<Loaded> {
 ///
 /// # Errors
 /// Fails like [`load`] and [`check_disk`].
-pub fn read_config(config_file: Option<PathBuf>) -> Result<daemon::Config> {
+pub fn read_config(config_file: Option<PathBuf>, user: Option<&'static UserDaemon>) -> Result<daemon::Config> {
     let defaults = parse_flags(&Flags::new()).map_err(Error::Usage)?;
-    let args = DaemonArgs { config_file, ..defaults };
+    let args = DaemonArgs { config_file, user, ..defaults };
     let loaded = load(&args)?;
     check_disk(&args, &loaded.config)?;
 

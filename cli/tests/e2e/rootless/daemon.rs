@@ -1,0 +1,119 @@
+//! How a rootless daemon starts, restarts and ends, and when commands use it.
+
+use std::path::PathBuf;
+
+use rustix::process::{Pid, Signal, kill_process};
+use testkit::stdout_of;
+
+use super::{SUBORDINATE, UID};
+use crate::support::Node;
+
+/// Runs `script` as the user, with no daemon selected. Asserts its exit code, and returns both output streams.
+fn shell(node: &Node, code: i32, script: &str) -> String {
+    let script = format!("exec 2>&1; orca() {{ {} \"$@\"; }}; {script}", node.account().binary());
+    let output = node.user_command("sh").args(["-ec", &script]).env("ORCA_NO_DEMO_IMAGE", "true").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{script}\n{text}");
+    text
+}
+
+fn set_database(node: &Node, name: &str, text: &str) {
+    std::fs::write(node.dir().join("etc").join(name), text).unwrap();
+}
+
+fn namespaces(node: &Node) -> [PathBuf; 2] {
+    ["user", "mnt"].map(|kind| std::fs::read_link(format!("/proc/{}/ns/{kind}", node.daemon_pid())).unwrap())
+}
+
+fn keepers(node: &Node) -> Vec<Pid> {
+    let name = |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).unwrap_or_default();
+    node.account().processes().into_iter().filter(|pid| name(pid) == "orca-keeper\n").collect()
+}
+
+fn wait_until_no_process_is_left(node: &Node) {
+    node.wait_for("all processes have exited", || node.account().processes().is_empty());
+}
+
+#[test]
+fn first_command_starts_a_daemon_that_every_session_finds() {
+    let node = super::prepare(&[]);
+    let first = shell(&node, 0, "orca volume create one & orca volume create two; wait $!");
+    assert_eq!(first.matches("running rootless").count(), 1, "{first}");
+    assert!(shell(&node, 1, "orca swarm init").contains("clusters need root"));
+
+    let logged_out = "rm -rf \"$XDG_RUNTIME_DIR\"/*; unset XDG_RUNTIME_DIR HOME; orca volume ls -q";
+    assert_eq!(shell(&node, 0, logged_out), "one\ntwo\n");
+    let info = shell(&node, 0, "curl -sS --unix-socket ~/.local/share/orca/run/orca.sock http://orca/info");
+    assert!(info.contains("name=rootless"), "{info}");
+
+    // Access to the system's daemon does not take the user's data away.
+    shell(&node, 0, "orca system stop");
+    set_database(&node, "group", "orca:x:998:tester\n");
+    let again = shell(&node, 0, "orca volume create three; orca volume inspect one");
+    assert!(!again.contains("running rootless"), "{again}");
+
+    // After a reset, a member of the group gets no rootless daemon just because the system's is stopped.
+    shell(&node, 0, "orca system reset --force");
+    wait_until_no_process_is_left(&node);
+    assert!(shell(&node, 1, "orca volume create four").contains("the system's daemon is not running"));
+}
+
+#[test]
+fn namespaces_outlive_the_daemon_and_the_keeper() {
+    let mut node = super::start().with_busybox();
+    node.ok(&["run", "-d", "--name=box", "--user=1000", "-v", "data:/var/data", "busybox", "sleep", "1000"]);
+    let before = namespaces(&node);
+
+    node.kill_daemon();
+    node.start_daemon();
+    assert_eq!(namespaces(&node), before);
+    assert_eq!(keepers(&node).len(), 1);
+
+    node.kill_daemon();
+    kill_process(keepers(&node)[0], Signal::KILL).unwrap();
+    node.start_daemon();
+    node.ok(&["daemon", "upgrade"]);
+    assert_eq!(namespaces(&node), before);
+    node.ok(&["exec", "box", "touch", "/var/data/file"]);
+
+    node.reset();
+    wait_until_no_process_is_left(&node);
+    stdout_of(node.user_command("rm").arg("-rf").args([node.data_dir(), node.run_dir()]));
+}
+
+#[test]
+fn changed_ranges_never_change_the_owners_of_files() {
+    let node = super::prepare(&[]);
+    shell(&node, 0, "orca volume create one; orca system stop");
+    wait_until_no_process_is_left(&node);
+
+    set_database(&node, "subuid", "tester:200000:65536\n");
+    let refused = shell(&node, 1, "orca volume create two");
+    assert!(refused.contains("sudo usermod --add-subuids 500000-565535 tester"), "{refused}");
+
+    set_database(&node, "subuid", &format!("tester:200000:65536\n{UID}:{SUBORDINATE}:65536\n"));
+    shell(&node, 0, "orca volume create two");
+    node.wait_for("the keeper runs", || !keepers(&node).is_empty());
+    let map = std::fs::read_to_string(format!("/proc/{}/uid_map", keepers(&node)[0].as_raw_nonzero())).unwrap();
+    let ranges = sys::userns::parse(&map);
+    assert_eq!(sys::userns::outside(&ranges, 1), Some(SUBORDINATE));
+    assert_eq!(sys::userns::outside(&ranges, 65_537), Some(200_000));
+}
+
+#[test]
+fn each_missing_requirement_gets_one_error_with_its_remedy() {
+    let node = super::prepare(&[]);
+    let expect = |script: &str, remedy: &str| {
+        let error = shell(&node, 1, script);
+        assert_eq!(error.matches("orca: ").count(), 1, "{error}");
+        assert!(error.contains(remedy), "{error}");
+    };
+
+    expect("ln -s \"$(command -v id)\" ~/id; PATH=$HOME; orca volume create one", "sudo apt-get install uidmap");
+
+    set_database(&node, "subuid", "other:100000:65536\n");
+    set_database(&node, "subgid", "");
+    let remedy = "sudo usermod --add-subuids 165536-231071 --add-subgids 100000-165535 tester";
+    expect("orca volume create one", remedy);
+    assert!(shell(&node, 1, "orca system check").contains("--add-subuids"));
+}
