@@ -1,5 +1,5 @@
 # Entry points for developers and CI. Targets install the Debian packages that they need when run as root, and otherwise
-# list them in one error.
+# list them in one error. Only `demo` installs them with sudo.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 TARGET := target/$(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
@@ -8,9 +8,10 @@ ORCA := $(TARGET)/release/orca
 QUICK_ORCA := $(TARGET)/debug/orca
 
 BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
+ROOTLESS_PACKAGES := passt uidmap
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
-	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget
+	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES)
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
@@ -52,7 +53,9 @@ quick: web ## Build an unoptimized binary, for the demo and the tests
 	@tools/scripts/need $(BUILD_PACKAGES)
 	$(CLIPPY) cargo build --locked -p orca
 
+demo: export NEED_WITH_SUDO := yes
 demo: quick ## Start the daemon and an example application
+	@[ "$$(id -u)" = 0 ] || tools/scripts/need $(ROOTLESS_PACKAGES)
 	@tools/scripts/demo $(QUICK_ORCA)
 
 demo-down: ## Remove the example application
