@@ -1,5 +1,6 @@
 //! Device nodes and device cgroup rules.
 
+use model::cgroup::STANDARD_DEVICES;
 use model::{ContainerSpec, DeviceCgroupRule};
 use oci_spec::runtime::{
     LinuxDevice, LinuxDeviceBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType,
@@ -27,12 +28,6 @@ pub struct HostDevice {
     /// The cgroup permissions: any combination of `r`, `w` and `m`.
     pub access: String,
 }
-
-/// The character devices that every container may use: null, zero, full, random, urandom, tty, ptmx and all
-/// pseudo-terminals. The console (5:1) is excluded because it is the host's. With a terminal, a container's
-/// `/dev/console` is a pseudo-terminal.
-const CHARACTER_DEVICES: [(i64, Option<i64>); 8] =
-    [(1, Some(3)), (1, Some(5)), (1, Some(7)), (1, Some(8)), (1, Some(9)), (5, Some(0)), (5, Some(2)), (136, None)];
 
 fn kind(device: &HostDevice) -> LinuxDeviceType {
     if device.block { LinuxDeviceType::B } else { LinuxDeviceType::C }
@@ -69,7 +64,7 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
         rule(true, LinuxDeviceType::B, None, None, "m")?,
     ];
 
-    for (major, minor) in CHARACTER_DEVICES {
+    for (major, minor) in STANDARD_DEVICES {
         rules.push(rule(true, LinuxDeviceType::C, Some(major), minor, "rwm")?);
     }
 

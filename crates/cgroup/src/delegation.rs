@@ -1,6 +1,6 @@
 //! The cgroups that systemd or a container engine manages inside a container (ADR 55).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::chown;
 
@@ -28,31 +28,16 @@ const LIMIT_FILES: [&str; 11] = [
 const MAX_DESCENDANTS: &str = "4096";
 
 impl Cgroup {
-    /// Creates the container's cgroups in systemd's hierarchies on a cgroup v1 host, which libcontainer skips. Returns
-    /// the open files through which a process joins them.
-    ///
-    /// # Errors
-    /// Fails if a cgroup cannot be created in a writable hierarchy.
-    pub fn create_for_systemd(&self) -> Result<Vec<File>> {
-        let mut files = Vec::new();
-        for hierarchy in self.hierarchies.iter().filter(|hierarchy| !self.unified && hierarchy.is_for_systemd()) {
-            let dir = self.directory_in(hierarchy);
-            match fs::create_dir_all(&dir) {
-                Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => continue,
-                created => created.map_err(Error::io("create cgroup", &dir))?,
-            }
-            let path = self.join_file(hierarchy);
-            files.push(File::options().write(true).open(&path).map_err(Error::io("open", &path))?);
-        }
-        Ok(files)
-    }
-
     /// Hands the child cgroup that the runtime has created over to the container, whose IDs `users` maps. The child's
     /// limits are first copied to this cgroup, where the container cannot raise them. Only for cgroup v2.
     ///
     /// # Errors
     /// Fails if a limit cannot be copied. The container must not start in that case.
     pub fn delegate_child(&self, users: Option<&IdMap>) -> Result<()> {
+        if self.is_none() {
+            return Ok(());
+        }
+
         let parent = self.require("cgroup2", "delegate")?;
         let child = parent.join(DELEGATED_CHILD);
         let write = |file: &str, value: &str| {

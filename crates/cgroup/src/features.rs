@@ -6,7 +6,17 @@ use std::path::Path;
 
 use model::cgroup::ROOT;
 
+use crate::access::{self, Access};
 use crate::is_unified;
+
+/// Returns Docker's name for the way in which this process manages cgroups.
+pub fn driver() -> &'static str {
+    match (access::current(), crate::scope::daemon_unit()) {
+        (Access::None, _) => "none",
+        (_, Some(_)) => "systemd",
+        (_, None) => "cgroupfs",
+    }
+}
 
 /// Returns whether swap can be limited.
 pub fn has_swap_accounting() -> bool {
@@ -21,15 +31,28 @@ pub fn has_realtime_cpu() -> bool {
     Path::new("/sys/fs/cgroup/cpu/cpu.rt_runtime_us").exists()
 }
 
-/// Returns the mounted controllers on cgroup v1, or the root cgroup's controllers on v2.
-pub fn controllers() -> BTreeSet<String> {
-    if is_unified() {
-        let text = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+/// Returns the controllers that `access` includes: the mounted ones on cgroup v1, or those of its subtree on v2.
+pub fn controllers(access: &Access) -> BTreeSet<String> {
+    if *access == Access::None {
+        return BTreeSet::new();
+    }
+    if let Some(top) = access.top().directory("cgroup2") {
+        let text = fs::read_to_string(top.join("cgroup.controllers")).unwrap_or_default();
         return text.split_ascii_whitespace().map(str::to_owned).collect();
     }
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let hierarchies = mounts.lines().filter_map(|line| line.split_once(" - cgroup ")?.1.split(' ').nth(1));
     hierarchies.flat_map(|options| options.split(',')).map(str::to_owned).collect()
+}
+
+/// Returns the access and the controllers that a daemon would have if this process started it.
+pub fn of_new_daemon() -> (Access, BTreeSet<String>) {
+    let access = match crate::scope::manager_to_enter() {
+        Some(uid) => Access::Subtree(format!("/user.slice/user-{uid}.slice/user@{uid}.service").into()),
+        None => access::current().clone(),
+    };
+    let controllers = controllers(&access);
+    (access, controllers)
 }
 
 /// Returns the name of the block I/O weight file that the kernel provides.

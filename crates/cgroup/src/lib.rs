@@ -1,8 +1,11 @@
-//! A container's cgroup on v1, hybrid and v2 hosts (cgroups(7)): its limits, processes, freezer and removal. The agent
-//! and the shim share this crate, so a start and an update write the same values. Linux only.
-#![forbid(unsafe_code)]
+//! A container's cgroup on v1, hybrid and v2 hosts (cgroups(7)): its creation, limits, devices, processes, freezer and
+//! removal. The agent and the runtime share this crate, so a start and an update write the same values. Linux only.
 
+pub mod access;
+mod creation;
 mod delegation;
+mod devices;
+mod entry;
 mod error;
 pub mod features;
 mod limits;
@@ -14,14 +17,17 @@ pub mod slice;
 pub mod usage;
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use model::cgroup::{DELEGATED_CHILD, Hierarchy, ROOT};
 
+pub use crate::creation::View;
+pub use crate::entry::Entry;
 pub use crate::error::Error;
 use crate::error::Result;
 
@@ -36,15 +42,15 @@ pub fn is_unified() -> bool {
     *UNIFIED
 }
 
-/// Makes the controllers usable if the daemon runs in a container on cgroup v2. Does nothing on a real host.
+/// Makes the controllers usable if the daemon runs in a container or a delegated subtree on cgroup v2.
 ///
-/// The root of a container's cgroup namespace is an ordinary cgroup, which cannot have both processes and children with
-/// controllers. Its processes are therefore moved to a child, as the entrypoint of Docker's `dind` image does.
+/// The top of such a tree is an ordinary cgroup, which cannot have both processes and children with controllers. Its
+/// processes are therefore moved to a child, as the entrypoint of Docker's `dind` image does.
 ///
 /// # Errors
 /// Fails if the child cannot be created.
 pub fn vacate_namespace_root() -> io::Result<()> {
-    let root = Path::new(ROOT);
+    let Some(root) = access::current().top().directory("cgroup2") else { return Ok(()) };
     // The real root has no `cgroup.type`.
     if !root.join("cgroup.type").exists() {
         return Ok(());
@@ -75,15 +81,44 @@ pub struct Cgroup {
 
 impl Cgroup {
     /// Creates a handle for the cgroup at `path` below each hierarchy's root. The cgroup does not need to exist. The
-    /// first call reads the mount table.
+    /// first call reads the mount table. The empty path stands for [`Cgroup::none`].
     pub fn new(path: &Path) -> Self {
         static HIERARCHIES: LazyLock<Vec<Hierarchy>> = LazyLock::new(|| {
             let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
             model::cgroup::hierarchies(&String::from_utf8_lossy(&mountinfo))
         });
 
+        if path.as_os_str().is_empty() {
+            return Self::none();
+        }
+
         let relative_path = path.strip_prefix("/").unwrap_or(path).to_owned();
         Self { unified: is_unified(), hierarchies: HIERARCHIES.as_slice(), relative_path }
+    }
+
+    /// Creates a handle like [`Cgroup::new`], for a path from a container's configuration.
+    ///
+    /// # Errors
+    /// Returns [`Error::Path`] if `path` is the root or contains `..`, because killing the container would then kill
+    /// other processes.
+    pub fn for_container(path: &Path) -> Result<Self> {
+        let is_below_root = path.file_name().is_some() && path.components().all(|it| it != Component::ParentDir);
+        if is_below_root || path.as_os_str().is_empty() { Ok(Self::new(path)) } else { Err(Error::Path(path.into())) }
+    }
+
+    /// Returns the handle of a container without a cgroup. It has no processes, ignores limits and cannot be frozen.
+    pub fn none() -> Self {
+        Self { unified: is_unified(), hierarchies: &[], relative_path: PathBuf::new() }
+    }
+
+    /// Returns whether this is [`Cgroup::none`].
+    pub fn is_none(&self) -> bool {
+        self.hierarchies.is_empty() && self.relative_path.as_os_str().is_empty()
+    }
+
+    /// Returns the path from which [`Cgroup::new`] creates the same handle.
+    pub fn path(&self) -> PathBuf {
+        if self.is_none() { PathBuf::new() } else { Path::new("/").join(&self.relative_path) }
     }
 
     /// Returns whether all controllers are on cgroup v2.
@@ -101,8 +136,8 @@ impl Cgroup {
     ///
     /// # Errors
     /// Returns [`Error::NoController`] if the controller is not mounted.
-    pub fn require(&self, controller: &'static str, action: &'static str) -> Result<PathBuf> {
-        self.directory(controller).ok_or(Error::NoController { action, controller })
+    pub fn require(&self, controller: &str, action: &'static str) -> Result<PathBuf> {
+        self.directory(controller).ok_or_else(|| Error::NoController { action, controller: controller.into() })
     }
 
     fn directory_in(&self, hierarchy: &Hierarchy) -> PathBuf {
@@ -114,6 +149,9 @@ impl Cgroup {
     }
 
     fn child(&self, name: &str) -> Self {
+        if self.is_none() {
+            return Self::none();
+        }
         Self { relative_path: self.relative_path.join(name), ..*self }
     }
 
@@ -139,16 +177,6 @@ impl Cgroup {
         parents.find_map(|parent| self.child(parent).find(name))
     }
 
-    /// Returns the files to which a process with one thread writes `0` to join this cgroup.
-    pub fn join_files(&self) -> impl Iterator<Item = PathBuf> {
-        self.hierarchies.iter().map(|hierarchy| self.join_file(hierarchy)).filter(|file| file.exists())
-    }
-
-    fn join_file(&self, hierarchy: &Hierarchy) -> PathBuf {
-        // Moving a single thread avoids a global lock, but cgroup v2 moves only processes.
-        self.directory_in(hierarchy).join(if hierarchy.is_v2() { "cgroup.procs" } else { "tasks" })
-    }
-
     /// Returns the PIDs of all processes in the cgroup and its descendants, except the calling process.
     pub fn processes(&self) -> BTreeSet<i32> {
         let mut pids = BTreeSet::new();
@@ -165,6 +193,13 @@ impl Cgroup {
         let file = if self.unified { "memory.events" } else { "memory.oom_control" };
         let text = fs::read_to_string(self.directory("memory")?.join(file)).ok()?;
         text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok())
+    }
+
+    /// Returns whether the cgroup is frozen.
+    pub fn is_frozen(&self) -> bool {
+        let (file, frozen) = if self.unified { ("cgroup.events", "frozen 1") } else { ("freezer.state", "FROZEN") };
+        let text = self.directory("freezer").and_then(|dir| fs::read_to_string(dir.join(file)).ok());
+        text.is_some_and(|text| text.lines().any(|line| line == frozen))
     }
 
     /// Freezes or thaws the cgroup and waits for the change to take effect.
@@ -200,6 +235,16 @@ impl Cgroup {
     }
 }
 
+/// Returns the v2 cgroup in the text of `/proc/PID/cgroup`.
+fn unified_path(cgroups: &str) -> Option<&Path> {
+    cgroups.lines().find_map(|line| line.strip_prefix("0::")).map(Path::new)
+}
+
+/// Writes to an existing file. For a missing cgroup file, `fs::write` would report a lack of permission.
+fn write_file(path: &Path, value: &str) -> io::Result<()> {
+    fs::File::options().write(true).open(path)?.write_all(value.as_bytes())
+}
+
 fn collect_processes(dir: &Path, pids: &mut BTreeSet<i32>) {
     if let Ok(text) = fs::read_to_string(dir.join("cgroup.procs")) {
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
@@ -216,4 +261,19 @@ fn collect_processes(dir: &Path, pids: &mut BTreeSet<i32>) {
 fn children(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn container_never_gets_the_root_cgroup() {
+        for bad in ["/", "//", ".", "/.", "/a/..", "/../a"] {
+            assert!(Cgroup::for_container(Path::new(bad)).is_err(), "{bad}");
+        }
+
+        assert_eq!(Cgroup::for_container(Path::new("a/b")).unwrap().path(), Path::new("/a/b"));
+        assert!(Cgroup::for_container(Path::new("")).unwrap().processes().is_empty());
+    }
 }

@@ -3,6 +3,8 @@
 //! A limit of 0 is not set, and -1 is unlimited. See `cgroup-v1` and `cgroup-v2.rst` in the kernel's
 //! `Documentation/admin-guide`.
 
+use std::collections::BTreeMap;
+
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxResources};
 
 /// The kernel's default CPU quota period, in microseconds.
@@ -10,8 +12,8 @@ const PERIOD: u64 = 100_000;
 
 /// A cgroup file and the value to write to it.
 pub struct Setting {
-    pub file: &'static str,
-    /// Empty for the value of the parent cgroup.
+    pub file: String,
+    /// For a cpuset, empty for the value of the parent cgroup.
     pub value: String,
 }
 
@@ -28,7 +30,7 @@ pub fn changes(before: Option<&LinuxResources>, wanted: &LinuxResources, kernel:
     let mut table = Table::new(wanted, kernel);
     for old in before.into_iter().flat_map(|before| Table::new(before, kernel).0) {
         if table.0.iter().all(|new| new.file != old.file) {
-            table.put(old.file, initial_value(old.file));
+            table.put(&old.file, initial_value(&old.file));
         }
     }
     table.0
@@ -50,11 +52,15 @@ impl Table {
         if let Some(cpu) = resources.cpu() {
             table.cpu(cpu, kernel);
         }
+        table.huge_pages(resources, kernel);
+        table.network(resources, kernel);
+        table.rdma(resources);
+        table.unified(resources);
         table
     }
 
-    fn put(&mut self, file: &'static str, value: Option<impl ToString>) {
-        self.0.extend(value.map(|value| Setting { file, value: value.to_string() }));
+    fn put(&mut self, file: &str, value: Option<impl ToString>) {
+        self.0.extend(value.map(|value| Setting { file: file.to_owned(), value: value.to_string() }));
     }
 
     fn memory(&mut self, memory: &LinuxMemory, kernel: Kernel) {
@@ -90,6 +96,7 @@ impl Table {
         };
 
         self.put(file, weight);
+        self.put("blkio.leaf_weight", non_zero(io.leaf_weight()).filter(|_| !kernel.unified));
         for device in io.weight_device().iter().flatten() {
             let line =
                 non_zero(device.weight()).map(|weight| format!("{}:{} {weight}", device.major(), device.minor()));
@@ -106,13 +113,16 @@ impl Table {
         ] {
             let (file, key) = if kernel.unified { ("io.max", v2_key) } else { (v1_file, "") };
             for device in devices.iter().flatten() {
-                self.put(file, Some(format!("{}:{} {key}{}", device.major(), device.minor(), device.rate())));
+                // A rate of 0 lifts the limit, but only cgroup v1 accepts it.
+                let rate = if kernel.unified && device.rate() == 0 { "max".into() } else { device.rate().to_string() };
+                self.put(file, Some(format!("{}:{} {key}{rate}", device.major(), device.minor())));
             }
         }
     }
 
     fn cpu(&mut self, cpu: &LinuxCpu, kernel: Kernel) {
-        let shares = non_zero(cpu.shares());
+        // The kernel rejects a weight for an idle cgroup.
+        let shares = non_zero(cpu.shares()).filter(|_| cpu.idle() != Some(1));
         let quota = non_zero(cpu.quota());
         let period = non_zero(cpu.period());
 
@@ -120,16 +130,55 @@ impl Table {
             let max = format!("{} {}", number_or_max(quota.unwrap_or(-1)), period.unwrap_or(PERIOD));
             self.put("cpu.weight", shares.map(cpu_weight));
             self.put("cpu.max", (quota.is_some() || period.is_some()).then_some(max));
+            self.put("cpu.max.burst", cpu.burst());
         } else {
             self.put("cpu.shares", shares);
             self.put("cpu.cfs_period_us", period);
             self.put("cpu.cfs_quota_us", quota);
+            self.put("cpu.cfs_burst_us", cpu.burst());
             self.put("cpu.rt_period_us", non_zero(cpu.realtime_period()));
             self.put("cpu.rt_runtime_us", non_zero(cpu.realtime_runtime()));
         }
 
+        self.put("cpu.idle", cpu.idle());
         self.put("cpuset.cpus", non_zero(cpu.cpus().as_deref()));
         self.put("cpuset.mems", non_zero(cpu.mems().as_deref()));
+    }
+
+    fn huge_pages(&mut self, resources: &LinuxResources, kernel: Kernel) {
+        for pages in resources.hugepage_limits().iter().flatten() {
+            let suffix = if kernel.unified { "max" } else { "limit_in_bytes" };
+            let limit = if kernel.unified { number_or_max(pages.limit()) } else { pages.limit().to_string() };
+            self.put(&format!("hugetlb.{}.{suffix}", pages.page_size()), Some(&limit));
+            // With a limit on reservations, mmap fails instead of a later page fault.
+            self.put(&format!("hugetlb.{}.rsvd.{suffix}", pages.page_size()), Some(&limit));
+        }
+    }
+
+    fn network(&mut self, resources: &LinuxResources, kernel: Kernel) {
+        let Some(network) = resources.network().as_ref().filter(|_| !kernel.unified) else { return };
+        self.put("net_cls.classid", non_zero(network.class_id()));
+        for interface in network.priorities().iter().flatten() {
+            self.put("net_prio.ifpriomap", Some(format!("{} {}", interface.name(), interface.priority())));
+        }
+    }
+
+    fn rdma(&mut self, resources: &LinuxResources) {
+        let devices: BTreeMap<_, _> = resources.rdma().iter().flatten().collect();
+        for (device, limits) in devices {
+            self.put("rdma.max", limits.hca_handles().map(|count| format!("{device} hca_handle={count}")));
+            self.put("rdma.max", limits.hca_objects().map(|count| format!("{device} hca_object={count}")));
+        }
+    }
+
+    /// Adds the files that the configuration names directly. The kernel accepts one line per write.
+    fn unified(&mut self, resources: &LinuxResources) {
+        let files: BTreeMap<_, _> = resources.unified().iter().flatten().collect();
+        for (file, text) in files {
+            for line in text.lines().filter(|line| !line.is_empty()) {
+                self.put(file, Some(line));
+            }
+        }
     }
 }
 
@@ -245,6 +294,20 @@ mod tests {
         let io = json!({"blockIO": {"throttleWriteIOPSDevice": [{"major": 8, "minor": 0, "rate": 40}]}});
         assert_eq!(start(&io, V1), "blkio.throttle.write_iops_device=8:0 40");
         assert_eq!(start(&io, V2), "io.max=8:0 wiops=40");
+    }
+
+    #[test]
+    fn other_oci_resources_map_to_their_files() {
+        let pages = json!({"hugepageLimits": [{"pageSize": "2MB", "limit": 0}]});
+        assert_eq!(start(&pages, V1), "hugetlb.2MB.limit_in_bytes=0 hugetlb.2MB.rsvd.limit_in_bytes=0");
+        assert_eq!(start(&pages, V2), "hugetlb.2MB.max=0 hugetlb.2MB.rsvd.max=0");
+
+        let network = json!({"network": {"classID": 7, "priorities": [{"name": "lo", "priority": 2}]}});
+        assert_eq!(start(&network, V1), "net_cls.classid=7 net_prio.ifpriomap=lo 2");
+        assert_eq!(start(&network, V2), "");
+
+        let other = json!({"rdma": {"mlx": {"hcaHandles": 3}}, "unified": {"io.max": "8:0 rbps=5\n8:1 rbps=6\n"}});
+        assert_eq!(start(&other, V2), "rdma.max=mlx hca_handle=3 io.max=8:0 rbps=5 io.max=8:1 rbps=6");
     }
 
     #[test]

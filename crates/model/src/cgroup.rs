@@ -9,6 +9,28 @@ pub const ROOT: &str = "/sys/fs/cgroup";
 /// enforced by the parent, which it cannot reach.
 pub const DELEGATED_CHILD: &str = "container";
 
+/// The cgroup v1 controllers under which every container gets a cgroup.
+pub const V1_CONTROLLERS: [&str; 12] = [
+    "blkio",
+    "cpu",
+    "cpuacct",
+    "cpuset",
+    "devices",
+    "freezer",
+    "hugetlb",
+    "memory",
+    "net_cls",
+    "net_prio",
+    "perf_event",
+    "pids",
+];
+
+/// The character devices that every container may use: null, zero, full, random, urandom, tty, ptmx and all
+/// pseudo-terminals. The console (5:1) is excluded because it is the host's. With a terminal, a container's
+/// `/dev/console` is a pseudo-terminal.
+pub const STANDARD_DEVICES: [(i64, Option<i64>); 8] =
+    [(1, Some(3)), (1, Some(5)), (1, Some(7)), (1, Some(8)), (1, Some(9)), (5, Some(0)), (5, Some(2)), (136, None)];
+
 /// A mounted cgroup hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hierarchy {

@@ -66,8 +66,9 @@ pub struct ShimSpec {
     /// The layers to mount at `root.path` of the OCI configuration. `None` if the rootfs is already mounted.
     pub snapshot: Option<Snapshot>,
     pub log: LogConfig,
-    /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`. It must not be empty.
+    /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`.
     /// `linux.cgroupsPath` must be this cgroup or its [delegated child](crate::cgroup::DELEGATED_CHILD).
+    /// If this is empty, the container has no cgroup, and `linux.cgroupsPath` is absent.
     pub cgroup: PathBuf,
     /// Whether the container's init process gets a pseudo-terminal. Must equal `process.terminal`.
     #[serde(default)]

@@ -46,7 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("image", &["model", "image-io", "oci", "sys"]),
     ("image-io", &["oci", "sys"]),
     ("oci", &[]),
-    ("cgroup", &["model"]),
+    ("cgroup", &["model", "sys"]),
     ("shim", &["model", "cgroup", "sys"]),
     ("sys", &[]),
     ("template", &[]),
