@@ -405,7 +405,7 @@ impl Agent {
         // The staging directory only has mounts inside the shims' mount namespaces.
         let _ = std::fs::remove_dir(executor::staging_dir(&self.identity.key));
         let name = format!("orca-{}", self.identity.key);
-        if let Err(error) = cgroup::Cgroup::new(name.as_ref()).remove() {
+        if let Err(error) = cgroup::Cgroup::new(&cgroup::access::current().resolve(name.as_ref())).remove() {
             tracing::debug!(%error, "the node's cgroup is still in use");
         }
         if cgroup::scope::daemon_unit().is_some() {

@@ -4,11 +4,13 @@
 use model::confinement::{CONFINED_LABEL, PIDS_MAX};
 use model::{BlockIo, ContainerSpec, IpcMode, Setting};
 
-use super::{HostInfo, UNCONFINED};
+use super::{CgroupAccess, HostInfo, UNCONFINED};
 
 /// The lowest `oom_score_adj` of a confined container. The kernel then counts half of the host's memory against each of
 /// its processes, so even small ones are killed before the daemon.
 const CONFINED_OOM_SCORE: i32 = 500;
+
+const NOT_DELEGATED: &str = "the cgroup controller is not delegated to this user";
 
 /// A setting that has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +42,7 @@ impl EffectiveSpec {
         spec.runtime.take_if(|name| host.is_built_in_runtime(name));
         log.memory(&mut spec, host);
         log.other_limits(&mut spec, host);
+        log.undelegated(&mut spec, host);
         log.security(&mut spec, host);
         log.namespaces(&mut spec);
         if spec.labels.contains_key(CONFINED_LABEL) {
@@ -124,6 +127,27 @@ impl DiscardLog {
         }
     }
 
+    /// Discards the remaining settings that need delegation, and merges all such warnings, which have one remedy.
+    fn undelegated(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        let Some(remedy) = host.cgroup_access.remedy(host.unified_cgroups) else { return };
+        if !host.controllers.contains("cpu") {
+            let limits = &mut spec.resources.limits;
+            self.discard(Setting::Cpus, &mut limits.nano_cpus, NOT_DELEGATED);
+            let mut realtime = (limits.cpu_rt_period.take(), limits.cpu_rt_runtime.take());
+            self.discard(Setting::CpuRt, &mut realtime, NOT_DELEGATED);
+        }
+        if host.cgroup_access == CgroupAccess::None {
+            self.discard(Setting::CgroupParent, &mut spec.cgroup_parent, NOT_DELEGATED);
+            self.discard(Setting::WritableCgroups, &mut spec.security.writable_cgroups, NOT_DELEGATED);
+        }
+
+        let keys: Vec<Setting> = self.0.extract_if(.., |it| it.reason == NOT_DELEGATED).map(|it| it.key).collect();
+        let Some((first, others)) = keys.split_first() else { return };
+        let others: Vec<String> = others.iter().map(ToString::to_string).collect();
+        let also = if others.is_empty() { String::new() } else { format!(" (also ignored: {})", others.join(", ")) };
+        self.add(*first, "", format!("{NOT_DELEGATED}{also}; {remedy}"));
+    }
+
     fn security(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
         if let Some(profile) = spec.security.apparmor.take_if(|profile| !host.apparmor && *profile != UNCONFINED) {
             self.add(Setting::ApparmorProfile, profile, "AppArmor is not active on this node");
@@ -150,7 +174,10 @@ impl DiscardLog {
     }
 }
 
-/// Returns the reason why the limits of a cgroup controller have no effect, if the kernel lacks it.
+/// Returns the reason why the limits of a cgroup controller have no effect, if it is unavailable.
 fn missing_controller(name: &str, host: &HostInfo) -> Option<String> {
-    (!host.controllers.contains(name)).then(|| format!("this kernel has no {name} cgroup controller"))
+    (!host.controllers.contains(name)).then(|| match host.cgroup_access {
+        CgroupAccess::All => format!("this kernel has no {name} cgroup controller"),
+        _ => NOT_DELEGATED.to_owned(),
+    })
 }

@@ -49,6 +49,7 @@ use oci_spec::runtime::{
 use crate::{Error, Result};
 
 pub use block_io::{DeviceNumbers, devices as limited_devices};
+pub use cgroup::access::Access as CgroupAccess;
 pub use commit_config::{commit_run_config, override_run_config};
 pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
@@ -71,6 +72,8 @@ pub const UNCONFINED: &str = "unconfined";
 pub struct HostInfo {
     /// Whether only cgroup v2 is mounted.
     pub unified_cgroups: bool,
+    /// The cgroups that the daemon may manage.
+    pub cgroup_access: CgroupAccess,
     /// Whether the kernel supports swap limits.
     pub swap_accounting: bool,
     /// The CPU architecture: `x86_64` or `aarch64`.
@@ -395,7 +398,12 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
     if let Some(labels) = labels(spec, input.id, input.host) {
         builder = builder.mount_label(labels.mount);
     }
-    Ok(builder.build()?)
+
+    let mut linux = builder.build()?;
+    if input.host.cgroup_access == CgroupAccess::None {
+        linux.set_cgroups_path(None).set_resources(None);
+    }
+    Ok(linux)
 }
 
 /// Builds the seccomp filter. A privileged container has no filter unless the user supplies a profile.

@@ -6,7 +6,7 @@ use model::IpcMode;
 use model::cgroup::ROOT as CGROUP_DIR;
 use oci_spec::runtime::{Mount, MountBuilder};
 
-use super::{BundleInput, systemd};
+use super::{BundleInput, CgroupAccess, systemd};
 use crate::Result;
 
 const DEV_DIR: &str = "/dev";
@@ -63,7 +63,7 @@ pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
         }
     }
 
-    if !replaced(CGROUP_DIR) {
+    if !replaced(CGROUP_DIR) && input.host.cgroup_access != CgroupAccess::None {
         for (target, kind, source, options) in cgroup_mounts(input) {
             mounts.push(mount(&target, kind, source, options)?);
         }

@@ -10,6 +10,7 @@ use super::*;
 fn host(unified_cgroups: bool) -> HostInfo {
     HostInfo {
         unified_cgroups,
+        cgroup_access: CgroupAccess::All,
         swap_accounting: true,
         architecture: "x86_64".into(),
         kernel: (6, 1),
@@ -319,6 +320,27 @@ fn confined_container_has_a_process_limit_and_is_killed_first() {
         assert_eq!(confined.resources.limits.pids, Some(expected));
         assert_eq!(confined.oom_score_adj, Some(500));
     }
+}
+
+#[test]
+fn limits_without_delegation_give_one_warning_and_no_cgroup() {
+    let host = HostInfo { cgroup_access: CgroupAccess::None, controllers: BTreeSet::new(), ..host(true) };
+    let mut spec = ContainerSpec::default();
+    assert_eq!(EffectiveSpec::new(&spec, &host).discarded, []);
+
+    spec.resources.limits.memory = Some(64 << 20);
+    spec.resources.limits.nano_cpus = Some(500_000_000);
+    spec.resources.limits.pids = Some(10);
+    check(&spec, &model::NetworkMode::None, &host).unwrap();
+
+    let effective = EffectiveSpec::new(&spec, &host);
+    assert_eq!(effective.spec, ContainerSpec::default());
+    assert_eq!(effective.discarded.len(), 1);
+    assert!(effective.discarded[0].reason.contains("enable-linger"));
+
+    let config = config(&effective.spec, &root(), &host);
+    assert!(config["linux"]["cgroupsPath"].is_null());
+    assert!(!config["mounts"].to_string().contains("cgroup"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{CgroupnsMode, ContainerSpec, IpcMode, NetworkMode, PidMode, SeccompProfile, Setting};
 
-use super::{EffectiveSpec, HostInfo, block_io, capabilities, logging, resources, seccomp, userns};
+use super::{CgroupAccess, EffectiveSpec, HostInfo, block_io, capabilities, logging, resources, seccomp, userns};
 use crate::{Error, Result};
 
 pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into<String>) -> Error {
@@ -44,6 +44,12 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
 
 /// Checks that a container with systemd can get its cgroups.
 pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
+    if super::systemd::has_delegated_cgroup(spec) && host.cgroup_access == CgroupAccess::None {
+        let remedy = host.cgroup_access.remedy(host.unified_cgroups).unwrap_or_default();
+        let reason = format!("it needs a cgroup, and none is delegated to this user; {remedy}");
+        return Err(invalid_spec(Setting::InitProcess, "systemd", reason));
+    }
+
     if super::systemd::has_delegated_cgroup(spec) && !host.unified_cgroups && userns::id_map(spec, host).is_some() {
         let reason = "on cgroup v1, a container with remapped users gets no cgroups: run it with --userns host";
         return Err(invalid_spec(Setting::InitProcess, "systemd", reason));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use cgroup::access::Access;
 use cgroup::{Cgroup, slice};
 use model::shim::ContainerScope;
 use model::{ContainerId, ContainerSpec, NetworkMode, Setting};
@@ -36,14 +37,21 @@ pub(super) struct Cgroups {
     default_parent: Option<String>,
     /// The daemon's service, if containers get scopes.
     daemon_unit: Option<&'static str>,
+    /// The part of the tree in which all paths and slices lie.
+    access: Access,
     /// The cgroup of each container's latest run, which a daemon with other settings may have chosen. The bundle has it
     /// too, but containers must be killed even if their disk hangs.
     latest: Mutex<BTreeMap<ContainerId, PathBuf>>,
 }
 
 impl Cgroups {
-    pub fn new(node: String, default_parent: Option<String>, daemon_unit: Option<&'static str>) -> Self {
-        Self { node, default_parent, daemon_unit, latest: Mutex::default() }
+    pub fn new(
+        node: String,
+        default_parent: Option<String>,
+        daemon_unit: Option<&'static str>,
+        access: Access,
+    ) -> Self {
+        Self { node, default_parent, daemon_unit, access, latest: Mutex::default() }
     }
 
     /// Checks the name of the container's slice.
@@ -51,13 +59,13 @@ impl Cgroups {
         self.slice(spec).map_or(Ok(()), |name| slice_path(name).map(drop))
     }
 
-    /// Returns the cgroup for a new run.
+    /// Returns the cgroup for a new run. The path is empty if containers have no cgroups.
     pub fn path(&self, id: ContainerId, spec: &ContainerSpec, generation: u64) -> Result<PathBuf> {
         let parent = match self.slice(spec) {
             Some(name) => slice_path(name)?.join(self.scope_name(id, generation)),
             None => self.plain_path(self.parent(spec)),
         };
-        Ok(parent.join(id.to_string()))
+        Ok(self.access.resolve(&parent.join(id.to_string())))
     }
 
     /// Returns the scope for a new run. If the container's parent is a plain cgroup, the scope has only the shim.
@@ -75,7 +83,7 @@ impl Cgroups {
     /// Returns the cgroup of the container's latest run, or one that does not exist if it has never run.
     pub fn latest(&self, id: ContainerId) -> Cgroup {
         let path = self.latest.lock().get(&id).cloned();
-        Cgroup::new(&path.unwrap_or_else(|| self.plain_path(None).join(id.to_string())))
+        Cgroup::new(&path.unwrap_or_else(|| self.access.resolve(&self.plain_path(None).join(id.to_string()))))
     }
 
     pub fn set_latest(&self, id: ContainerId, path: PathBuf) {
@@ -89,8 +97,8 @@ impl Cgroups {
     /// Searches this node's cgroups and scopes for a container whose bundle is missing or out of date.
     pub fn find(&self, id: ContainerId) -> Option<Cgroup> {
         let name = id.to_string();
-        let below = |parent: Option<&str>| Cgroup::new(&self.plain_path(parent)).find(&name);
-        let in_scope = Cgroup::new(Path::new("/")).find_in_scopes(&self.scope_prefix(id), &name);
+        let below = |parent: Option<&str>| Cgroup::new(&self.access.resolve(&self.plain_path(parent))).find(&name);
+        let in_scope = self.access.top().find_in_scopes(&self.scope_prefix(id), &name);
         in_scope.or_else(|| below(None)).or_else(|| below(self.default_parent.as_deref()))
     }
 
@@ -138,10 +146,23 @@ mod tests {
             (systemd, None, Some("batch"), "/n/batch"),
             (systemd, None, Some("/a.slice"), "/a.slice"),
         ] {
-            let cgroups = Cgroups::new("n".into(), default.map(str::to_owned), unit);
+            let cgroups = Cgroups::new("n".into(), default.map(str::to_owned), unit, Access::All);
             let spec = ContainerSpec { cgroup_parent: parent.map(str::to_owned), ..ContainerSpec::default() };
             assert_eq!(cgroups.path(id, &spec, 7).unwrap(), Path::new(expected).join(id.to_string()));
         }
+    }
+
+    #[test]
+    fn rootless_containers_stay_in_the_delegated_subtree() {
+        let id: ContainerId = "a".repeat(64).parse().unwrap();
+        let path = |access: Access, parent: &str| {
+            let cgroups = Cgroups::new("n".into(), Some(parent.into()), Some("orca.service"), access);
+            cgroups.path(id, &ContainerSpec::default(), 7).unwrap()
+        };
+
+        assert!(path(Access::Subtree("/user".into()), "").starts_with("/user/orca.slice"));
+        assert!(path(Access::Subtree("/user".into()), "/batch").starts_with("/user/batch"));
+        assert!(Cgroup::new(&path(Access::None, "/batch")).is_none());
     }
 
     #[test]

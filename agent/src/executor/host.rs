@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::NodeDescription;
+use model::cgroup::V1_CONTROLLERS;
 
 use super::apparmor;
-use crate::bundle::{HostInfo, capabilities, parse_cpuset};
+use crate::bundle::{CgroupAccess, HostInfo, capabilities, parse_cpuset};
 
 /// The field of `/proc/self/status` with the capabilities that this process can grant (proc_pid_status(5)).
 const BOUNDING_SET: &str = "CapBnd:";
@@ -28,13 +29,14 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     HostInfo {
         thermal_paths: thermal_paths.filter(|path| Path::new(path).exists()).collect(),
         unified_cgroups: unified,
+        cgroup_access: cgroup::access::current().clone(),
         swap_accounting: cgroup::features::has_swap_accounting(),
         architecture: std::env::consts::ARCH.into(),
         kernel: kernel_version(&names.release().to_string_lossy()),
         capabilities: capabilities::from_bits(bits),
         oom_score_adj: score.trim().parse().unwrap_or(0),
         hostname: names.nodename().to_string_lossy().into_owned(),
-        controllers: cgroup::features::controllers(),
+        controllers: cgroup::features::controllers(cgroup::access::current()),
         cgroup_hierarchies: match unified {
             true => BTreeMap::new(),
             false => hierarchies(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()),
@@ -55,29 +57,13 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     }
 }
 
-/// The cgroup v1 controllers under which every container gets a cgroup.
-const CONTROLLERS: [&str; 12] = [
-    "blkio",
-    "cpu",
-    "cpuacct",
-    "cpuset",
-    "devices",
-    "freezer",
-    "hugetlb",
-    "memory",
-    "net_cls",
-    "net_prio",
-    "perf_event",
-    "pids",
-];
-
 /// Parses the cgroup v1 mount points from the contents of `/proc/self/mountinfo`. A combined hierarchy appears under
 /// each of its names, such as `cpu`, `cpuacct` and `cpu,cpuacct`.
 fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     for hierarchy in model::cgroup::hierarchies(mountinfo) {
         let own: Vec<&str> =
-            hierarchy.options.iter().map(String::as_str).filter(|option| CONTROLLERS.contains(option)).collect();
+            hierarchy.options.iter().map(String::as_str).filter(|option| V1_CONTROLLERS.contains(option)).collect();
         let of_systemd = hierarchy.is_for_systemd().then(|| if hierarchy.is_v2() { "unified" } else { "systemd" });
         let names =
             own.iter().chain(&of_systemd).map(ToString::to_string).chain((own.len() > 1).then(|| own.join(",")));
@@ -102,7 +88,7 @@ fn kernel_version(release: &str) -> (u32, u32) {
 pub fn memory_warning(host: &HostInfo) -> Option<&'static str> {
     let warning =
         "this kernel has no memory cgroup controller, so memory limits have no effect; see `orca system check`";
-    (!host.controllers.contains("memory")).then_some(warning)
+    (host.cgroup_access == CgroupAccess::All && !host.controllers.contains("memory")).then_some(warning)
 }
 
 /// Builds the node description that is reported to managers.

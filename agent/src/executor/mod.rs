@@ -118,7 +118,12 @@ impl Executor {
     /// Creates an executor.
     pub fn new(deps: ExecutorDeps) -> Arc<Self> {
         let ExecutorDeps { paths, host, images, unpacker, volumes, networks, programs, key, logging, .. } = deps;
-        let cgroups = cgroups::Cgroups::new(format!("orca-{key}"), deps.cgroup_parent, cgroup::scope::daemon_unit());
+        let cgroups = cgroups::Cgroups::new(
+            format!("orca-{key}"),
+            deps.cgroup_parent,
+            cgroup::scope::daemon_unit(),
+            host.cgroup_access.clone(),
+        );
         let stage = staging_dir(&key);
         let start_locks = KeyedLocks::default();
 

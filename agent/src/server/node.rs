@@ -56,7 +56,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),
         cdi_devices: devices.into_iter().collect(),
-        cgroup_driver: if cgroup::scope::daemon_unit().is_some() { "systemd" } else { "cgroupfs" }.into(),
+        cgroup_driver: cgroup::features::driver().into(),
         cgroup_version: if parts.node.host.unified_cgroups { "2" } else { "1" }.into(),
     })
 }

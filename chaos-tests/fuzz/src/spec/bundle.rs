@@ -44,6 +44,7 @@ pub fn generate(service: &ServiceSpec) -> bool {
 fn host(unified_cgroups: bool) -> HostInfo {
     HostInfo {
         unified_cgroups,
+        cgroup_access: bundle::CgroupAccess::All,
         swap_accounting: true,
         architecture: "x86_64".into(),
         kernel: (6, 1),

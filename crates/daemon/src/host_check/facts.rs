@@ -45,6 +45,8 @@ pub struct Facts {
     /// The number of conntrack entries, and their limit.
     pub conntrack: Option<(u64, u64)>,
     pub unified_cgroups: bool,
+    /// How to get missing controllers, if they have to be delegated.
+    pub delegation_remedy: Option<&'static str>,
     pub controllers: BTreeSet<String>,
     pub swap_accounting: bool,
     pub file_system: Fact<FileSystem>,
@@ -117,6 +119,7 @@ pub fn gather(settings: &Settings) -> Facts {
     // Before the first start, nothing on the host is Orca's, so any ID will do.
     let id = stored_id.clone().map(|id| id.unwrap_or_else(|| NodeId::from_random(0)));
 
+    let (cgroup_access, controllers) = agent::cgroups_of_new_daemon();
     Facts {
         kernel: host.kernel,
         kernel_config: kernel_config(&release),
@@ -124,7 +127,8 @@ pub fn gather(settings: &Settings) -> Facts {
         capabilities: host.capabilities,
         conntrack: nft::conntrack_usage(),
         unified_cgroups: host.unified_cgroups,
-        controllers: host.controllers,
+        delegation_remedy: cgroup_access.remedy(host.unified_cgroups),
+        controllers,
         swap_accounting: host.swap_accounting,
         file_system: file_system(&settings.data_dir).map_err(Unknown::from),
         damage: find_damage(settings, &stored_id),

@@ -196,6 +196,15 @@ fn rootless(facts: &Facts) -> Vec<Check> {
 
 fn cgroups(facts: &Facts) -> Vec<Check> {
     let topic = Topic("cgroups", "");
+    if let Some(remedy) = facts.delegation_remedy {
+        let mut missing = vec!["cpu", "cpuset", "io", "memory", "pids"];
+        missing.retain(|name| !facts.controllers.contains(*name));
+        if !missing.is_empty() {
+            let problem = format!("not delegated to this user, so their limits have no effect: {}", missing.join(", "));
+            return vec![topic.problem(Level::Warning, problem, remedy)];
+        }
+    }
+
     if !facts.unified_cgroups && facts.controllers.is_empty() {
         let remedy = "run `mount -t cgroup2 none /sys/fs/cgroup`, and have the init system do so at boot";
         return vec![topic.problem(Level::Error, "no cgroup hierarchy is mounted", remedy)];

@@ -28,6 +28,7 @@ fn healthy() -> Facts {
         capabilities: ["SYS_ADMIN", "NET_ADMIN"].into(),
         conntrack: Some((1, 1000)),
         unified_cgroups: true,
+        delegation_remedy: None,
         controllers: ["cpu", "cpuset", "memory", "pids", "io"].map(String::from).into(),
         swap_accounting: true,
         file_system: Ok(FileSystem {
