@@ -6,7 +6,7 @@
 //! | [`content`] | content-addressed blobs, verified on write and read |
 //! | [`layout`] | OCI layouts in directories and archives |
 //! | [`tree`] | archives and extracts file trees |
-//! | [`create`], [`remove`], [`entry_path`], [`xattr`] | the steps that all writers of file trees share |
+//! | [`create`], [`remove`], [`entry_path`], [`ids`], [`xattr`] | the steps that all writers of file trees share |
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -16,6 +16,7 @@ pub mod create;
 pub mod entry_path;
 pub mod error;
 pub mod hashing;
+pub mod ids;
 pub mod layout;
 pub mod remove;
 pub mod tree;

@@ -59,7 +59,8 @@ pub fn read_value(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Op
                 return Ok(Some(buffer));
             }
             Err(Errno::RANGE) => {}
-            Err(Errno::NOTSUP | Errno::NODATA) => return Ok(None),
+            // `EOVERFLOW` stands for capabilities that apply only in an unrelated user namespace.
+            Err(Errno::NOTSUP | Errno::NODATA | Errno::OVERFLOW) => return Ok(None),
             Err(error) => return Err(error),
         }
     }

@@ -44,6 +44,7 @@ pub mod store;
 pub mod symlink;
 mod xattr;
 
+pub use image_io::ids::check_owner;
 pub use image_io::xattr::is_on_fuse;
 pub use image_io::{archive, content, layout};
 use image_io::{create, error, hashing};

@@ -100,12 +100,12 @@ impl Layers {
     fn mount(&self, target: &Path, label: Option<&str>, volatile: bool) -> Result<()> {
         let target_fd = open_directory(target)?;
         let lower: Vec<String> = self.lower.iter().map(|fd| fd.as_raw_fd().to_string()).collect();
-        // Layers must be self-contained, because they are read without a mount and committed as images.
         let mut options = format!(
-            "lowerdir={},upperdir={},workdir={},redirect_dir=off,metacopy=off,index=off",
+            "lowerdir={},upperdir={},workdir={},{}",
             lower.join(":"),
             self.upper.as_raw_fd(),
-            self.work.as_raw_fd()
+            self.work.as_raw_fd(),
+            sys::overlay::mount_options()
         );
         if volatile {
             options.push_str(",volatile");

@@ -11,6 +11,7 @@ pub mod descriptors;
 pub mod extents;
 pub mod fs;
 pub mod git;
+pub mod overlay;
 pub mod path;
 pub mod redact;
 pub mod tls;

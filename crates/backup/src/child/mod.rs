@@ -129,8 +129,10 @@ fn confine(job: &AnyJob) -> io::Result<()> {
 
 fn drop_privileges() -> rustix::io::Result<()> {
     if process::geteuid().is_root() {
-        let user = Uid::from_raw(NOBODY);
-        let group = Gid::from_raw(NOBODY);
+        // A small user namespace lacks `nobody`.
+        let highest = |is_mapped: fn(u32) -> bool| (1..=NOBODY).rfind(|id| is_mapped(*id)).unwrap_or(NOBODY);
+        let user = Uid::from_raw(highest(sys::userns::maps_uid));
+        let group = Gid::from_raw(highest(sys::userns::maps_gid));
         thread::set_thread_groups(&[])?;
         thread::set_thread_res_gid(group, group, group)?;
         thread::set_thread_res_uid(user, user, user)?;

@@ -369,6 +369,7 @@ impl Builder {
                 rustix::fs::syncfs(&disk).map_err(Error::io("sync", &new))?;
             }
 
+            image::check_owner(uid, gid).map_err(Error::io("set the owner of", &new))?;
             std::os::unix::fs::chown(&new, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &new))?;
             let mode = rustix::fs::Mode::from_raw_mode(mode);
             rustix::fs::chmod(&new, mode).map_err(Error::io("set the mode of", &new))?;

@@ -48,6 +48,7 @@ impl Builder {
         // Bind through `/proc/self/fd` to avoid the length limit on Unix socket paths.
         let short = format!("/proc/self/fd/{}/agent", handle.as_raw_fd());
         let listener = UnixListener::bind(short).map_err(Error::io("listen on", &path))?;
+        image::check_owner(uid, gid).map_err(Error::io("set the owner of", &path))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
         chmod(&path, Mode::from_raw_mode(mode)).map_err(Error::io("set the mode of", &path))?;
 

@@ -14,6 +14,7 @@ use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited,
 use crate::create::{self, open_dir, set_owner_and_mode, stat_at, times};
 use crate::entry_path::{c_string, components};
 use crate::error::{Error, Result};
+use crate::ids::{check_acl, check_owner, is_foreign_capability};
 use crate::remove::remove_at;
 use crate::xattr::{is_on_fuse, is_overlay};
 
@@ -253,6 +254,9 @@ impl<'a> Extraction<'a> {
                 "device nodes cannot be copied: create the device with mknod instead",
             ));
         }
+        if matches!(entry.kind, Kind::CharDevice(..)) && !sys::userns::is_initial() {
+            return Err(Error::entry(&entry.path, "a user namespace cannot create devices: use --device instead"));
+        }
 
         let parts = components(&entry.path)?;
         // An entry for the destination directory itself is ignored.
@@ -372,10 +376,13 @@ impl<'a> Extraction<'a> {
         let failed = |error: Errno| write_error(entry, error);
         set_owner_and_mode(&fd, self.owner(entry)?, self.mode(entry)).map_err(failed)?;
 
-        for (name, value) in &entry.xattrs {
-            if !self.allows_xattr(name) {
+        for xattr in &entry.xattrs {
+            let (name, value) = xattr;
+            if !self.allows_xattr(name) || is_foreign_capability(xattr) {
                 continue;
             }
+
+            check_acl(xattr).map_err(|error| write_error(entry, error))?;
             match rustix::fs::fsetxattr(&fd, name.as_slice(), value, XattrFlags::empty()) {
                 Err(Errno::NOTSUP | Errno::PERM) => self.stats.dropped_attributes += 1,
                 Err(Errno::IO) if is_on_fuse(&fd) => self.stats.dropped_attributes += 1,
@@ -406,6 +413,7 @@ impl<'a> Extraction<'a> {
                 Error::entry(&entry.path, reason)
             })?,
         };
+        check_owner(uid, gid).map_err(|error| Error::entry(&entry.path, error))?;
         Ok(Some((Uid::from_raw(uid), Gid::from_raw(gid))))
     }
 

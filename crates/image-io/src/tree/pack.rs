@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use super::IdMap;
 use crate::archive::{Entry, Kind, TarWriter};
 use crate::error::{Error, Result};
+use crate::ids::make_capability_portable;
 use crate::xattr::{Attribute, belongs_to_file};
 
 /// Maximum directory depth. Each level holds a file descriptor while it is being read.
@@ -218,6 +219,10 @@ pub fn describe_with(
 
     let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
     // Skip the xattrs of a symlink, which are only relevant to the host.
-    let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { read_xattrs()? };
+    let mut xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { read_xattrs()? };
+    if let Some((root, _)) = ids.root() {
+        xattrs.iter_mut().for_each(|xattr| make_capability_portable(xattr, root));
+    }
+
     Ok(Some(Entry { path, kind, mode: (stat.st_mode & 0o7777) as _, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
 }

@@ -30,7 +30,7 @@ use std::os::fd::OwnedFd;
 
 use image_io::tree::pack;
 
-use crate::archive::Entry;
+use crate::archive::{Entry, Kind};
 use crate::error::Result;
 
 pub use changes::{Change, ChangeKind, changes};
@@ -53,11 +53,19 @@ pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write)
     pack::pack_tree(&node, name, ids, out)
 }
 
-/// Builds an archive entry named `path` for a descriptor opened with `O_PATH`. Returns `None` for a socket.
+/// Builds an archive entry named `path` for a file of an unpacked layer, opened with `O_PATH`. Returns `None` for a
+/// socket.
 pub fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
     let failed = |error| pack::read_error(path, error);
     let node = node::Node::new(fd).map_err(failed)?;
-    node.entry(path, &IdMap::default()).map_err(failed)
+    let Some(mut entry) = node.entry(path, &IdMap::default()).map_err(failed)? else { return Ok(None) };
+
+    if entry.kind == Kind::File(0)
+        && let Some(device) = crate::xattr::replaced_device(&node.fd).map_err(failed)?
+    {
+        entry.kind = device;
+    }
+    Ok(Some(entry))
 }
 
 /// Reopens a regular file for reading, given its `O_PATH` descriptor.

@@ -254,7 +254,7 @@ pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -
 
 /// Returns whether an xattr is copied. Those with which overlayfs merges the layers are not.
 fn is_copied(name: &[u8]) -> bool {
-    !name.starts_with(b"trusted.overlay.")
+    !name.starts_with(sys::overlay::xattr_prefix().as_bytes())
 }
 
 fn owner(stat: &Stat) -> (Uid, Gid) {

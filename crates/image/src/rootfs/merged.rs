@@ -14,7 +14,7 @@ use crate::create::open_dir;
 use crate::error::{Error, Result};
 use crate::lookup::stat_at;
 use crate::symlink::SYMLINK_LIMIT;
-use crate::xattr::OPAQUE_XATTR;
+use crate::xattr::opaque_xattr;
 
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
 /// empty.
@@ -169,7 +169,7 @@ pub(super) fn push_components(todo: &mut Vec<Vec<u8>>, path: &[u8]) {
 
 fn is_opaque(fd: &OwnedFd) -> Result<bool, Errno> {
     let mut value = [0_u8; 8];
-    match rustix::fs::fgetxattr(fd, OPAQUE_XATTR, &mut value[..]) {
+    match rustix::fs::fgetxattr(fd, opaque_xattr(), &mut value[..]) {
         Ok(length) => Ok(value.get(..length) == Some(b"y")),
         Err(Errno::NODATA | Errno::NOTSUP | Errno::RANGE) => Ok(false),
         Err(error) => Err(error),

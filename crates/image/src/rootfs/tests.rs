@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use rustix::fs::{CWD, Mode, XattrFlags};
 
 use super::*;
-use crate::xattr::OPAQUE_XATTR;
+use crate::xattr::opaque_xattr;
 
 /// Creates the layer `top` over the layer `low`, with a whiteout, an opaque directory, a merged directory and links.
 fn fixture() -> (tempfile::TempDir, MergedRoot) {
@@ -29,7 +29,7 @@ fn fixture() -> (tempfile::TempDir, MergedRoot) {
     }
 
     rustix::fs::mknodat(CWD, top.join("gone"), FileType::CharacterDevice, Mode::empty(), 0).unwrap();
-    rustix::fs::setxattr(top.join("opaque"), OPAQUE_XATTR, b"y", XattrFlags::empty()).unwrap();
+    rustix::fs::setxattr(top.join("opaque"), opaque_xattr(), b"y", XattrFlags::empty()).unwrap();
     fs::write(dir.path().join("secret"), "host").unwrap();
     symlink("/etc/passwd", top.join("absolute")).unwrap();
     symlink("../../../../secret", top.join("escape")).unwrap();
@@ -92,7 +92,7 @@ fn trees_are_copied_with_owners_and_hard_links() {
     assert!(whole.join("opaque/new").exists());
     assert_eq!(fs::read_link(whole.join("escape")).unwrap().to_str(), Some("../../../../secret"));
     let mut value = [0; 4];
-    assert!(rustix::fs::getxattr(whole.join("opaque"), OPAQUE_XATTR, &mut value[..]).is_err());
+    assert!(rustix::fs::getxattr(whole.join("opaque"), opaque_xattr(), &mut value[..]).is_err());
 
     assert!(!root.copy_tree("/nothing", &whole).unwrap());
     assert!(root.copy_tree("/etc/passwd", &whole).is_err());

@@ -2,8 +2,8 @@
 //! directory.
 //!
 //! A layer is unpacked by a separate process ([`unpack_main`]) into `staging/`, synced with `syncfs`, and renamed into
-//! place. A directory in `snapshots/` therefore always holds a complete layer. Overlay mounts must not use
-//! `redirect_dir` or `metacopy`.
+//! place. A directory in `snapshots/` therefore always holds a complete layer. Overlay mounts must use
+//! [`sys::overlay::mount_options`].
 
 mod child;
 mod safe_path;

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use image_io::ids::{check_acl, check_owner, is_foreign_capability};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
@@ -19,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
 use crate::lookup::{proc_path, stat_at};
 use crate::rootfs::is_whiteout;
-use crate::xattr::{OPAQUE_XATTR, belongs_to_file, is_overlay};
+use crate::xattr::{belongs_to_file, is_overlay, opaque_xattr, replace_device};
 
 const COPY_BUFFER: usize = 256 << 10;
 const WHITEOUT: &[u8] = b".wh.";
@@ -65,7 +66,7 @@ fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Res
     let mut writer = LayerWriter::new(DirOpener::new(root, layer.parents), into);
     writer.inherit_root(layer.parents)?;
     while let Some(entry) = tar.next_entry()? {
-        writer.apply(&neutralize(entry), &mut tar)?;
+        writer.apply(&fit_user_namespace(neutralize(entry)), &mut tar)?;
     }
     writer.dirs.close_parent()?;
 
@@ -96,6 +97,25 @@ fn neutralize(mut entry: Entry) -> Entry {
         entry.mtime = (0, 0);
     }
     entry
+}
+
+/// Replaces what only the host's root can create. Anyone can create a whiteout.
+fn fit_user_namespace(mut entry: Entry) -> Entry {
+    if sys::userns::is_initial() {
+        return entry;
+    }
+
+    entry.xattrs.retain(|xattr| !is_foreign_capability(xattr));
+    if entry.kind != Kind::CharDevice(0, 0) {
+        replace_device(&mut entry);
+    }
+    entry
+}
+
+fn check_ids(entry: &Entry) -> Result<()> {
+    check_owner(entry.uid, entry.gid)
+        .and_then(|()| entry.xattrs.iter().try_for_each(check_acl))
+        .map_err(|error| unpack_error(entry, error))
 }
 
 struct LayerWriter<'a> {
@@ -155,6 +175,7 @@ impl<'a> LayerWriter<'a> {
             return self.whiteout(entry, dirs, name);
         }
 
+        check_ids(entry)?;
         let name = c_string(name)?;
         let existing = self.remove_existing(entry, dirs, &name)?;
         if let Kind::HardLink(target) = &entry.kind {
@@ -177,6 +198,8 @@ impl<'a> LayerWriter<'a> {
         if entry.kind != Kind::Directory {
             return Ok(());
         }
+
+        check_ids(entry)?;
         self.dirs.close_parent()?;
         let root = self.dirs.root();
         apply_metadata(root, entry)
@@ -336,7 +359,7 @@ fn owner(entry: &Entry) -> (Uid, Gid) {
 }
 
 fn set_opaque(dir: &OwnedFd) -> Result<(), Errno> {
-    rustix::fs::fsetxattr(dir, OPAQUE_XATTR, b"y", XattrFlags::empty())
+    rustix::fs::fsetxattr(dir, opaque_xattr(), b"y", XattrFlags::empty())
 }
 
 fn unpack_error(entry: &Entry, error: impl Into<io::Error>) -> Error {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ffi::CStr;
 use std::path::Path;
 
+use image_io::ids::check_owner;
 use image_io::xattr::Attribute;
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, SeekFrom, Uid, XattrFlags};
 use rustix::io::Errno;
@@ -152,6 +153,8 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry, omissions: &mut Omissi
     let failed = |error: Errno| write_error(entry, error);
     node.stat = rustix::fs::fstat(&node.fd).map_err(failed)?;
     let Some(old) = describe(&node, &entry.path).map_err(failed)?.filter(|old| old != entry) else { return Ok(false) };
+
+    check_owner(entry.uid, entry.gid).map_err(|error| write_error(entry, error))?;
     let uid = Uid::from_raw(entry.uid);
     let gid = Gid::from_raw(entry.gid);
     let path = node.proc_path();
