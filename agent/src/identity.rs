@@ -70,6 +70,11 @@ impl Identity {
 pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
     let root = fs::metadata(tmpfs).map_err(Error::io("inspect", tmpfs))?;
     let created = root.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    // A ramfs has no creation time, and a new one may get the device number of the last.
+    if created.is_none() && !tmpfs.join(CURRENT_BOOT).exists() {
+        write_salt(&tmpfs.join(CURRENT_BOOT))?;
+    }
+
     let own = root.dev() ^ u64::try_from(created.unwrap_or_default().as_nanos()).unwrap_or_default();
     let salt = fs::read_to_string(tmpfs.join(CURRENT_BOOT)).unwrap_or_default().parse::<u64>().unwrap_or_default();
 
@@ -80,9 +85,12 @@ pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
 
 /// Makes the next start of the daemon count as a boot.
 pub(crate) fn end_boot(paths: &Paths) -> Result<()> {
-    let next = paths.secrets().join(NEXT_BOOT);
+    write_salt(&paths.secrets().join(NEXT_BOOT))
+}
+
+fn write_salt(path: &Path) -> Result<()> {
     let salt = (random::bits128()? >> 64).to_string();
-    write_atomic(&next, salt.as_bytes(), 0o600, Durability::Unsynced).map_err(Error::io("write", &next))
+    write_atomic(path, salt.as_bytes(), 0o600, Durability::Unsynced).map_err(Error::io("write", path))
 }
 
 /// Changes the boot ID and discards the lease, as a reboot does, if the last daemon has called [`end_boot`].

@@ -1,4 +1,4 @@
-//! Writes secrets and configs as files. Secrets are written only to a tmpfs in the run directory.
+//! Writes secrets and configs as files. Secrets are written only to a tmpfs or ramfs in the run directory.
 
 use std::fs;
 use std::io::Write;
@@ -10,21 +10,33 @@ use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, fchmod};
 use sys::fs::{AtomicFile, Durability};
 
+use super::relabel::has_selinux;
 use crate::{Error, Result};
+
+const RAMFS_MAGIC: i128 = 0x8584_58f6;
 
 /// Mounts the tmpfs for secrets, unless a previous daemon has already mounted it. Swapping is disabled if the kernel
 /// supports that (`noswap`, Linux 6.4).
+///
+/// A user namespace may not use `noswap`, so it gets a ramfs, which is never swapped. SELinux rules that out, because
+/// containers can read only files with their own label.
 pub fn mount_secrets(dir: &Path) -> Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("create", dir))?;
     let fs = rustix::fs::statfs(dir).map_err(Error::io("inspect", dir))?;
     let parent = dir.parent().and_then(|parent| rustix::fs::stat(parent).ok()).map(|stat| stat.st_dev);
     let own = rustix::fs::stat(dir).map_err(Error::io("inspect", dir))?.st_dev;
-    if i128::from(fs.f_type) == i128::from(libc::TMPFS_MAGIC) && parent != Some(own) {
+    if [i128::from(libc::TMPFS_MAGIC), RAMFS_MAGIC].contains(&i128::from(fs.f_type)) && parent != Some(own) {
         return Ok(());
     }
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    let with = |options: &str| mount(Some("orca-secrets"), dir, Some("tmpfs"), flags, Some(options));
-    with("mode=0700,noswap").or_else(|_| with("mode=0700")).map_err(Error::io("mount a tmpfs on", dir))
+    let with = |kind: &str, options: &str| mount(Some("orca-secrets"), dir, Some(kind), flags, Some(options));
+    let unswappable = if sys::userns::is_initial() || has_selinux() {
+        with("tmpfs", "mode=0700,noswap")
+    } else {
+        with("ramfs", "mode=0700")
+    };
+    unswappable.or_else(|_| with("tmpfs", "mode=0700")).map_err(Error::io("mount a tmpfs on", dir))
 }
 
 /// The payloads of a container's secrets and configs, in the order of its spec.
@@ -59,6 +71,7 @@ impl SecretPayloads {
 /// Sets the final owner and mode of a file that was written before its owner was known.
 pub fn fix_ownership(path: &Path, target: &FileTarget, owner: (u32, u32)) -> Result<PathBuf> {
     let apply = || -> std::io::Result<()> {
+        image::check_owner(owner.0, owner.1)?;
         std::os::unix::fs::chown(path, Some(owner.0), Some(owner.1))?;
         rustix::fs::chmod(path, Mode::from_raw_mode(target.mode & 0o7777))?;
         Ok(())
@@ -78,6 +91,7 @@ pub fn write_payload(
 ) -> Result<PathBuf> {
     let path = dir.join(name);
     let write = || -> std::io::Result<()> {
+        image::check_owner(owner.0, owner.1)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
 
         let mut file = AtomicFile::create(&path, 0o600, Durability::Unsynced)?;
