@@ -159,6 +159,12 @@ impl Agent {
             host.cdi = directories;
         }
 
+        if !sys::userns::is_initial() {
+            let dir = paths.data().to_path_buf();
+            let kernel = host.kernel;
+            blocking("trying overlayfs", move || crate::mounts::check_overlay(&dir, kernel)).await?;
+        }
+
         if let Some(users) = users {
             let dir = paths.data().to_path_buf();
             let kernel = host.kernel;

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use super::protocol::{HelperError, RootfsSource, StoppedMount};
+use crate::mounts::remount;
 
 /// The maximum number of bytes to read from a file in `/proc/<PID>`.
 const PROC_MAX: usize = 64 << 10;
@@ -94,9 +95,7 @@ pub fn open(source: &RootfsSource) -> Result<Rootfs, HelperError> {
             let root = Root::open(rootfs)?;
             mounts.iter().try_for_each(|mount| attach(rootfs, mount))?;
             if *read_only {
-                let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-                mount(None::<&str>, rootfs, None::<&str>, flags, None::<&str>)
-                    .map_err(|errno| failed("make read-only", rootfs, errno.into()))?;
+                remount(rootfs, MsFlags::MS_RDONLY).map_err(|error| failed("make read-only", rootfs, error))?;
             }
             Ok(Rootfs { root: Some(root), ids: IdMap::default(), root_ids: (0, 0), users: None, _lock: lock })
         }
@@ -217,10 +216,11 @@ fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) 
     let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
     let layers: Vec<String> = layers.iter().map(number).collect();
     let options = format!(
-        "lowerdir={},upperdir={},workdir={},redirect_dir=off,metacopy=off,index=off",
+        "lowerdir={},upperdir={},workdir={},{}",
         layers.join(":"),
         number(&upper),
-        number(&work)
+        number(&work),
+        sys::overlay::mount_options()
     );
 
     let enter = |path: &str| std::env::set_current_dir(path).map_err(|error| failed("enter", Path::new(path), error));
@@ -263,9 +263,8 @@ fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), HelperError> {
 
     if point.read_only {
         let path = format!("/proc/self/fd/{}", source.as_raw_fd());
-        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-        mount(None::<&str>, path.as_str(), None::<&str>, flags, None::<&str>)
-            .map_err(|errno| failed("make read-only", Path::new(&point.target), errno.into()))?;
+        remount(Path::new(&path), MsFlags::MS_RDONLY)
+            .map_err(|error| failed("make read-only", Path::new(&point.target), error))?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use model::VolumeSpec;
+use nix::errno::Errno;
 use nix::mount::MsFlags;
 
 use crate::{Error, Result};
@@ -135,6 +136,22 @@ impl FileSystem {
     pub fn server(&self) -> Option<&str> {
         let of_network = self.kind.starts_with("nfs") || self.kind == "cifs";
         self.data.split(',').filter(|_| of_network).find_map(|option| option.strip_prefix(ADDR_OPTION))
+    }
+
+    /// Returns what to do if the mount has failed with `errno` in a user namespace.
+    pub fn user_namespace_remedy(&self, errno: Errno) -> Option<&'static str> {
+        let is_bind = self.flags.contains(MsFlags::MS_BIND);
+        match errno {
+            Errno::EINVAL if is_bind => Some("if there are mounts below the device, a user namespace needs o=rbind"),
+            Errno::EINVAL if self.kind == "tmpfs" => {
+                Some("check o: a user namespace allows neither noswap nor a uid or gid beyond its range")
+            }
+            Errno::EPERM | Errno::ENODEV if !is_bind => Some(
+                "only the host's root can mount disks and network shares: mount it on the host, and create the volume \
+                 with o=bind and that directory as its device",
+            ),
+            _ => None,
+        }
     }
 
     /// Returns the mount options with the server replaced by `address`. The kernel accepts only IP addresses and does

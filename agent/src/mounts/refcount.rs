@@ -15,6 +15,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
+use super::remount::remount;
 use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result};
 
@@ -210,17 +211,17 @@ pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
         rustix::fs::open(path, flags, rustix::fs::Mode::empty()).map_err(Error::io("open", path))
     };
     let fds = layers.iter().map(open).collect::<Result<Vec<_>>>()?;
-    let failed = Error::io("mount the image at", point);
+    let failed = Error::io::<std::io::Error>("mount the image at", point);
 
     if let [only] = fds.as_slice() {
         bind_fd(only, point)?;
-        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-        return mount(None::<&str>, point, None::<&str>, flags, None::<&str>).map_err(failed);
+        return remount(point, MsFlags::MS_RDONLY).map_err(failed);
     }
 
     let names: Vec<String> = fds.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd())).collect();
-    let options = format!("lowerdir={}", names.join(":"));
-    mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str())).map_err(failed)
+    let options = format!("{},lowerdir={}", sys::overlay::mount_options(), names.join(":"));
+    mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str()))
+        .map_err(|errno| failed(errno.into()))
 }
 
 /// Bind-mounts the open file or directory `found` at `point`. Using the descriptor makes later changes to its path

@@ -14,6 +14,7 @@ use sys::fs::Durability;
 use super::driver::{Driver, FileSystem};
 use super::plugins::Plugins;
 use super::refcount::{RefCountedMounts, unmount_all};
+use super::remount::remount;
 use crate::keyed_lock::KeyedLocks;
 use crate::record::{ContainerRecord, VolumeOwner};
 use crate::{Error, Result, random};
@@ -469,15 +470,19 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
 
     let kind = Some(kind.as_str());
     let data = Some(data.as_str()).filter(|data| !data.is_empty());
-    let failed = |errno: nix::Error| Error::io("mount the volume's file system on", point)(errno);
-    mount(Some(device.as_str()), point, kind, *flags, data).map_err(failed)?;
+    let failed = |error: std::io::Error| Error::io("mount the volume's file system on", point)(error);
+    mount(Some(device.as_str()), point, kind, *flags, data).map_err(|errno| {
+        match system.user_namespace_remedy(errno).filter(|_| !sys::userns::is_initial()) {
+            Some(remedy) => failed(std::io::Error::other(format!("{}; {remedy}", errno.desc()))),
+            None => failed(errno.into()),
+        }
+    })?;
 
     // The options of a bind mount take effect only on a remount (mount(2)).
     if flags.contains(MsFlags::MS_BIND) {
-        let again = *flags | MsFlags::MS_REMOUNT;
-        mount(None::<&str>, point, None::<&str>, again - MsFlags::MS_REC, None::<&str>).map_err(|errno| {
+        remount(point, *flags - MsFlags::MS_REC).map_err(|error| {
             let _ = umount2(point, MntFlags::MNT_DETACH);
-            failed(errno)
+            failed(error)
         })?;
     }
     Ok(())
