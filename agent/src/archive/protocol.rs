@@ -21,15 +21,15 @@ pub enum RootfsSource {
     Running {
         /// The host PID of the init process.
         pid: u32,
-        /// The container ID. It must appear in the process's cgroup path, which guards against PID reuse.
-        container: String,
+        /// The shim's lock file. The process's parent must hold it, which guards against PID reuse.
+        lock: PathBuf,
     },
     /// A running container's root filesystem as its shim mounted it, without the container's other mounts.
     Own {
         /// The host PID of the init process.
         pid: u32,
-        /// The container ID. It must appear in the process's cgroup path, which guards against PID reuse.
-        container: String,
+        /// The shim's lock file. The process's parent must hold it, which guards against PID reuse.
+        lock: PathBuf,
         /// The path at which the shim mounted the root filesystem.
         rootfs: PathBuf,
     },

@@ -10,6 +10,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{FileType, FlockOperation, Mode, OFlags, ResolveFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::protocol::{HelperError, RootfsSource, StoppedMount};
 use crate::mounts::remount;
@@ -26,7 +27,7 @@ pub struct Rootfs {
     pub ids: IdMap,
     /// The host UID and GID of the container's root user.
     root_ids: (u32, u32),
-    /// The container's user namespace, if it differs from the host's.
+    /// The container's user namespace, if it differs from the daemon's.
     users: Option<OwnedFd>,
     /// The shim's lock, held until the helper exits.
     _lock: Option<OwnedFd>,
@@ -76,14 +77,13 @@ fn failed(action: &str, path: &Path, error: io::Error) -> HelperError {
 /// Opens the container filesystem that `source` describes.
 pub fn open(source: &RootfsSource) -> Result<Rootfs, HelperError> {
     match source {
-        RootfsSource::Running { pid, container } => {
-            let process = Process::find(*pid, container)?;
+        RootfsSource::Running { pid, lock } => {
+            let (process, _) = Process::find(*pid, lock)?;
             let root = process.open("root", OFlags::PATH | OFlags::DIRECTORY)?;
             rootfs_of_process(Some(Root::new(root)), &process)
         }
-        RootfsSource::Own { pid, container, rootfs } => {
-            let process = Process::find(*pid, container)?;
-            let shim = process.parent()?;
+        RootfsSource::Own { pid, lock, rootfs } => {
+            let (process, shim) = Process::find(*pid, lock)?;
             let inside = rootfs.strip_prefix("/").unwrap_or(rootfs);
             let root = shim.open(&format!("root/{}", inside.display()), OFlags::PATH | OFlags::DIRECTORY)?;
             rootfs_of_process(Some(Root::new(root)), &process)
@@ -106,13 +106,17 @@ pub fn open(source: &RootfsSource) -> Result<Rootfs, HelperError> {
 }
 
 fn rootfs_of_process(root: Option<Root>, process: &Process) -> Result<Rootfs, HelperError> {
+    // The ID maps of a process in the reader's own namespace refer to the parent namespace (user_namespaces(7)).
+    let Some(users) = process.other_user_namespace()? else {
+        return Ok(Rootfs { root, ids: IdMap::default(), root_ids: (0, 0), users: None, _lock: None });
+    };
+
     let uids = process.text("uid_map")?;
     let gids = process.text("gid_map")?;
     let bad = |error| failed("read the id map of", &process.path, error);
     let ids = IdMap::parse(&uids, &gids).map_err(bad)?;
     let root_ids = ids.root().ok_or_else(|| bad(io::ErrorKind::InvalidData.into()))?;
-    let users = (ids != IdMap::default()).then(|| process.open("ns/user", OFlags::RDONLY)).transpose()?;
-    Ok(Rootfs { root, ids, root_ids, users, _lock: None })
+    Ok(Rootfs { root, ids, root_ids, users: Some(users), _lock: None })
 }
 
 /// A handle to a process's `/proc` directory. Files opened through it belong to this exact process, and opening fails
@@ -130,12 +134,17 @@ impl Process {
         Ok(Self { dir: dir.map_err(|errno| failed("open", &path, errno.into()))?, path })
     }
 
-    /// Opens process `pid` and checks that its cgroup belongs to `container`.
-    fn find(pid: u32, container: &str) -> Result<Self, HelperError> {
+    /// Opens process `pid` and the shim that holds `lock`, and checks that the shim is its parent. The check comes
+    /// last, which proves that neither PID was reused.
+    fn find(pid: u32, lock: &Path) -> Result<(Self, Self), HelperError> {
         let process = Self::open_dir(pid)?;
-        if process.text("cgroup")?.contains(container) {
-            return Ok(process);
+        if let Some(holder) = lock_holder(lock)? {
+            let shim = Self::open_dir(holder)?;
+            if process.parent_pid()? == Some(holder) && lock_holder(lock)? == Some(holder) {
+                return Ok((process, shim));
+            }
         }
+
         Err(HelperError {
             missing_path: None,
             invalid: false,
@@ -143,18 +152,22 @@ impl Process {
         })
     }
 
-    /// Opens the parent process, which is the shim. The parent PID is read before and after opening, which proves that
-    /// the parent did not exit in between.
-    fn parent(&self) -> Result<Self, HelperError> {
-        let parent = |status: &str| -> Option<u32> {
-            status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+    fn parent_pid(&self) -> Result<Option<u32>, HelperError> {
+        Ok(self.text("status")?.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()))
+    }
+
+    /// Opens the process's user namespace, unless the helper is in it too.
+    fn other_user_namespace(&self) -> Result<Option<OwnedFd>, HelperError> {
+        let error = |errno: Errno| failed("compare user namespaces with", &self.path, errno.into());
+        let own = match rustix::fs::stat("/proc/self/ns/user") {
+            // The kernel has no user namespaces.
+            Err(Errno::NOENT) => return Ok(None),
+            own => own.map_err(error)?,
         };
-        let before = parent(&self.text("status")?);
-        let found = Self::open_dir(before.unwrap_or(0))?;
-        if before.is_some() && parent(&self.text("status")?) == before {
-            return Ok(found);
-        }
-        Err(failed("find the parent of", &self.path, io::ErrorKind::NotFound.into()))
+
+        let users = self.open("ns/user", OFlags::RDONLY)?;
+        let is_other = rustix::fs::fstat(&users).map_err(error)?.st_ino != own.st_ino;
+        Ok(is_other.then_some(users))
     }
 
     fn open(&self, name: &str, flags: OFlags) -> Result<OwnedFd, HelperError> {
@@ -169,6 +182,14 @@ impl Process {
         read.map_err(|error| failed("read", &self.path.join(name), error))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
+}
+
+/// Returns the PID of the process that holds the shim's lock.
+fn lock_holder(path: &Path) -> Result<Option<u32>, HelperError> {
+    let held = rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+        .and_then(|file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)))
+        .map_err(|errno| failed("inspect", path, errno.into()))?;
+    Ok(held.and_then(|lock| lock.pid).map(|pid| pid.as_raw_nonzero().get().unsigned_abs()))
 }
 
 /// Takes the shim's lock, which prevents the container from starting.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::ContainerId;
+use model::shim::LOCK_FILE;
 use tokio::sync::OwnedMutexGuard;
 
 use super::ContainerManager;
@@ -82,11 +83,11 @@ impl ContainerManager {
 
     async fn rootfs_source(&self, record: &ContainerRecord, scope: FileScope, holder: String) -> Result<RootfsSource> {
         let executor = &self.shared.executor;
-        let container = record.id.to_string();
+        let lock = self.bundle(record.id).join(LOCK_FILE);
         match (scope, self.pid(record.id)) {
-            (FileScope::Read | FileScope::Write, Some(pid)) => Ok(RootfsSource::Running { pid, container }),
+            (FileScope::Read | FileScope::Write, Some(pid)) => Ok(RootfsSource::Running { pid, lock }),
             (FileScope::RootfsOnly, Some(pid)) => {
-                Ok(RootfsSource::Own { pid, container, rootfs: executor.mounted_root(record.id) })
+                Ok(RootfsSource::Own { pid, lock, rootfs: executor.mounted_root(record.id) })
             }
             (scope, None) if scope != FileScope::Layers => {
                 let with_mounts = scope != FileScope::RootfsOnly;
