@@ -18,7 +18,7 @@ const MIN_KERNEL: (u32, u32) = (5, 11);
 /// Checks that containers' layers can be stored in `data_dir`, which the caller has locked.
 ///
 /// # Errors
-/// Fails with a remedy if the kernel refuses. A full or failing disk is no error, because the daemon must still start.
+/// Fails with a remedy if the kernel refuses. It ignores a full or failing disk, because the daemon must still start.
 pub fn check_overlay(data_dir: &Path, kernel: (u32, u32)) -> Result<()> {
     let dir = data_dir.join("overlay-probe");
     // A killed daemon may have left the directory, and overlayfs would refuse to use it again.

@@ -129,7 +129,7 @@ fn confine(job: &AnyJob) -> io::Result<()> {
 
 fn drop_privileges() -> rustix::io::Result<()> {
     if process::geteuid().is_root() {
-        // A small user namespace lacks `nobody`.
+        // A small user namespace does not have this ID.
         let highest = |is_mapped: fn(u32) -> bool| (1..=NOBODY).rfind(|id| is_mapped(*id)).unwrap_or(NOBODY);
         let user = Uid::from_raw(highest(sys::userns::maps_uid));
         let group = Gid::from_raw(highest(sys::userns::maps_gid));
