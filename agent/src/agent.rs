@@ -154,6 +154,7 @@ impl Agent {
         }
 
         host.default_ulimits = default_ulimits;
+        host.apparmor &= host.rootless.is_none();
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {
             host.cdi = directories;

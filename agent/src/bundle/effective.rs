@@ -45,6 +45,7 @@ impl EffectiveSpec {
         log.undelegated(&mut spec, host);
         log.security(&mut spec, host);
         log.namespaces(&mut spec);
+        log.privileges(&mut spec, host);
         if spec.labels.contains_key(CONFINED_LABEL) {
             confine(&mut spec, host);
         }
@@ -150,7 +151,11 @@ impl DiscardLog {
 
     fn security(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
         if let Some(profile) = spec.security.apparmor.take_if(|profile| !host.apparmor && *profile != UNCONFINED) {
-            self.add(Setting::ApparmorProfile, profile, "AppArmor is not active on this node");
+            let reason = match host.rootless {
+                Some(_) => "a rootless daemon cannot use AppArmor",
+                None => "AppArmor is not active on this node",
+            };
+            self.add(Setting::ApparmorProfile, profile, reason);
         }
         let reason = match (host.selinux, spec.privileged) {
             (false, _) => "SELinux is not active on this node",
@@ -159,6 +164,35 @@ impl DiscardLog {
         };
         for label in spec.security.labels.extract_if(.., |label| label != "disable") {
             self.add(Setting::Label, label, reason);
+        }
+    }
+
+    /// Discards what only the host's root may do.
+    fn privileges(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        let Some(daemon) = &host.unprivileged else { return };
+        if spec.oom_score_adj.take_if(|score| *score < host.oom_score_adj).is_some() {
+            self.add(Setting::OomScoreAdj, "", format!("only root can set it below {}", host.oom_score_adj));
+        }
+
+        // `resources::rlimits` lowers these, together with the node's defaults.
+        for (name, limit) in &spec.ulimits {
+            if let Some(max) = daemon.hard_limits.get(name.as_str()).filter(|max| limit.bounds().1 > **max) {
+                let reason = format!("only root can raise {name} above the daemon's hard limit, so it is {max}");
+                self.add(Setting::Ulimit, name, reason);
+            }
+        }
+
+        for device in spec.devices.iter().filter(|it| !(it.permissions.contains('r') && it.permissions.contains('w'))) {
+            let reason = format!("only root can restrict {}, so its permissions on the host apply", device.source);
+            self.add(Setting::DeviceCgroupRule, &device.source, reason);
+        }
+        self.discard(Setting::DeviceCgroupRule, &mut spec.device_cgroup_rules, "only root can create devices");
+
+        let ping = "net.ipv4.ping_group_range";
+        let last = spec.sysctls.get(ping).and_then(|range| range.split_whitespace().nth(1)?.parse::<u32>().ok());
+        if last.is_some_and(|gid| daemon.ids.gid(gid).is_none()) {
+            spec.sysctls.remove(ping);
+            self.add(Setting::Sysctl, ping, format!("{ping} exceeds the daemon's group IDs; ping works without it"));
         }
     }
 

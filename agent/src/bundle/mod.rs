@@ -54,7 +54,7 @@ pub use commit_config::{commit_run_config, override_run_config};
 pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment, has_implicit_term, working_dir};
-pub use mounts::MountPoint;
+pub use mounts::{MountPoint, RECURSIVE_READ_ONLY};
 pub use resources::parse_cpuset;
 pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
 
@@ -84,6 +84,8 @@ pub struct HostInfo {
     pub capabilities: BTreeSet<&'static str>,
     /// The daemon's own `oom_score_adj`.
     pub oom_score_adj: i32,
+    /// The restrictions of the daemon's user namespace, or `None` in the host's.
+    pub unprivileged: Option<Unprivileged>,
     pub hostname: String,
     /// The names of the available cgroup controllers.
     pub controllers: BTreeSet<String>,
@@ -128,6 +130,17 @@ impl HostInfo {
         name == BUILT_IN_RUNTIME
             || matches!(name, "runc" | "io.containerd.runc.v2") && !self.runtimes.read().contains_key(name)
     }
+}
+
+/// What a daemon can give to containers if it is root only in a user namespace, as in rootless mode or under LXC.
+#[derive(Debug, Clone, Default)]
+pub struct Unprivileged {
+    /// The IDs that exist in the namespace.
+    pub ids: IdMap,
+    /// The daemon's finite hard limits, which it cannot raise, by ulimit name.
+    pub hard_limits: BTreeMap<&'static str, u64>,
+    /// Whether the host has `/dev/mqueue`.
+    pub has_queues: bool,
 }
 
 /// The init processes of the other containers whose namespaces a container joins.
@@ -188,6 +201,13 @@ pub struct BundleInput<'a> {
     /// user namespace.
     pub users: Option<(&'a Path, &'a IdMap)>,
     pub host: &'a HostInfo,
+}
+
+impl BundleInput<'_> {
+    /// Returns whether devices are bind-mounted, because device nodes cannot be created in a user namespace.
+    fn binds_devices(&self) -> bool {
+        self.users.is_some() || self.host.unprivileged.is_some()
+    }
 }
 
 /// Returns the container's hostname: the spec's if set, the host's with host networking, and otherwise the short
@@ -285,6 +305,7 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
     let mut groups: Vec<u32> = input.user.additional_gids.iter().chain(input.groups).copied().collect();
     groups.sort_unstable();
     groups.dedup();
+    validate::ids_exist(input.user.uid, groups.iter().copied().chain([input.user.gid]), input.host)?;
 
     let user = UserBuilder::default().uid(input.user.uid).gid(input.user.gid).additional_gids(groups).build()?;
     let mut builder = ProcessBuilder::default()
@@ -357,8 +378,7 @@ fn process_capabilities(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Li
 
 fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
     let spec = input.spec;
-    // Device nodes cannot be created in a user namespace, so they are bind-mounted instead.
-    let devices = if input.users.is_some() { Vec::new() } else { devices::nodes(input.devices)? };
+    let devices = if input.binds_devices() { Vec::new() } else { devices::nodes(input.devices)? };
     let rules = devices::cgroup_rules(spec, input.devices)?;
     let visible = spec.privileged || spec.security.systempaths_unconfined;
     let (mut masked, read_only) = mounts::masked_and_readonly_paths(visible);

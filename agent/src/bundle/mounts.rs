@@ -2,14 +2,18 @@
 
 use std::path::PathBuf;
 
-use model::IpcMode;
 use model::cgroup::ROOT as CGROUP_DIR;
+use model::{IpcMode, PidMode};
 use oci_spec::runtime::{Mount, MountBuilder};
 
-use super::{BundleInput, CgroupAccess, systemd};
+use super::{BundleInput, CgroupAccess, HostDevice, has_private_cgroupns, systemd};
 use crate::Result;
 
 const DEV_DIR: &str = "/dev";
+/// The devices that the runtime provides in every container.
+const STANDARD_DEVICES: [&str; 6] = ["/dev/full", "/dev/null", "/dev/random", "/dev/tty", "/dev/urandom", "/dev/zero"];
+/// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).
+pub const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
 /// Docker's default size of `/dev/shm`, in bytes.
 const SHM_SIZE: u64 = 64 << 20;
 
@@ -69,9 +73,10 @@ pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
         }
     }
 
-    if input.users.is_some() {
+    if input.binds_devices() {
         let options = || ["bind", "nosuid", "noexec"].map(String::from).to_vec();
-        for device in input.devices {
+        let is_standard = |it: &HostDevice| it.source == it.target && STANDARD_DEVICES.contains(&it.target.as_str());
+        for device in input.devices.iter().filter(|device| !is_standard(device)) {
             mounts.push(mount(&device.target, "bind", device.source.clone().into(), options())?);
         }
     }
@@ -97,7 +102,31 @@ fn kernel_mounts(input: &BundleInput<'_>) -> Vec<KernelMount> {
         kernel_mount("/sys", "sysfs", "sysfs", &format!("nosuid,noexec,nodev,{access}")),
     ];
     mounts.extend(ipc_mounts(input));
-    mounts
+    if input.host.rootless.is_none() {
+        return mounts;
+    }
+    mounts.into_iter().flat_map(|mount| without_root(mount, input)).collect()
+}
+
+/// Replaces a file system that shows one of the host's namespaces, which only root may mount, with the host's mount.
+fn without_root(mount: KernelMount, input: &BundleInput<'_>) -> Vec<KernelMount> {
+    let (target, kind, ..) = mount;
+    let bind = |access: &str| kernel_mount(target, "bind", target, &format!("rbind,nosuid,noexec,nodev,{access}"));
+    let has_queues = input.host.unprivileged.as_ref().is_some_and(|daemon| daemon.has_queues);
+
+    match kind {
+        "proc" if input.spec.pid == PidMode::Host => vec![bind("rw")],
+        "mqueue" if input.spec.ipc == IpcMode::Host => Vec::from_iter(has_queues.then(|| bind("rw"))),
+        // The bind includes the host's cgroups, some of which the user can write to (CVE-2023-25809).
+        "sysfs" if input.netns.is_none() => {
+            vec![bind(read_only(input)), kernel_mount(CGROUP_DIR, "tmpfs", "tmpfs", "nosuid,noexec,nodev,size=4k")]
+        }
+        _ => vec![mount],
+    }
+}
+
+fn read_only(input: &BundleInput<'_>) -> &'static str {
+    if input.host.kernel >= RECURSIVE_READ_ONLY { "rro" } else { "ro" }
 }
 
 /// Returns the mounts that expose the container's cgroups.
@@ -117,6 +146,10 @@ fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf,
 
     let options = |text: String| text.split(',').map(String::from).collect();
     let safe = "nosuid,noexec,nodev";
+    if input.host.unified_cgroups && input.host.rootless.is_some() && !has_private_cgroupns(input.spec, input.host) {
+        let access = if input.spec.privileged { "rw" } else { read_only(input) };
+        return vec![(CGROUP_DIR.into(), "bind", CGROUP_DIR.into(), options(format!("rbind,{safe},{access}")))];
+    }
     if input.host.unified_cgroups {
         return vec![(
             CGROUP_DIR.into(),

@@ -207,7 +207,9 @@ pub fn rlimits(spec: &ContainerSpec, host: &HostInfo) -> Result<Vec<PosixRlimit>
     let limit = |(name, limit): (&String, &model::Ulimit)| {
         let kind = kind(name).ok_or_else(|| invalid_spec(Setting::Ulimit, name, "unknown ulimit name"))?;
         let (soft, hard) = limit.bounds();
-        Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
+        let max = host.unprivileged.as_ref().and_then(|daemon| daemon.hard_limits.get(name.as_str()).copied());
+        let max = max.unwrap_or(u64::MAX);
+        Ok(PosixRlimitBuilder::default().typ(kind).soft(soft.min(max)).hard(hard.min(max)).build()?)
     };
 
     let mut ulimits = host.default_ulimits.clone();

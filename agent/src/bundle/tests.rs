@@ -16,6 +16,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         kernel: (6, 1),
         capabilities: capabilities::from_bits(u64::MAX),
         oom_score_adj: 0,
+        unprivileged: None,
         hostname: "node".into(),
         controllers: ["blkio", "cpu", "cpuset", "devices", "io", "memory", "pids"].map(Into::into).into(),
         cgroup_hierarchies: match unified_cgroups {
@@ -94,6 +95,27 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &HostInfo) -> Value {
 
 fn root() -> ExecUser {
     ExecUser { uid: 0, gid: 0, additional_gids: vec![0, 10] }
+}
+
+#[test]
+fn limits_that_need_root_are_lowered_with_a_warning() {
+    let ranges = vec![model::shim::IdRange { container: 0, host: 1000, count: 100 }];
+    let ids = IdMap { uids: ranges.clone(), gids: ranges };
+    let daemon = Unprivileged { ids, hard_limits: [("memlock", 8192)].into(), has_queues: true };
+    let host = HostInfo { unprivileged: Some(daemon), ..host(true) };
+    let spec = ContainerSpec {
+        oom_score_adj: Some(-500),
+        ulimits: [("memlock".to_owned(), Ulimit { soft: 4096, hard: -1 })].into(),
+        ..ContainerSpec::default()
+    };
+
+    let keys = Vec::from_iter(EffectiveSpec::new(&spec, &host).discarded.into_iter().map(|it| it.key));
+    assert_eq!(keys, [model::Setting::OomScoreAdj, model::Setting::Ulimit]);
+
+    let config = config(&spec, &root(), &host);
+    assert_eq!(config["process"]["oomScoreAdj"], Value::Null);
+    assert_eq!(config["process"]["rlimits"][0]["soft"], 4096);
+    assert_eq!(config["process"]["rlimits"][0]["hard"], 8192);
 }
 
 fn golden(name: &str, config: &Value) {

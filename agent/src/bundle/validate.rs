@@ -42,6 +42,23 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     }
 }
 
+/// Checks that the daemon's user namespace has `uid` and all of `gids`.
+pub fn ids_exist(uid: u32, mut gids: impl Iterator<Item = u32>, host: &HostInfo) -> Result<()> {
+    let Some(daemon) = &host.unprivileged else { return Ok(()) };
+    let missing = |key: Setting, id: u32, file: &str| {
+        let reason = format!(
+            "the daemon's user namespace has no such ID; use a lower one, or give the daemon's user at least {id} IDs \
+             in {file}, then stop all containers and restart the daemon"
+        );
+        Err(invalid_spec(key, id, reason))
+    };
+
+    if daemon.ids.uid(uid).is_none() {
+        return missing(Setting::User, uid, "/etc/subuid");
+    }
+    gids.find(|gid| daemon.ids.gid(*gid).is_none()).map_or(Ok(()), |gid| missing(Setting::Group, gid, "/etc/subgid"))
+}
+
 /// Checks that a container with systemd can get its cgroups.
 pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     if super::systemd::has_delegated_cgroup(spec) && host.cgroup_access == CgroupAccess::None {

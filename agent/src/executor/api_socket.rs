@@ -35,6 +35,8 @@ impl Executor {
     pub(super) fn api_socket_config(&self, record: &ContainerRecord) -> Option<ApiSocket> {
         Some(match granted_access(&record.spec.mounts, &self.paths.host_socket())? {
             SocketAccess::Viewer => ApiSocket { gid: 0, mode: 0o666 },
+            // The host's groups do not exist in the daemon's user namespace.
+            SocketAccess::Admin if self.host.rootless.is_some() => ApiSocket { gid: 0, mode: 0o660 },
             // These are the permissions of the host's socket, so that `--group-add` works as it does with Docker.
             SocketAccess::Admin => {
                 let group = std::fs::read_to_string("/etc/group").unwrap_or_default();

@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use model::NodeDescription;
 use model::cgroup::V1_CONTROLLERS;
+use model::shim::{IdMap, IdRange};
+use rustix::process::{Resource, getrlimit};
 
 use super::apparmor;
-use crate::bundle::{CgroupAccess, HostInfo, capabilities, parse_cpuset};
+use crate::bundle::{CgroupAccess, HostInfo, Unprivileged, capabilities, parse_cpuset};
 
 /// The field of `/proc/self/status` with the capabilities that this process can grant (proc_pid_status(5)).
 const BOUNDING_SET: &str = "CapBnd:";
@@ -35,6 +37,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         kernel: kernel_version(&names.release().to_string_lossy()),
         capabilities: capabilities::from_bits(bits),
         oom_score_adj: score.trim().parse().unwrap_or(0),
+        unprivileged: (!sys::userns::is_initial()).then(unprivileged),
         hostname: names.nodename().to_string_lossy().into_owned(),
         controllers: cgroup::features::controllers(cgroup::access::current()),
         cgroup_hierarchies: match unified {
@@ -72,6 +75,35 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
         }
     }
     found
+}
+
+fn unprivileged() -> Unprivileged {
+    let resources = [
+        ("as", Resource::As),
+        ("core", Resource::Core),
+        ("cpu", Resource::Cpu),
+        ("data", Resource::Data),
+        ("fsize", Resource::Fsize),
+        ("locks", Resource::Locks),
+        ("memlock", Resource::Memlock),
+        ("msgqueue", Resource::Msgqueue),
+        ("nice", Resource::Nice),
+        ("nofile", Resource::Nofile),
+        ("nproc", Resource::Nproc),
+        ("rss", Resource::Rss),
+        ("rtprio", Resource::Rtprio),
+        ("rttime", Resource::Rttime),
+        ("sigpending", Resource::Sigpending),
+        ("stack", Resource::Stack),
+    ];
+    let limits = resources.into_iter().filter_map(|(name, resource)| Some((name, getrlimit(resource).maximum?)));
+
+    let range = |it: &sys::userns::Range| IdRange { container: it.inside, host: it.outside, count: it.count };
+    let ids = IdMap {
+        uids: sys::userns::uid_ranges().iter().map(range).collect(),
+        gids: sys::userns::gid_ranges().iter().map(range).collect(),
+    };
+    Unprivileged { ids, hard_limits: limits.collect(), has_queues: Path::new("/dev/mqueue").is_dir() }
 }
 
 fn online(path: &str) -> BTreeSet<u32> {

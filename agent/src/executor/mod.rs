@@ -434,7 +434,7 @@ fn check_bind_sources(paths: &Paths, spec: &ContainerSpec) -> Result<()> {
         {
             crate::mounts::late_disk::wait_for(|| crate::mounts::late_disk::check(&source, None))?;
             if !source.exists() {
-                return Err(Error::BindSource { path: path.into() });
+                return Err(crate::mounts::unreachable_source(Path::new(path)));
             }
         }
     }

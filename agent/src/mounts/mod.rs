@@ -46,6 +46,7 @@ pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use remount::remount;
 pub use secrets::{SecretPayloads, mount_secrets};
+pub use spec_mounts::unreachable_source;
 pub use user_database::{check_user, resolve_user, user_database};
 pub use volume_moves::is_moved_with_volume;
 pub use volume_sets::{BEFORE_RESTORE, SetMember};

@@ -1,6 +1,7 @@
 //! Prepares the mounts that a container spec declares.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
@@ -11,12 +12,9 @@ use super::late_disk;
 use super::prepare::{MountContext, bind, relabel_shared};
 use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
-use crate::bundle::MountPoint;
+use crate::bundle::{MountPoint, RECURSIVE_READ_ONLY};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, docker_files};
-
-/// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).
-const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
 
 /// Prepares `mount`, which is entry `index` of the container's spec.
 pub fn prepare_mount(
@@ -112,12 +110,29 @@ fn host_path(source: &Path, create: bool, file_marker: &Path) -> Result<PathBuf>
                 "it is missing, and was a file or socket at the last start; restore it, or create a directory there";
             return Err(Error::io("use", source)(std::io::Error::other(reason)));
         }
-        fs::create_dir_all(source).map_err(Error::io("create", source))?;
+        fs::create_dir_all(source).map_err(|error| source_error("create", source, error))?;
     }
     if !source.exists() {
-        return Err(Error::BindSource { path: source.into() });
+        return Err(unreachable_source(source));
     }
     Ok(source.into())
+}
+
+/// Returns the error for a bind source that is missing, or is in a directory that the daemon cannot enter.
+pub fn unreachable_source(source: &Path) -> Error {
+    match source.try_exists() {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => source_error("mount", source, error),
+        _ => Error::BindSource { path: source.into() },
+    }
+}
+
+fn source_error(action: &'static str, source: &Path, error: std::io::Error) -> Error {
+    if error.kind() != ErrorKind::PermissionDenied || sys::userns::is_initial() {
+        return Error::io(action, source)(error);
+    }
+
+    let reason = format!("the daemon runs without root and may not {action} it; use a path that you own, or a volume");
+    Error::Spec { key: Setting::BindSource, value: source.display().to_string(), reason }
 }
 
 fn read_only(path: &str, recursive: Recursive, kernel: (u32, u32)) -> Result<&'static str> {

@@ -50,6 +50,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         kernel: (6, 1),
         capabilities: bundle::capabilities::from_bits(u64::MAX),
         oom_score_adj: 0,
+        unprivileged: None,
         hostname: "node".into(),
         controllers: ["blkio", "cpu", "cpuset", "devices", "io", "memory", "pids"].map(Into::into).into(),
         cgroup_hierarchies: Default::default(),
