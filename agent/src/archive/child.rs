@@ -33,6 +33,9 @@ fn handle_request() -> Result<ArchiveResponse, HelperError> {
     input.by_ref().take(MAX_REQUEST_BYTES).read_until(b'\n', &mut line).map_err(protocol_error)?;
     let request: ArchiveRequest = serde_json::from_slice(&line).map_err(|error| protocol_error(error.into()))?;
     let mut rootfs = open(&request.site)?;
+    if let Some(map) = &request.stored_ids {
+        rootfs.use_stored_ids(map);
+    }
     if matches!(request.task, FileOperation::Extract { .. }) {
         rootfs.enter_userns()?;
     }

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct ArchiveRequest {
     /// The container's files and how to access them.
     pub site: RootfsSource,
+    /// The mapping from the container's IDs to the owners of its files on disk, if they differ.
+    pub stored_ids: Option<model::shim::IdMap>,
     /// The operation to perform.
     pub task: FileOperation,
 }

@@ -39,6 +39,15 @@ impl Rootfs {
         self.root.as_ref().ok_or_else(|| failed("open", Path::new("/"), io::ErrorKind::InvalidInput.into()))
     }
 
+    /// Translates owners with `map`. Such files are not on idmapped mounts, so the helper stays in its user namespace.
+    pub fn use_stored_ids(&mut self, map: &model::shim::IdMap) {
+        let range = |range: &model::shim::IdRange| (range.container, range.host, range.count);
+        self.ids = IdMap::new(map.uids.iter().map(range).collect(), map.gids.iter().map(range).collect());
+        self.users = None;
+        // Extracted files belong to the daemon's user, who could not change them in a bind mount otherwise.
+        self.root_ids = (0, 0);
+    }
+
     /// Enters the container's user namespace, if it has one, and becomes root in it.
     ///
     /// This is required to create files, because the container's layers are idmapped mounts. The helper is

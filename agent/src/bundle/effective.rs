@@ -2,7 +2,7 @@
 //! so that one Compose file works on hosts with different kernels.
 
 use model::confinement::{CONFINED_LABEL, PIDS_MAX};
-use model::{BlockIo, ContainerSpec, IpcMode, Setting};
+use model::{BlockIo, ContainerSpec, IpcMode, Setting, UsernsMode};
 
 use super::{CgroupAccess, HostInfo, UNCONFINED};
 
@@ -169,6 +169,10 @@ impl DiscardLog {
 
     /// Discards what only the host's root may do.
     fn privileges(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        if host.rootless.is_none() && matches!(spec.userns, UsernsMode::KeepId { .. }) {
+            self.discard(Setting::Userns, &mut spec.userns, "keep-id applies only to a rootless daemon");
+        }
+
         let Some(daemon) = &host.unprivileged else { return };
         if spec.oom_score_adj.take_if(|score| *score < host.oom_score_adj).is_some() {
             self.add(Setting::OomScoreAdj, "", format!("only root can set it below {}", host.oom_score_adj));

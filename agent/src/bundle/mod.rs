@@ -8,7 +8,7 @@
 //! - [`cdi`]: devices described by vendors' CDI files
 //! - `resources`, [`block_io`]: cgroup limits and rlimits
 //! - [`mounts`]: mounts and masked paths
-//! - [`userns`]: user namespace remapping
+//! - [`userns`], `keep_id`: user namespace remapping
 //! - [`selinux`]: SELinux labels
 //! - `effective`: settings that have no effect on this host
 //! - [`systemd`]: containers whose init process is systemd
@@ -21,6 +21,7 @@ mod commit_config;
 mod devices;
 mod effective;
 mod environment;
+mod keep_id;
 pub mod logging;
 mod mounts;
 mod resources;
@@ -54,6 +55,7 @@ pub use commit_config::{commit_run_config, override_run_config};
 pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment, has_implicit_term, working_dir};
+pub use keep_id::{KeepId, user};
 pub use mounts::{MountPoint, RECURSIVE_READ_ONLY};
 pub use resources::parse_cpuset;
 pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
@@ -305,7 +307,9 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
     let mut groups: Vec<u32> = input.user.additional_gids.iter().chain(input.groups).copied().collect();
     groups.sort_unstable();
     groups.dedup();
-    validate::ids_exist(input.user.uid, groups.iter().copied().chain([input.user.gid]), input.host)?;
+    if input.users.is_none() {
+        validate::ids_exist(input.user.uid, groups.iter().copied().chain([input.user.gid]), input.host)?;
+    }
 
     let user = UserBuilder::default().uid(input.user.uid).gid(input.user.gid).additional_gids(groups).build()?;
     let mut builder = ProcessBuilder::default()

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use model::shim::{IdMap, IdRange, StagedBind};
-use model::{ContainerSpec, IpcMode, MountSource, NamespaceMode, NetworkMode, PidMode, Propagation, Setting};
+use model::{ContainerSpec, IpcMode, MountSource, NetworkMode, PidMode, Propagation, Setting, UsernsMode};
 use oci_spec::runtime::{LinuxIdMapping, LinuxIdMappingBuilder, LinuxNamespaceType, Spec};
 
-use super::HostInfo;
 use super::validate::invalid_spec;
+use super::{HostInfo, KeepId};
 use crate::{Error, Result};
 
 /// The user whose subordinate IDs `--userns-remap default` uses, as in Docker.
@@ -146,14 +146,16 @@ pub fn reservation(text: &str) -> Option<String> {
 
 /// Returns the container's ID mappings, or `None` if it uses the host's user namespace.
 #[must_use]
-pub fn id_map<'a>(spec: &ContainerSpec, host: &'a HostInfo) -> Option<&'a IdMap> {
-    host.users.as_ref().filter(|_| spec.userns == NamespaceMode::Private)
+pub fn id_map(spec: &ContainerSpec, host: &HostInfo) -> Option<IdMap> {
+    let remapped = || host.users.clone().filter(|_| spec.userns != UsernsMode::Host);
+    KeepId::of(spec, host).map(|kept| kept.map).or_else(remapped)
 }
 
 /// Rejects options that are incompatible with user namespace remapping. Uses Docker's messages for the options that
 /// Docker also rejects.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
-    if id_map(spec, host).is_none() {
+    // With `keep-id`, the host's namespaces are no less accessible than for any other rootless container.
+    if id_map(spec, host).is_none() || KeepId::of(spec, host).is_some() {
         return Ok(());
     }
 

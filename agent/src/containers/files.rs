@@ -76,7 +76,8 @@ impl ContainerManager {
         let holder = format!("files-{}", crate::random::bits128()?);
         let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone() };
         let source = self.rootfs_source(&record, scope, holder).await?;
-        let request = ArchiveRequest { site: source, task };
+        let stored_ids = crate::bundle::KeepId::of(&record.spec, executor.host()).map(|kept| kept.map);
+        let request = ArchiveRequest { site: source, stored_ids, task };
         let (process, output) = HelperProcess::start(executor.file_helper_command(), &record.name, &request).await?;
         Ok(FileTask { process, output, start_lock, mount_guard })
     }

@@ -13,7 +13,7 @@ use model::{NetworkMode, Setting};
 
 use super::{Executor, cdi, devices, init_layer};
 use crate::bundle::logging::LogInput;
-use crate::bundle::{self, BundleInput, NamespaceOwner, NamespaceOwners};
+use crate::bundle::{self, BundleInput, KeepId, NamespaceOwner, NamespaceOwners};
 use crate::mounts::etc_files::{self, EtcFileInput};
 use crate::mounts::{self, MountContext};
 use crate::offload::blocking;
@@ -77,6 +77,10 @@ impl Executor {
         super::create_dirs(&self.paths, record.id)?;
         let is_build_step = record.labels.contains_key(BUILD_LABEL);
         let init = init_layer::prepare(&self.paths, record.id, &MergedRoot::new(layers.clone()), is_build_step)?;
+        if let Some(kept) = KeepId::of(&record.spec, &self.host) {
+            return self.keep_id_layers(record, image, &init, &kept);
+        }
+
         layers.insert(0, init);
         Ok(layers)
     }
@@ -109,6 +113,7 @@ impl Executor {
 
         let contents = self.contents.borrow().clone();
         let map = bundle::userns::id_map(spec, &self.host);
+        let map = map.as_ref();
         let images = mounts::Images { store: &self.images, unpacker: &self.unpacker };
         let sources = MountContext {
             paths: &self.paths,
@@ -124,8 +129,8 @@ impl Executor {
         };
 
         let mut mounts = mounts::prepare_all(record, &names, &sources)?;
-        let user = spec.user.as_deref().unwrap_or(&run.user);
-        let (user, mut groups) = mounts::resolve_user(root, &mounts, user, &spec.group_add)?;
+        let user = bundle::user(spec, run, &self.host);
+        let (user, mut groups) = mounts::resolve_user(root, &mounts, &user, &spec.group_add)?;
         let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
         groups.extend(&edits.groups);
 
@@ -151,7 +156,7 @@ impl Executor {
         let block_devices = devices::block_devices(&record.spec)?;
         let own_netns = || self.paths.netns(record.id, generation);
         let netns = (!host_network).then(|| netns_owner.map_or_else(own_netns, |netns_owner| netns_owner.netns));
-        let namespace = map.zip(netns.as_deref()).map(|(map, netns)| (self.paths.userns(netns), map));
+        let namespace = map.map(|map| (self.paths.userns(&netns.clone().unwrap_or_else(own_netns)), map));
         let mut config = bundle::runtime_spec(&BundleInput {
             id: record.id,
             spec,
@@ -180,7 +185,13 @@ impl Executor {
         let binds = bundle::userns::stage_host_paths(&mut config, &self.staging_dir, |source| {
             self.source_ownership(record, source)
         })?;
-        let users = Some(UsernsConfig { namespace, map: map.clone(), stage: self.staging_dir.clone(), binds });
+        let users = Some(UsernsConfig {
+            namespace,
+            map: map.clone(),
+            layers_have_host_ids: KeepId::of(spec, &self.host).is_some(),
+            stage: self.staging_dir.clone(),
+            binds,
+        });
         Ok(RuntimeConfig { config, users, group_add: groups })
     }
 

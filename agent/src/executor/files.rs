@@ -182,12 +182,12 @@ impl Executor {
     pub async fn configured_user(self: Arc<Self>, record: ContainerRecord) -> Result<Option<(u32, u32)>> {
         blocking("resolving a container's user", move || {
             let image = self.images.get(&record.image_id)?;
-            let name = record.spec.user.as_deref().unwrap_or(&image.config.config.user);
+            let name = crate::bundle::user(&record.spec, &image.config.config, &self.host);
             if name.is_empty() {
                 return Ok(None);
             }
             let layers = std::iter::once(self.paths.upper(record.id)).chain(self.container_layers(&record, &image)?);
-            let user = crate::mounts::user_database(&MergedRoot::new(layers.collect()))?.resolve(name)?;
+            let user = crate::mounts::user_database(&MergedRoot::new(layers.collect()))?.resolve(&name)?;
             Ok(Some((user.uid, user.gid)))
         })
         .await

@@ -33,18 +33,18 @@ pub fn prepare(paths: &Paths, id: ContainerId, image: &MergedRoot, is_build_step
     // Sharing the default layer avoids creating and removing a dozen files for each container.
     let name = if is_build_step { "build" } else { "container" };
     let path = if etc == DEFAULT_ATTRIBUTES { paths.shared_init_layers().join(name) } else { paths.init_layer(id) };
-    ensure(&path, etc, is_build_step).map(|()| path)
+    ensure(&path, |staging| populate(staging, etc, is_build_step)).map(|()| path)
 }
 
-fn ensure(path: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
+/// Creates the layer at `path` atomically, unless it exists. `create` gets a temporary path.
+pub fn ensure(path: &Path, create: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
 
     // Several threads may get here; the first rename wins.
     let staging = path.with_extension(format!("{:x}", crate::random::bits128()?));
-    let created = populate(&staging, etc, is_build_step)
-        .and_then(|()| sys::fs::rename(&staging, path).map_err(Error::io("create", path)));
+    let created = create(&staging).and_then(|()| sys::fs::rename(&staging, path).map_err(Error::io("create", path)));
     if created.is_err() {
         // Ignore cleanup failures, so that the original error is reported.
         let _ = fs::remove_dir_all(&staging);

@@ -1,7 +1,7 @@
 //! Executes container actions. The executor makes no decisions, and remembers only each container's cgroup.
 //!
 //! - [`host`](Host), `apparmor`: host detection
-//! - `bundle`, `devices`, `cdi`, `userns`: the files and resources passed to a shim
+//! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`: the files and resources passed to a shim
 //! - `cgroups`: the cgroup and systemd scope of each run
 //! - `shim`: starting, watching and cleaning up shims
 //! - `api_socket`: the API sockets that shims hold for their containers
@@ -20,6 +20,7 @@ mod files;
 pub mod host;
 mod init_layer;
 mod initialize;
+mod keep_id;
 mod log_server;
 mod recover;
 mod shim;
@@ -124,7 +125,8 @@ impl Executor {
             cgroup::scope::daemon_unit(),
             host.cgroup_access.clone(),
         );
-        let stage = staging_dir(&key);
+        // A container's root may enter the directories of a user who is mapped in its namespace.
+        let stage = if host.rootless.is_some() { paths.run().join("stage") } else { staging_dir(&key) };
         let start_locks = KeyedLocks::default();
 
         Arc::new(Self {

@@ -10,8 +10,8 @@ use model::{ContainerId, MountSource, Setting};
 use net::plan::NodeKey;
 
 use super::Executor;
-use crate::bundle::NamespaceOwners;
 use crate::bundle::userns::{IdFiles, Ownership, id_map, remap, reservation, staged_root};
+use crate::bundle::{KeepId, NamespaceOwners};
 use crate::network::OwningUserns;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
@@ -113,6 +113,11 @@ fn namespace_inode(path: &Path) -> Result<u64> {
     fs::metadata(path).map(|found| found.ino()).map_err(Error::io("inspect", path))
 }
 
+/// Returns the user namespace of the latest run in `bundle`.
+fn users_of(bundle: &Path) -> Option<model::shim::UsernsConfig> {
+    serde_json::from_slice::<ShimSpec>(&fs::read(bundle.join(SPEC_FILE)).ok()?).ok()?.users
+}
+
 impl Executor {
     /// Returns the user namespace that must own a container's network namespace, or `None` for the host's user
     /// namespace. A container that joins another container's namespaces must also join that container's user namespace.
@@ -122,6 +127,10 @@ impl Executor {
         peers: NamespaceOwners,
     ) -> Result<Option<OwningUserns>> {
         let Some(map) = id_map(&record.spec, &self.host) else { return Ok(None) };
+        if KeepId::of(&record.spec, &self.host).is_some() {
+            self.check_same_ids(record, peers, &map)?;
+        }
+
         let of_process = |pid: u32| PathBuf::from(format!("/proc/{pid}/ns/user"));
         let mut owners: Vec<PathBuf> =
             [peers.pid, peers.ipc].into_iter().flatten().map(|peer| of_process(peer.process)).collect();
@@ -130,7 +139,7 @@ impl Executor {
             owners.push(if users.exists() { users } else { of_process(std::process::id()) });
         }
 
-        let Some(first) = owners.first() else { return Ok(Some(OwningUserns::New(map.clone()))) };
+        let Some(first) = owners.first() else { return Ok(Some(OwningUserns::New(map))) };
         let number = namespace_inode(first)?;
         let invalid =
             |reason: &str| Error::Spec { key: Setting::Userns, value: "private".into(), reason: reason.into() };
@@ -148,11 +157,28 @@ impl Executor {
         Ok(Some(OwningUserns::Existing(first.clone())))
     }
 
+    /// Checks that the containers whose namespaces `record` joins also have the mapping `map`.
+    fn check_same_ids(&self, record: &ContainerRecord, peers: NamespaceOwners, map: &IdMap) -> Result<()> {
+        let network = self.networks.netns_owner(record.id).filter(|_| record.network.is_shared());
+        let others = [peers.pid, peers.ipc].into_iter().flatten().map(|peer| self.paths.bundle(peer.container));
+        let mut bundles = others.chain(network.map(|owner| owner.files));
+        if bundles.all(|bundle| users_of(&bundle).is_some_and(|users| users.map == *map)) {
+            return Ok(());
+        }
+
+        let reason = "the container whose namespace is shared has other IDs: give both the same mode".into();
+        Err(Error::Spec { key: Setting::Userns, value: record.spec.userns.to_string(), reason })
+    }
+
     /// Returns whether the files at the mount source `source` are owned by host IDs or container IDs.
     ///
     /// Files in volumes have container IDs, like files in layers, unless the volume points to a host path. Files in
     /// bind mounts have container IDs only if idmapped binds are enabled.
     pub(super) fn source_ownership(&self, record: &ContainerRecord, source: &Path) -> Ownership {
+        if KeepId::of(&record.spec, &self.host).is_some() {
+            return Ownership::Host;
+        }
+
         let is_bind = |mount: &model::Mount| match &mount.source {
             MountSource::Bind { path, .. } => Path::new(path) == source,
             _ => false,
@@ -175,9 +201,7 @@ impl Executor {
 
     /// Returns the path at which the shim of a running container has mounted its root filesystem.
     pub fn mounted_root(&self, id: ContainerId) -> PathBuf {
-        let spec = fs::read(self.paths.bundle(id).join(SPEC_FILE)).ok();
-        let spec: Option<ShimSpec> = spec.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let staged = spec.and_then(|spec| spec.users).map(|users| staged_root(&users.stage));
+        let staged = users_of(&self.paths.bundle(id)).map(|users| staged_root(&users.stage));
         staged.unwrap_or_else(|| self.paths.rootfs(id))
     }
 }

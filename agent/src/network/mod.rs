@@ -132,6 +132,15 @@ pub enum OwningUserns {
     Existing(PathBuf),
 }
 
+impl OwningUserns {
+    fn as_owner(&self) -> userns::Owner<'_> {
+        match self {
+            Self::New(map) => userns::Owner::New(map),
+            Self::Existing(path) => userns::Owner::Existing(path),
+        }
+    }
+}
+
 /// The network namespace and name resolution files of a container whose network another container joins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetnsOwner {
@@ -343,6 +352,14 @@ impl NetworkController {
         generation: u64,
         owner: Option<OwningUserns>,
     ) -> Result<()> {
+        let owner = match owner {
+            Some(owner) if record.network == NetworkMode::Host => {
+                let path = self.paths.userns(&self.paths.netns(record.id, generation));
+                let create = move || Ok(userns::create_without_network(&path, owner.as_owner())?);
+                return crate::offload::blocking("creating a user namespace", create).await;
+            }
+            owner => owner,
+        };
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
         }
@@ -354,8 +371,7 @@ impl NetworkController {
         let userns = self.paths.userns(&netns);
         let created = tokio::task::spawn_blocking(move || match &owner {
             None => netns::create(&netns),
-            Some(OwningUserns::New(map)) => userns::create(&netns, &userns, userns::Owner::New(map)),
-            Some(OwningUserns::Existing(other)) => userns::create(&netns, &userns, userns::Owner::Existing(other)),
+            Some(owner) => userns::create(&netns, &userns, owner.as_owner()),
         })
         .await;
 

@@ -234,7 +234,7 @@ fn unsupported_run_flags_fail_with_specific_errors() {
         (&["--io-maxbandwidth", "2"], "Windows"),
         (&["--runtime", "kata"], "--add-runtime"),
         (&["--pid", "container"], "container:NAME"),
-        (&["--userns", "keep-id"], "host"),
+        (&["--userns", "auto"], "host"),
         (&["--security-opt", "seccomp=/nonexistent.json"], "/nonexistent.json"),
         (&["--security-opt", "proc-opts=x"], "expected apparmor"),
         (&["--sysctl", "vm.swappiness=1"], "whole host"),

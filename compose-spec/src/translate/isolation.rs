@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use model::{NamespaceMode, SecurityOptions, UnknownMode};
+use model::{SecurityOptions, UnknownMode, UsernsMode};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -56,11 +56,11 @@ pub fn security(
     security
 }
 
-/// Translates `userns_mode`. dockerd treats every value but `host` as the default, including Podman's `keep-id`.
-pub fn userns_mode(fields: &Fields, diagnostics: &mut Diagnostics) -> NamespaceMode {
+/// Translates `userns_mode`. As in dockerd, an unknown mode selects the default.
+pub fn userns_mode(fields: &Fields, diagnostics: &mut Diagnostics) -> UsernsMode {
     fields.text("userns_mode").unwrap_or_default().parse().unwrap_or_else(|_| {
-        fields.no_effect("userns_mode", "the only mode is host", diagnostics);
-        NamespaceMode::default()
+        fields.no_effect("userns_mode", "the only modes are host and keep-id[:uid=UID,gid=GID]", diagnostics);
+        UsernsMode::default()
     })
 }
 

@@ -376,7 +376,7 @@ fn translates_isolation_and_resource_settings() {
     let text = "name: p\nservices:\n  donor: {image: x, ipc: shareable}\n  named: {image: x, container_name: own}\n  a:\n    image: x\n    pid: service:named\n    ipc: service:donor\n    uts: host\n    userns_mode: host\n    cgroup: private\n    cgroup_parent: /batch\n    runtime: crun\n    device_cgroup_rules: ['c 189:* rwm']\n    security_opt: [seccomp:p.json, apparmor=x, systempaths=unconfined]\n    oom_kill_disable: true\n    mem_swappiness: 10\n    cpu_period: 50000\n    cpu_quota: 25000\n    cpu_rt_runtime: 400\n    blkio_config:\n      weight: 300\n      weight_device: [{path: /dev/sda, weight: 400}]\n      device_read_bps: [{path: /dev/sda, rate: 12mb}]\n      device_write_iops: [{path: /dev/sda, rate: 30}]\n";
     let a = stack(text).services.into_iter().find(|service| service.name == "p-a").unwrap().container;
     assert_eq!((a.pid.to_string(), a.ipc.to_string()), ("container:own".into(), "container:p-donor-1".into()));
-    assert_eq!((a.uts, a.userns), (model::NamespaceMode::Host, model::NamespaceMode::Host));
+    assert_eq!((a.uts, a.userns), (model::NamespaceMode::Host, model::UsernsMode::Host));
     assert_eq!((a.cgroupns.to_string().as_str(), a.cgroup_parent.as_deref()), ("private", Some("/batch")));
     assert_eq!((a.runtime.as_deref(), a.device_cgroup_rules), (Some("crun"), vec!["c 189:* rwm".to_owned()]));
     assert_eq!(a.security.seccomp, model::SeccompProfile::Custom("{}".into()));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::changed_keys::changed_keys;
 use crate::{
     CgroupnsMode, ConfigId, Device, DeviceRequest, DnsConfig, Healthcheck, IpcMode, LogConfig, Mount, NameServer,
-    NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
+    NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode, UsernsMode,
 };
 
 /// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
@@ -94,7 +94,7 @@ pub struct ContainerSpec {
     /// The UTS (hostname) namespace mode.
     pub uts: NamespaceMode,
     /// The user namespace mode. `Private` applies the node's user remapping.
-    pub userns: NamespaceMode,
+    pub userns: UsernsMode,
     /// The cgroup namespace mode.
     pub cgroupns: CgroupnsMode,
     /// The parent cgroup. A path without a leading slash is relative to the node's cgroup.

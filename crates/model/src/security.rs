@@ -16,6 +16,19 @@ pub enum NamespaceMode {
     Host,
 }
 
+/// The user namespace mode (`docker run --userns`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UsernsMode {
+    /// A private namespace if the node remaps users.
+    #[default]
+    Private,
+    /// The daemon's namespace.
+    Host,
+    /// The user of a rootless daemon has these IDs in the container, by default the same as on the host.
+    KeepId { uid: Option<u32>, gid: Option<u32> },
+}
+
 /// The PID namespace mode (`docker run --pid`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -154,6 +167,35 @@ impl FromStr for NamespaceMode {
     }
 }
 
+impl FromStr for UsernsMode {
+    type Err = UnknownMode;
+
+    fn from_str(text: &str) -> Result<Self, UnknownMode> {
+        match text {
+            "" | "private" => Ok(Self::Private),
+            "host" => Ok(Self::Host),
+            "keep-id" => Ok(Self::KeepId { uid: None, gid: None }),
+            _ => keep_id(text).ok_or(UnknownMode { expected: "host, keep-id or keep-id:uid=UID,gid=GID" }),
+        }
+    }
+}
+
+/// Parses `keep-id:OPTIONS` (podman-run(1)).
+fn keep_id(text: &str) -> Option<UsernsMode> {
+    let mut uid = None;
+    let mut gid = None;
+    for option in text.strip_prefix("keep-id:")?.split(',') {
+        let (key, value) = option.split_once('=')?;
+        let id = value.parse::<u32>().ok().filter(|id| *id <= crate::user::MAX_ID)?;
+        match key {
+            "uid" => uid = Some(id),
+            "gid" => gid = Some(id),
+            _ => return None,
+        }
+    }
+    Some(UsernsMode::KeepId { uid, gid })
+}
+
 impl FromStr for PidMode {
     type Err = UnknownMode;
 
@@ -215,6 +257,20 @@ impl fmt::Display for NamespaceMode {
             Self::Private => "",
             Self::Host => "host",
         })
+    }
+}
+
+/// Formats the mode as `docker inspect` does.
+impl fmt::Display for UsernsMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Private => Ok(()),
+            Self::Host => f.write_str("host"),
+            Self::KeepId { uid: None, gid: None } => f.write_str("keep-id"),
+            Self::KeepId { uid: Some(uid), gid: None } => write!(f, "keep-id:uid={uid}"),
+            Self::KeepId { uid: None, gid: Some(gid) } => write!(f, "keep-id:gid={gid}"),
+            Self::KeepId { uid: Some(uid), gid: Some(gid) } => write!(f, "keep-id:uid={uid},gid={gid}"),
+        }
     }
 }
 
@@ -323,6 +379,13 @@ mod tests {
         for text in ["private", "none", "shareable", "host", "container:web"] {
             assert_eq!(text.parse::<IpcMode>().unwrap().to_string(), text);
         }
+        for text in ["", "host", "keep-id", "keep-id:uid=1", "keep-id:gid=2", "keep-id:uid=1,gid=2"] {
+            assert_eq!(text.parse::<UsernsMode>().unwrap().to_string(), text);
+        }
+        for text in ["auto", "keep-id:", "keep-id:size=1", "keep-id:uid=4294967295"] {
+            assert!(text.parse::<UsernsMode>().is_err(), "{text}");
+        }
+
         assert_eq!("private".parse(), Ok(CgroupnsMode::Private));
         assert!("container:".parse::<PidMode>().is_err());
         assert!("none".parse::<PidMode>().is_err());

@@ -82,6 +82,18 @@ impl UserDatabase {
         entry.map(|entry| entry.home).filter(|home| !home.is_empty()).unwrap_or("/")
     }
 
+    /// Returns the name of `uid`, if it has an entry.
+    #[must_use]
+    pub fn user_name(&self, uid: u32) -> Option<&str> {
+        self.users().find(|entry| entry.uid == Id::Valid(uid)).map(|entry| entry.name)
+    }
+
+    /// Returns the name of `gid`, if it has an entry.
+    #[must_use]
+    pub fn group_name(&self, gid: u32) -> Option<&str> {
+        self.groups().find(|entry| entry.gid == Id::Valid(gid)).map(|entry| entry.name)
+    }
+
     fn find_user(&self, spec: &str) -> Result<ExecUser, String> {
         let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
         let user = if user.is_empty() { "0" } else { user };

@@ -40,7 +40,7 @@ pub fn mount_snapshot(
         let _ = std::fs::remove_dir_all(snapshot.work.join("work/incompat/volatile"));
     }
 
-    let Some(users) = users else {
+    let Some(users) = users.filter(|users| !users.layers_have_host_ids) else {
         return Layers {
             lower: snapshot.lower.iter().map(|path| open_directory(path)).collect::<Result<_>>()?,
             upper: open_directory(&snapshot.upper)?,

@@ -51,6 +51,8 @@ pub struct UserNamespace<'a> {
     fd: File,
     map: &'a IdMap,
     staging_dir: &'a Path,
+    /// See [`UsernsConfig::layers_have_host_ids`].
+    pub layers_have_host_ids: bool,
 }
 
 impl<'a> UserNamespace<'a> {
@@ -60,7 +62,7 @@ impl<'a> UserNamespace<'a> {
     /// Fails if the namespace no longer exists.
     pub fn open(users: &'a UsernsConfig) -> Result<Self> {
         let fd = File::open(&users.namespace).map_err(ShimError::io("open", &users.namespace))?;
-        Ok(Self { fd, map: &users.map, staging_dir: &users.stage })
+        Ok(Self { fd, map: &users.map, staging_dir: &users.stage, layers_have_host_ids: users.layers_have_host_ids })
     }
 
     /// Returns the staging directory, which holds the mounts that the init process needs.

@@ -4,7 +4,7 @@
 use model::confinement::metadata_prefixes;
 use model::{
     CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, Limits, LogConfig, LogDriver, Mount,
-    MountSource, NamespaceMode, PidMode, Resources, SeccompProfile, SecurityOptions, VolumeSpec,
+    MountSource, NamespaceMode, PidMode, Resources, SeccompProfile, SecurityOptions, UsernsMode, VolumeSpec,
 };
 
 use super::ownership::check_labels;
@@ -44,7 +44,7 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
             "the IPC namespace of the host or another container",
         ),
         (*uts != NamespaceMode::Private, "uts", "the host's UTS namespace"),
-        (*userns != NamespaceMode::Private, "userns_mode", "the host's user namespace"),
+        (*userns == UsernsMode::Host, "userns_mode", "the host's user namespace"),
         (*cgroupns == CgroupnsMode::Host, "cgroup", "the host's cgroup namespace"),
         (cgroup_parent.is_some(), "cgroup_parent", "cgroup_parent"),
         (runtime.is_some(), "runtime", "another runtime"),

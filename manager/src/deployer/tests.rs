@@ -199,7 +199,7 @@ fn container_settings_that_reach_the_host_are_denied() {
         ("PID", |it| it.pid = PidMode::Container("db".into())),
         ("IPC", |it| it.ipc = IpcMode::Host),
         ("UTS", |it| it.uts = NamespaceMode::Host),
-        ("user namespace", |it| it.userns = NamespaceMode::Host),
+        ("user namespace", |it| it.userns = model::UsernsMode::Host),
         ("cgroup namespace", |it| it.cgroupns = CgroupnsMode::Host),
         ("cgroup_parent", |it| it.cgroup_parent = Some("/".into())),
         ("runtime", |it| it.runtime = Some("crun".into())),

@@ -20,9 +20,9 @@ pub struct IsolationArgs {
     /// UTS namespace to use: host
     #[arg(long, value_name = "MODE")]
     uts: Option<String>,
-    /// User namespace to use: host
-    #[arg(long, value_name = "MODE", value_parser = ["host", ""], hide_possible_values = true)]
-    userns: Option<String>,
+    /// User namespace to use: host, keep-id or keep-id:uid=UID,gid=GID
+    #[arg(long, value_name = "MODE")]
+    userns: Option<model::UsernsMode>,
     /// Cgroup namespace to use: host or private
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<String>,
@@ -109,7 +109,7 @@ impl IsolationArgs {
             pid_mode: self.pid.unwrap_or_default(),
             ipc_mode: self.ipc.unwrap_or_default(),
             uts_mode: self.uts.unwrap_or_default(),
-            userns_mode: self.userns.unwrap_or_default(),
+            userns_mode: self.userns.unwrap_or_default().to_string(),
             cgroupns_mode: self.cgroupns.unwrap_or_default(),
             systemd: self.systemd.unwrap_or_default(),
             runtime: self.runtime.unwrap_or_default(),

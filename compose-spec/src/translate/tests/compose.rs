@@ -6,7 +6,7 @@ use super::*;
 fn setting_without_effect_gets_one_warning_with_its_position() {
     for (setting, path) in [
         ("cpu_count: 2", "cpu_count"),
-        ("userns_mode: keep-id", "userns_mode"),
+        ("userns_mode: auto", "userns_mode"),
         ("pull_refresh_after: 1h", "pull_refresh_after"),
         ("expose: [80/http]", "expose"),
         ("volumes: ['data:/d:z']", "volumes[0].bind.selinux"),

@@ -44,7 +44,7 @@ messages! {
         pid: Text,
         ipc: Text,
         uts: Enum,
-        userns: Enum,
+        userns: Text,
         cgroupns: Enum,
         systemd: Enum,
         cgroup_parent,

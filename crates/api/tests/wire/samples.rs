@@ -125,7 +125,7 @@ fn container(test: HealthTest) -> ContainerSpec {
         ipc: IpcMode::Host,
         // The round-trip tests that use `strategies` cover the remaining fields.
         uts: NamespaceMode::Private,
-        userns: NamespaceMode::Private,
+        userns: UsernsMode::Private,
         cgroupns: CgroupnsMode::Default,
         systemd: SystemdMode::Detect,
         cgroup_parent: None,

@@ -198,7 +198,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
     apply_volume_driver(&host, &mut mounts, warnings)?;
     let (env, unset_env) = environment(&body.env)?;
 
-    // Docker ignores Podman's modes, such as `keep-id`.
+    // Docker ignores Podman's modes, such as `auto`.
     let userns = optional("user namespace mode", &host.userns_mode);
     warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty()), ("UsernsMode", userns.is_err())]));
     let security = security(&host)?;

@@ -14,6 +14,12 @@ pub struct IdMap {
 }
 
 impl IdMap {
+    /// Creates a mapping from its ranges.
+    #[must_use]
+    pub fn new(uids: Vec<(u32, u32, u32)>, gids: Vec<(u32, u32, u32)>) -> IdMap {
+        IdMap { uids, gids }
+    }
+
     /// Parses the contents of `/proc/PID/uid_map` and `gid_map` (user_namespaces(7)).
     ///
     /// # Errors

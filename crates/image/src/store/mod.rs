@@ -18,6 +18,7 @@ pub(crate) mod load;
 mod multi_platform;
 mod pull;
 mod release;
+mod remapped;
 mod remove;
 pub(crate) mod save;
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use load::LoadedImage;
 pub use multi_platform::ManifestNode;
 pub use pull::{LayerInfo, PulledImage, TagInfo, VerifiedImage};
 pub use release::source_entry;
+pub use remapped::remap_owners;
 pub use remove::PruneReport;
 
 use oci::manifest::{

@@ -49,13 +49,15 @@ impl IdMap {
     }
 }
 
-/// The user namespace of a remapped container. Layers are stored with the container's ids and presented to it through
-/// idmapped mounts.
+/// The user namespace of a remapped container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsernsConfig {
     /// The path at which the user namespace is bind-mounted. It must equal the path in the OCI configuration.
     pub namespace: PathBuf,
     pub map: IdMap,
+    /// Whether the layers have host ids. Otherwise they have the container's ids, and need idmapped mounts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub layers_have_host_ids: bool,
     /// A world-accessible staging directory. The shim mounts the paths that the container needs here, in the shim's own
     /// mount namespace, because the container's init process is unprivileged on the host.
     pub stage: PathBuf,

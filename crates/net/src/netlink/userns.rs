@@ -46,6 +46,14 @@ pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error
         .inspect_err(undo)
 }
 
+/// Mounts the user namespace `owner` at `userns`, for a container that has no network namespace.
+pub fn create_without_network(userns: &Path, owner: Owner<'_>) -> Result<(), Error> {
+    remove(userns)?;
+    let child = Child::spawn(owner, false).map_err(|source| failed("create", userns, source))?;
+    netns::create_mount_point(userns)?;
+    child.bind("user", userns).inspect_err(|_| drop(remove(userns)))
+}
+
 /// Creates a user namespace that lives until the returned file is closed.
 pub fn open(map: &IdMap) -> io::Result<File> {
     let child = Child::spawn(Owner::New(map), false)?;

@@ -6,7 +6,7 @@ use model::*;
 use proptest::collection::btree_map;
 use proptest::prelude::*;
 
-use super::security::{ipc, limits, namespace, pid, security_options};
+use super::security::{ipc, limits, namespace, pid, security_options, userns_mode};
 use super::*;
 
 prop_compose! {
@@ -227,7 +227,7 @@ prop_compose! {
         pid in pid(),
         ipc in ipc(),
         uts in namespace(),
-        userns in namespace(),
+        userns in userns_mode(),
         cgroupns in one_of(&[CgroupnsMode::Default, CgroupnsMode::Private, CgroupnsMode::Host]),
         (cgroup_parent, systemd) in (maybe(text()), one_of(&[SystemdMode::Detect, SystemdMode::Never, SystemdMode::Always])),
         device_cgroup_rules in texts(),

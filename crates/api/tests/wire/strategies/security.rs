@@ -10,6 +10,10 @@ fn name() -> impl Strategy<Value = String> {
     text().prop_map(|text| format!("c{text}"))
 }
 
+pub fn userns_mode() -> impl Strategy<Value = UsernsMode> {
+    one_of(&[UsernsMode::Private, UsernsMode::Host, UsernsMode::KeepId { uid: Some(1000), gid: None }])
+}
+
 pub fn namespace() -> impl Strategy<Value = NamespaceMode> {
     one_of(&[NamespaceMode::Private, NamespaceMode::Host])
 }
