@@ -17,9 +17,12 @@ impl ContainerManager {
         let spec = ContainerSpec { log, ..service.container.clone() };
         executor.check(&spec, &service.network).await?;
         create::check_labels(&spec.labels)?;
-        check_open_files(&spec)?;
-        if !executor.host().capabilities.contains("SYS_RESOURCE") {
-            check_hard_limits(&spec, &std::fs::read_to_string("/proc/self/limits").unwrap_or_default())?;
+        // An unprivileged daemon lowers such limits instead.
+        if executor.host().unprivileged.is_none() {
+            check_open_files(&spec)?;
+            if !executor.host().capabilities.contains("SYS_RESOURCE") {
+                check_hard_limits(&spec, &std::fs::read_to_string("/proc/self/limits").unwrap_or_default())?;
+            }
         }
         self.check_name(service)?;
         self.check_static_addresses(service)?;
@@ -82,10 +85,7 @@ fn check_open_files(spec: &ContainerSpec) -> Result<()> {
 
 /// Fails if a ulimit exceeds the daemon's hard limit. `table` has the format of proc_pid_limits(5).
 fn check_hard_limits(spec: &ContainerSpec, table: &str) -> Result<()> {
-    const HARD_LIMIT_COLUMNS: std::ops::Range<usize> = 47..67;
-
-    for (name, row) in model::ULIMITS.into_iter().zip(table.lines().skip(1)) {
-        let Some(max) = row.get(HARD_LIMIT_COLUMNS).and_then(|text| text.trim().parse::<u64>().ok()) else { continue };
+    for (name, max) in crate::executor::host::hard_limits(table) {
         if spec.ulimits.get(name).is_some_and(|limit| limit.bounds().1 > max) {
             let reason = format!("the daemon is not permitted to exceed its own hard limit: use at most {max}");
             return Err(SettingError::new(Setting::Ulimit, name, reason).into());

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use model::NodeDescription;
 use model::cgroup::V1_CONTROLLERS;
 use model::shim::{IdMap, IdRange};
-use rustix::process::{Resource, getrlimit};
 
 use super::apparmor;
 use crate::bundle::{CgroupAccess, HostInfo, Unprivileged, capabilities, parse_cpuset};
@@ -77,33 +76,23 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     found
 }
 
+/// Parses the finite hard limits in `table`, which has the format of proc_pid_limits(5).
+pub fn hard_limits(table: &str) -> BTreeMap<&'static str, u64> {
+    const HARD_LIMIT_COLUMNS: std::ops::Range<usize> = 47..67;
+
+    let rows = model::ULIMITS.into_iter().zip(table.lines().skip(1));
+    rows.filter_map(|(name, row)| Some((name, row.get(HARD_LIMIT_COLUMNS)?.trim().parse::<u64>().ok()?))).collect()
+}
+
 fn unprivileged() -> Unprivileged {
-    let resources = [
-        ("as", Resource::As),
-        ("core", Resource::Core),
-        ("cpu", Resource::Cpu),
-        ("data", Resource::Data),
-        ("fsize", Resource::Fsize),
-        ("locks", Resource::Locks),
-        ("memlock", Resource::Memlock),
-        ("msgqueue", Resource::Msgqueue),
-        ("nice", Resource::Nice),
-        ("nofile", Resource::Nofile),
-        ("nproc", Resource::Nproc),
-        ("rss", Resource::Rss),
-        ("rtprio", Resource::Rtprio),
-        ("rttime", Resource::Rttime),
-        ("sigpending", Resource::Sigpending),
-        ("stack", Resource::Stack),
-    ];
-    let limits = resources.into_iter().filter_map(|(name, resource)| Some((name, getrlimit(resource).maximum?)));
+    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
 
     let range = |it: &sys::userns::Range| IdRange { container: it.inside, host: it.outside, count: it.count };
     let ids = IdMap {
         uids: sys::userns::uid_ranges().iter().map(range).collect(),
         gids: sys::userns::gid_ranges().iter().map(range).collect(),
     };
-    Unprivileged { ids, hard_limits: limits.collect(), has_queues: Path::new("/dev/mqueue").is_dir() }
+    Unprivileged { ids, hard_limits: hard_limits(&limits), has_queues: Path::new("/dev/mqueue").is_dir() }
 }
 
 fn online(path: &str) -> BTreeSet<u32> {
