@@ -40,6 +40,10 @@ pub enum Error {
     Paused { name: String },
     #[error("container {name} is already paused")]
     AlreadyPaused { name: String },
+    #[error(
+        "cannot pause container {name}: it has no cgroup; stop it instead, or use `orca daemon install --user` on a host with cgroup v2"
+    )]
+    NoFreezer { name: String },
     #[error("container {name} is not paused")]
     NotPaused { name: String },
     #[error("cannot rename container {name}: the new name is the same as its current name")]
@@ -272,6 +276,7 @@ impl Error {
             | Self::NotRunning { .. }
             | Self::Paused { .. }
             | Self::AlreadyPaused { .. }
+            | Self::NoFreezer { .. }
             | Self::NotPaused { .. }
             | Self::SetByService { .. }
             | Self::Running { .. }

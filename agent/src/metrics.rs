@@ -31,9 +31,9 @@ const PHASES: [ContainerPhase; 7] = [
 pub fn metrics(node: &Node, data_dir: &Path, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let views = node.containers.list();
     let samples = views.iter().map(|view| {
-        let (_, pid, cgroup, mode) = node.containers.stats_target(view.id)?;
+        let (_, pid, members, mode) = node.containers.stats_target(view.id)?;
         let pid = pid?;
-        Some(reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)))
+        Some(reader.container(&members, (mode != NetworkMode::Host).then_some(pid)))
     });
 
     let samples: Vec<Option<Sample>> = samples.collect();

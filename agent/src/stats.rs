@@ -3,9 +3,13 @@
 mod details;
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use cgroup::Cgroup;
+use cgroup::members::{Members, ProcessTable};
 use cgroup::usage::{CounterFiles, Usage, value_of};
+
+/// How long the containers without a cgroup share one reading of `/proc`.
+const TABLE_LIFETIME: Duration = Duration::from_millis(250);
 
 /// The resource counters of one container at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,6 +41,7 @@ pub struct HostSample {
 #[derive(Debug, Default)]
 pub struct Reader {
     files: CounterFiles,
+    processes: Option<(ProcessTable, Instant)>,
 }
 
 impl Reader {
@@ -71,13 +76,23 @@ impl Reader {
 
     /// Samples a container's counters. `network` is the PID of its init process, or `None` if it uses the host's
     /// network.
-    pub fn container(&mut self, cgroup: &Cgroup, network: Option<u32>) -> Sample {
-        let mut sample = Sample { usage: self.files.usage(cgroup), ..Sample::default() };
+    pub fn container(&mut self, members: &Members, network: Option<u32>) -> Sample {
+        let mut sample = Sample { usage: self.usage(members), ..Sample::default() };
         if let Some(pid) = network {
             let text = self.files.text(&PathBuf::from(format!("/proc/{pid}/net/dev")));
             (sample.received, sample.sent) = traffic(text, |name| name != "lo");
         }
         sample
+    }
+
+    fn usage(&mut self, members: &Members) -> Usage {
+        if !members.cgroup().is_none() {
+            return self.files.usage(members.cgroup());
+        }
+
+        self.processes.take_if(|(_, read_at)| read_at.elapsed() > TABLE_LIFETIME);
+        let (table, _) = self.processes.get_or_insert_with(|| (ProcessTable::read(), Instant::now()));
+        members.usage(table)
     }
 
     /// Returns the bytes received and sent on a host network interface.

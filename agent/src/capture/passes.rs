@@ -84,6 +84,12 @@ impl Passes {
             return self.run(Writers::Stopped).await.map(|omissions| Moment { wall, instant, pause: None, omissions });
         }
 
+        if !writers.iter().all(|id| containers.can_pause(*id)) {
+            let reason = "a consistent copy needs a pause, but a container that writes to it has no cgroup; stop its \
+                          containers first, or use `orca daemon install --user` on a host with cgroup v2";
+            return Err(failure(volumes, reason));
+        }
+
         let bundles = Vec::from_iter(writers.into_iter().map(|id| containers.bundle(id)));
         let copied = tokio::time::timeout(limit, self.run_paused(&bundles, limit)).await;
         let copied = copied.unwrap_or(Ok(None))?;

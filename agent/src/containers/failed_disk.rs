@@ -39,7 +39,7 @@ impl ContainerManager {
 
             // Under the lock, a start either has its process in the cgroup, or has yet to pass `unless_shut_down`.
             let mut state = self.shared.state.lock();
-            let processes = self.shared.executor.cgroup(&record).processes();
+            let processes = self.shared.executor.members(record.id).processes();
             let is_gone = processes.is_subset(&stop.killed);
             if is_gone && let Some(entry) = state.entries.get_mut(&record.id) {
                 entry.machine.confirm_shutdown();
@@ -49,7 +49,7 @@ impl ContainerManager {
             if is_gone {
                 self.shared.dispatch(record.id, Event::Tick);
             } else if stop.since.elapsed() >= record.spec.stop_grace() {
-                stop.killed = self.shared.executor.cgroup(&record).send_kill();
+                stop.killed = self.shared.executor.members(record.id).send_kill();
             }
         }
     }

@@ -116,13 +116,13 @@ impl ContainerManager {
     }
 
     /// Runs `work` while a container is paused. The pause ends even if `work` fails or the daemon exits, but a
-    /// container that a user has paused stays paused.
+    /// container that a user has paused stays paused. As in Docker, a container without a cgroup keeps running.
     ///
     /// # Errors
     /// Fails if the container cannot be paused or if `work` fails.
     pub async fn while_paused<T>(&self, id: ContainerId, work: impl Future<Output = Result<T>>) -> Result<T> {
         let bundle = self.bundle(id);
-        if self.pid(id).is_none() || !is_running(&bundle).await? {
+        if self.pid(id).is_none() || !self.can_pause(id) || !is_running(&bundle).await? {
             return work.await;
         }
 

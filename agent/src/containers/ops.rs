@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cgroup::Cgroup;
+use cgroup::members::Members;
 use model::{ContainerId, Limits, NetworkMode, TaskId, check_object_name};
 
 use super::state::Entry;
@@ -102,10 +102,18 @@ impl ContainerManager {
             if entry.machine.is_paused() {
                 return Err(Error::AlreadyPaused { name: entry.record.name.clone() });
             }
+            if !self.can_pause(id) {
+                return Err(Error::NoFreezer { name: entry.record.name.clone() });
+            }
         }
         self.shared.executor.set_paused(id, true).await?;
         self.shared.dispatch(id, Event::Paused(true));
         Ok(())
+    }
+
+    /// Returns whether a running container has the cgroup that a pause needs.
+    pub fn can_pause(&self, id: ContainerId) -> bool {
+        !self.shared.executor.members(id).cgroup().is_none()
     }
 
     /// Unpauses all processes in a container.
@@ -179,9 +187,9 @@ impl ContainerManager {
         wanted.map(|(id, _)| *id).collect()
     }
 
-    /// Returns the data needed to read a container's statistics: its name, init PID (if running), cgroup and network
+    /// Returns the data needed to read a container's statistics: its name, init PID (if running), processes and network
     /// mode.
-    pub(crate) fn stats_target(&self, id: ContainerId) -> Option<(String, Option<u32>, Cgroup, NetworkMode)> {
+    pub(crate) fn stats_target(&self, id: ContainerId) -> Option<(String, Option<u32>, Members, NetworkMode)> {
         let state = self.shared.state.lock();
         let entry = state.entries.get(&id)?;
         let pid = match entry.machine.state() {
@@ -189,7 +197,7 @@ impl ContainerManager {
             _ => None,
         };
         let record = &entry.record;
-        Some((record.name.clone(), pid, self.shared.executor.cgroup(record), record.network.clone()))
+        Some((record.name.clone(), pid, self.shared.executor.members(id), record.network.clone()))
     }
 
     /// Returns the path of a running container's network namespace.
@@ -226,12 +234,12 @@ impl ContainerManager {
     /// Returns [`Error::NotRunning`] or [`Error::PsOption`].
     pub fn top(&self, id: ContainerId, args: &[String]) -> Result<top::Listing> {
         let columns = top::columns(args)?;
-        let cgroup = {
+        let members = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
             ensure_running(entry)?;
-            self.shared.executor.cgroup(&entry.record)
+            self.shared.executor.members(id)
         };
-        Ok(top::list(&columns, &cgroup.processes().into_iter().map(i32::cast_unsigned).collect()))
+        Ok(top::list(&columns, &members.processes().into_iter().map(i32::cast_unsigned).collect()))
     }
 }

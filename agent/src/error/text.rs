@@ -19,6 +19,7 @@ impl Error {
             | Self::Name(_)
             | Self::Paused { .. }
             | Self::AlreadyPaused { .. }
+            | Self::NoFreezer { .. }
             | Self::NotPaused { .. }
             | Self::SameName { .. }
             | Self::SetByService { .. }

@@ -17,6 +17,7 @@ use crate::bundle::{self, BundleInput, KeepId, NamespaceOwner, NamespaceOwners};
 use crate::mounts::etc_files::{self, EtcFileInput};
 use crate::mounts::{self, MountContext};
 use crate::offload::blocking;
+use crate::paths::Paths;
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::{Error, Result};
 
@@ -262,7 +263,11 @@ impl Executor {
                 let target = self.paths.shared_shm(record.id);
                 i32::try_from(peer.process).ok().map(|pid| SharedShm { pid, target })
             }),
-            namespace_sources: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
+            namespace_sources: [peers.pid, peers.ipc]
+                .into_iter()
+                .flatten()
+                .filter_map(|peer| namespace_source(&self.paths, peer))
+                .collect(),
             api_socket: self.api_socket_config(record),
             seccomp_cache: Some(self.paths.seccomp_cache()),
             lease: record.needs_lease().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
@@ -290,8 +295,12 @@ impl Executor {
     }
 }
 
-fn namespace_source(peer: NamespaceOwner) -> Option<NamespaceSource> {
-    Some(NamespaceSource { pid: i32::try_from(peer.process).ok()?, container_id: peer.container.to_string() })
+fn namespace_source(paths: &Paths, peer: NamespaceOwner) -> Option<NamespaceSource> {
+    Some(NamespaceSource {
+        pid: i32::try_from(peer.process).ok()?,
+        container_id: peer.container.to_string(),
+        state_dir: paths.shim_state(peer.container),
+    })
 }
 
 fn write_json<T: serde::Serialize>(dir: &Path, name: &str, value: &T) -> Result<()> {

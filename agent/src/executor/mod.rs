@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cgroup::Cgroup;
+use cgroup::members::Members;
 use image::Unpacker;
 use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode, TaskId};
@@ -181,6 +182,11 @@ impl Executor {
     /// Returns the container's cgroup.
     pub fn cgroup(&self, record: &ContainerRecord) -> Cgroup {
         self.cgroups.latest(record.id)
+    }
+
+    /// Returns the container's processes.
+    pub fn members(&self, id: ContainerId) -> Members {
+        Members::new(self.cgroups.latest(id), &self.paths.shim_state(id))
     }
 
     /// Validates a spec against this node, including its devices and AppArmor profiles, before anything is created.

@@ -1,12 +1,14 @@
 //! Kills the running containers that a starting daemon cannot manage, as after its data directory was restored from an
 //! older copy. They would otherwise write to volumes together with their successors.
 //!
-//! A container is this daemon's only if it is in both its run directory and its cgroup.
+//! A container is this daemon's only if it is in its run directory and, unless it has none, in its cgroup.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use cgroup::Cgroup;
+use cgroup::members::Members;
 use model::ContainerId;
 
 use super::Executor;
@@ -35,9 +37,13 @@ impl Executor {
             return None;
         }
 
-        let cgroup = self.cgroups.find(id).filter(|cgroup| !cgroup.processes().is_empty())?;
+        let members = Members::new(self.cgroups.find(id).unwrap_or_else(Cgroup::none), &self.paths.shim_state(id));
+        if members.processes().is_empty() {
+            return None;
+        }
+
         tracing::warn!(container = %id.short(), "killing a running container that has no record or no shim");
-        poll(EXIT_TIMEOUT, || cgroup.send_kill().is_empty()).await;
+        poll(EXIT_TIMEOUT, || members.send_kill().is_empty()).await;
 
         // The shim's cleanup must not hit the next run, which may have the same cgroup.
         poll(SHIM_TIMEOUT, || !self.paths.shim_state(id).exists()).await;

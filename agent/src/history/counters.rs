@@ -61,10 +61,10 @@ impl Sources {
     }
 
     fn read_container(&self, id: ContainerId, assigned: &Assignments, reader: &mut Reader) -> Option<ContainerReading> {
-        let (_, pid, cgroup, mode) = self.containers.stats_target(id)?;
+        let (_, pid, members, mode) = self.containers.stats_target(id)?;
         let (limits, task, owner) = self.containers.limits_and_owner(id)?;
         // The traffic of a shared network namespace counts only for its owner.
-        let sample = reader.container(&cgroup, pid.filter(|_| matches!(mode, NetworkMode::Networks(_))));
+        let sample = reader.container(&members, pid.filter(|_| matches!(mode, NetworkMode::Networks(_))));
         // No file is read twice, so none needs to stay open.
         reader.finish();
 

@@ -101,11 +101,11 @@ fn read(
     };
 
     for id in wanted {
-        let Some((name, running, cgroup, mode)) = containers.stats_target(*id) else { continue };
+        let Some((name, running, members, mode)) = containers.stats_target(*id) else { continue };
         let network = running.filter(|_| mode != NetworkMode::Host);
-        let details = (details && running.is_some()).then(|| reader.details(&cgroup, network));
+        let details = (details && running.is_some()).then(|| reader.details(members.cgroup(), network));
         let sample = match running {
-            Some(_) => reader.container(&cgroup, network),
+            Some(_) => reader.container(&members, network),
             None => Sample::default(),
         };
         now.cpu.insert(*id, sample.usage.cpu);

@@ -8,7 +8,7 @@ use cgroup::Cgroup;
 use super::Reader;
 
 impl Reader {
-    /// Samples a container's detailed counters. The arguments are those of [`container`](Self::container).
+    /// Samples a container's detailed counters. `network` is as for [`container`](Self::container).
     pub fn details(&mut self, cgroup: &Cgroup, network: Option<u32>) -> UsageDetails {
         let interfaces = network.map(|pid| interfaces(self.files.text(Path::new(&format!("/proc/{pid}/net/dev")))));
         let counters = self.files.details(cgroup);

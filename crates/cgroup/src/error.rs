@@ -30,6 +30,9 @@ pub enum Error {
     /// Processes remain in the cgroup after SIGKILL.
     #[error("cannot empty cgroup {}: {left} processes remain after SIGKILL (they may be blocked in uninterruptible I/O)", path.display())]
     Busy { path: PathBuf, left: usize },
+    /// Processes of a container without a cgroup remain after SIGKILL.
+    #[error("{0} processes of the container remain after SIGKILL (they may be blocked in uninterruptible I/O)")]
+    Unkillable(usize),
     /// The host lacks a required cgroup controller.
     #[error("cannot {action}: this host has no {controller} cgroup for the container")]
     NoController { action: &'static str, controller: String },

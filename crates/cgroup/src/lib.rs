@@ -9,6 +9,7 @@ mod entry;
 mod error;
 pub mod features;
 mod limits;
+pub mod members;
 mod removal;
 pub mod reservation;
 pub mod scope;

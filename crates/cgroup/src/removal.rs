@@ -40,24 +40,9 @@ impl Cgroup {
     ///
     /// # Errors
     /// Returns [`Error::Busy`] if processes remain after ten seconds.
-    pub fn kill(&self, mut reap: impl FnMut()) -> Result<()> {
-        let deadline = Instant::now() + KILL_TIMEOUT;
-        let mut pause = Duration::from_micros(100);
-        loop {
-            let left = self.send_kill().len();
-            if left == 0 {
-                return Ok(());
-            }
-
-            if Instant::now() > deadline {
-                let path = self.directories().next().unwrap_or_default();
-                return Err(Error::Busy { path, left });
-            }
-
-            reap();
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(20));
-        }
+    pub fn kill(&self, reap: impl FnMut()) -> Result<()> {
+        kill_until_empty(|| self.send_kill().len(), reap)
+            .map_err(|left| Error::Busy { path: self.directories().next().unwrap_or_default(), left })
     }
 
     /// Removes the cgroup's directories from every hierarchy, children first. A failure in one hierarchy does not stop
@@ -75,6 +60,25 @@ impl Cgroup {
             }
         }
         result
+    }
+}
+
+/// Calls `kill` until it finds no process. After a timeout, the error is the number of those that are left.
+pub(crate) fn kill_until_empty(kill: impl Fn() -> usize, mut reap: impl FnMut()) -> std::result::Result<(), usize> {
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    let mut pause = Duration::from_micros(100);
+    loop {
+        let left = kill();
+        if left == 0 {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err(left);
+        }
+
+        reap();
+        std::thread::sleep(pause);
+        pause = (pause * 2).min(Duration::from_millis(20));
     }
 }
 

@@ -33,6 +33,7 @@ const CAUSES: &[Cause] = &[
     own("no running container can run the backup hooks", &["can run the backup hooks"]),
     own("a backup hook failed or timed out", &["backup hook `"]),
     own("the copy was abandoned because the pause was too long; raise max_pause", &["needs a pause of more than"]),
+    own("a container without a cgroup cannot be paused for the copy", &["writes to it has no cgroup"]),
     own("the new backup is incomplete; check the target's storage", &["is incomplete: ", "has not written"]),
     own("backups are damaged; check the target's storage", &["are damaged: "]),
     own("there are too many backups; remove some with `orca backup rm`", &["a volume can have "]),

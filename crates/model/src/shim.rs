@@ -158,6 +158,8 @@ pub struct NamespaceSource {
     pub pid: i32,
     /// The container that the process must belong to. It guards against PID reuse.
     pub container_id: String,
+    /// That container's [`ShimSpec::state_dir`], which identifies the process if it has no cgroup.
+    pub state_dir: PathBuf,
 }
 
 /// The `/dev/shm` of another container.

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use cgroup::Cgroup;
+use cgroup::members::Members;
 use model::shim::{ERROR_FILE, EXIT_FILE, ExitRecord, SPEC_VERSION};
 
 use crate::bundle::Bundle;
@@ -20,10 +21,10 @@ pub fn cleanup(path: &Path) -> Result<()> {
     crate::cgroup::check_path(&spec.cgroup)?;
     let cgroup = Cgroup::new(&spec.cgroup);
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
-    cgroup.kill(|| {})?;
+    let state_dir = bundle.path().join(&spec.state_dir);
+    Members::new(cgroup, &state_dir).kill(|| {})?;
     crate::cgroup::remove(&spec)?;
 
-    let state_dir = bundle.path().join(&spec.state_dir);
     let (exit_code, signal) = match std::fs::remove_dir_all(&state_dir) {
         Ok(()) => (137, Some(libc::SIGKILL)),
         // A reboot has emptied the run directory. Docker reports 255 for such a container.

@@ -28,6 +28,7 @@ use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
 use cgroup::Cgroup;
+use cgroup::members::Members;
 use model::shim::{ExitRecord, Failure, Report, ShimSpec};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
@@ -67,6 +68,7 @@ enum Phase {
 /// Supervises one container, including its streams, log, execs and clients.
 pub struct Supervisor {
     bundle: Bundle,
+    members: Members,
     spec: ShimSpec,
     cgroup: Cgroup,
     runtime: Box<dyn Runtime>,
@@ -116,16 +118,19 @@ impl Supervisor {
     /// Creates a supervisor for a created container.
     ///
     /// # Errors
-    /// Fails if the process has run out of file descriptors.
+    /// Fails if the process has run out of file descriptors, or the run directory is full.
     pub fn new(parts: SupervisorParts, launched: Launched, io: ContainerIo) -> Result<Self> {
         let signals =
             SignalFd::with_flags(&daemonize::blocked_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
                 .map_err(ShimError::system("create a signalfd"))?;
         let (output, input) = streams::connect(io, launched.terminal, parts.spec.terminal_size)?;
         let lease = parts.spec.lease.clone().map(lease::LeaseWatch::new).transpose()?;
+        let state_dir = parts.bundle.path().join(&parts.spec.state_dir);
+        let members = Members::track(parts.cgroup.clone(), &state_dir, launched.pid)?;
 
         Ok(Self {
             bundle: parts.bundle,
+            members,
             spec: parts.spec,
             cgroup: parts.cgroup,
             runtime: parts.runtime,

@@ -6,6 +6,8 @@ use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use cgroup::Cgroup;
+use cgroup::members::Members;
 use model::shim::{ErrorClass, NamespaceSource, SharedShm};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, setns};
@@ -64,7 +66,8 @@ fn open_pidfd(source: &NamespaceSource) -> Result<OwnedFd> {
     let read = File::from(file).take(MAX_CGROUP_FILE_BYTES).read_to_string(&mut groups);
 
     // The cgroup path shows which container the process belongs to.
-    if read.is_err() || !groups.contains(&source.container_id) {
+    let is_in_cgroup = read.is_ok() && groups.contains(&source.container_id);
+    if !is_in_cgroup && !Members::new(Cgroup::none(), &source.state_dir).has_init(source.pid) {
         return Err(source_exited());
     }
     Ok(process)
@@ -113,7 +116,7 @@ mod tests {
         let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         // Every line of /proc/PID/cgroup contains "/", so this ID always matches.
-        let source = NamespaceSource { pid, container_id: "/".into() };
+        let source = NamespaceSource { pid, container_id: "/".into(), state_dir: "/nonexistent".into() };
         let held = NamespaceSources::open(std::slice::from_ref(&source)).unwrap();
         held.ensure_alive().unwrap();
 

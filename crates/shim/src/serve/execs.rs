@@ -277,7 +277,7 @@ impl Supervisor {
 
         for _ in 0..SEARCHES_MAX {
             let known = stopped.len();
-            for pid in self.cgroup.processes() {
+            for pid in self.members.processes() {
                 let session = getsid(Some(Pid::from_raw(pid))).ok().map(Pid::as_raw);
                 let is_related = [session, parent_of(pid)].iter().flatten().any(|other| stopped.contains(other));
                 if is_related && stopped.insert(pid) {
@@ -296,7 +296,7 @@ impl Supervisor {
 
     /// Sends SIGHUP to the session of `leader`. The kernel signals only the foreground job when a shell is killed.
     fn hang_up_session(&self, leader: i32) {
-        for pid in self.cgroup.processes() {
+        for pid in self.members.processes() {
             if getsid(Some(Pid::from_raw(pid))) == Ok(Pid::from_raw(leader)) {
                 crate::cgroup::send_signal(pid, libc::SIGHUP);
             }

@@ -65,7 +65,7 @@ impl Supervisor {
         self.input = None;
 
         // Other processes can outlive init if they are execs or the container has no private PID namespace. Kill them.
-        if let Err(error) = self.cgroup.kill(|| {}) {
+        if let Err(error) = self.members.kill(|| {}) {
             // Unreaped execs still count as cgroup members. They are reaped in the next iteration.
             if !self.execs.is_empty() {
                 return;
@@ -166,7 +166,7 @@ impl Supervisor {
     }
 
     fn remove_container(&mut self) {
-        let emptied = self.cgroup.kill(reap_all).map_err(Into::into);
+        let emptied = self.members.kill(reap_all).map_err(Into::into);
         let results = [emptied, crate::cgroup::remove(&self.spec), self.runtime.delete()];
         for error in results.into_iter().filter_map(Result::err) {
             self.log_warning(&error.to_string());

@@ -200,8 +200,10 @@ impl Supervisor {
             return Err(self.wrong_state("kill"));
         }
 
-        if all {
-            for pid in self.cgroup.processes() {
+        if all && signal == libc::SIGKILL {
+            self.members.send_kill();
+        } else if all {
+            for pid in self.members.processes() {
                 crate::cgroup::send_signal(pid, signal);
             }
         } else {
