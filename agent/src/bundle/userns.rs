@@ -154,12 +154,23 @@ pub fn id_map(spec: &ContainerSpec, host: &HostInfo) -> Option<IdMap> {
 /// Rejects options that are incompatible with user namespace remapping. Uses Docker's messages for the options that
 /// Docker also rejects.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
-    // With `keep-id`, the host's namespaces are no less accessible than for any other rootless container.
-    if id_map(spec, host).is_none() || KeepId::of(spec, host).is_some() {
+    if id_map(spec, host).is_none() {
         return Ok(());
     }
 
     let host_users = "run the container with --userns host";
+    for mount in &spec.mounts {
+        if let MountSource::Bind { path, propagation: Propagation::Shared | Propagation::Rshared, .. } = &mount.source {
+            let reason = format!("mounts cannot propagate from a user namespace to the host: {host_users}");
+            return Err(invalid_spec(Setting::SharedBindMount, path, reason));
+        }
+    }
+
+    // With `keep-id`, the remaining options work as in any other rootless container.
+    if KeepId::of(spec, host).is_some() {
+        return Ok(());
+    }
+
     if spec.privileged {
         let reason = format!("privileged mode is incompatible with user namespaces: {host_users}");
         return Err(invalid_spec(Setting::Privileged, true, reason));
@@ -182,10 +193,6 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     }
 
     for mount in &spec.mounts {
-        if let MountSource::Bind { path, propagation: Propagation::Shared | Propagation::Rshared, .. } = &mount.source {
-            let reason = format!("mounts cannot propagate from a user namespace to the host: {host_users}");
-            return Err(invalid_spec(Setting::SharedBindMount, path, reason));
-        }
         if let MountSource::Image { image, .. } = &mount.source {
             let reason =
                 format!("the image's files would have unmapped owners in the container's user namespace: {host_users}");

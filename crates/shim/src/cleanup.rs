@@ -18,8 +18,7 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let bundle = Bundle::open(path)?;
     let spec = bundle.spec()?;
     let _lock = bundle.lock()?;
-    crate::cgroup::check_path(&spec.cgroup)?;
-    let cgroup = Cgroup::new(&spec.cgroup);
+    let cgroup = Cgroup::for_container(&spec.cgroup)?;
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
     let state_dir = bundle.path().join(&spec.state_dir);
     Members::new(cgroup, &state_dir).kill(|| {})?;

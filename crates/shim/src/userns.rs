@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use model::shim::{IdMap, StagedBind, UsernsConfig};
+use model::user::{UserDatabase, UserError};
 use nix::mount::{MsFlags, mount};
 use rustix::fs::FileType;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
@@ -116,6 +117,18 @@ fn set_fs_ids(uid: u32, gid: u32) {
         libc::setfsgid(gid);
         libc::setfsuid(uid);
     }
+}
+
+/// Checks that the container has the IDs in `UID[:GID]`. The kernel would only report an invalid argument.
+pub fn check_numeric_user(text: &str, users: Option<&UsernsConfig>) -> Result<()> {
+    let Ok(user) = UserDatabase::default().resolve(text) else { return Ok(()) };
+    let is_mapped = match users {
+        Some(users) => users.map.uid(user.uid).and(users.map.gid(user.gid)).is_some(),
+        None => sys::userns::maps_uid(user.uid) && sys::userns::maps_gid(user.gid),
+    };
+
+    let reason = "the container has no such ID; use a lower one, or extend the ranges in /etc/subuid and /etc/subgid";
+    if is_mapped { Ok(()) } else { Err(UserError { spec: text.into(), reason: reason.into() }.into()) }
 }
 
 /// Mounts an empty tmpfs on the staging directory in the shim's mount namespace.

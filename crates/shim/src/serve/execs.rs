@@ -88,6 +88,9 @@ impl Supervisor {
         if request.args.first().is_none_or(String::is_empty) {
             return Err(ShimError::NotAllowed { what: "exec without a command", why: "args must not be empty" });
         }
+        if let Some(user) = &request.user {
+            crate::userns::check_numeric_user(user, self.spec.users.as_ref())?;
+        }
 
         let pipes = self.client(id).and_then(|client| client.pipes.take()).filter(|_| !request.terminal);
         let (input, splicer) = pipes.and_then(|(input, output)| Some((input, Splicer::open(output).ok()?))).unzip();
