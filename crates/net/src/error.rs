@@ -190,6 +190,32 @@ pub enum Error {
         address: IpAddr,
         source: io::Error,
     },
+    /// The host does not let an ordinary user bind the port.
+    #[error("cannot reserve port {port}/{protocol}: {remedy}")]
+    PrivilegedPort { port: u16, protocol: model::Protocol, remedy: String },
+    /// A feature needs the host's network namespace.
+    #[error("a rootless daemon does not support {what}; use a daemon that runs as root")]
+    NeedsRoot { what: &'static str },
+    /// An nftables transaction does not fit into the largest buffer that the host allows.
+    #[error(
+        "the nftables rules exceed the host's limit for socket buffers: run `sudo sysctl -w net.core.wmem_max={bytes}`"
+    )]
+    RulesTooLarge { bytes: usize },
+    /// pasta is not installed.
+    #[error(
+        "rootless networking needs pasta, which is not in the daemon's PATH: run `sudo apt install passt` or `sudo dnf install passt`"
+    )]
+    NoPasta,
+    /// The user cannot create TAP devices.
+    #[error(
+        "rootless networking cannot open /dev/net/tun: {source}; run `sudo modprobe tun; sudo chmod 666 /dev/net/tun`, or pass the device to the container in which Orca runs"
+    )]
+    NoTun { source: io::Error },
+    /// pasta failed to start.
+    #[error(
+        "cannot start pasta for rootless networking: {reason}; if `journalctl -k` shows that AppArmor or SELinux denied it, update the package passt or allow pasta to read {}", netns.display()
+    )]
+    Pasta { reason: String, netns: PathBuf },
     /// This node's WireGuard endpoint could not be set up.
     #[error("cannot {step} the WireGuard mesh: {source}")]
     Mesh {

@@ -20,6 +20,7 @@
 //!   protocol and client.
 //! - [`mesh`]: the encrypted WireGuard mesh between nodes, which netd runs.
 //! - [`probe`]: probe packets that test reachability.
+//! - [`NodeNetns`]: the namespace that holds the node's bridges, which is not the host's for a rootless daemon.
 //! - [`Network`]: the agent's entry point for applying a plan and for teardown.
 //!
 //! Netlink messages are encoded here instead of by an external crate. One attribute writer serves rtnetlink, nf_tables
@@ -42,6 +43,7 @@ pub mod ruleset;
 mod tun;
 
 pub use error::Error;
+pub use netlink::NodeNetns;
 pub use network::{ItemError, Network, Overlap, Report};
 
 /// The name and current version of each protocol that the daemon uses with processes that outlive it. Earlier versions

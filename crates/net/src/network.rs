@@ -16,17 +16,20 @@ use parking_lot::Mutex;
 use crate::peers::ConntrackZone;
 use crate::plan::{Action, AttachmentPlan, Drift, Family, NetworkPlan, NodeKey, NodePlan, Observed, diff};
 use crate::ruleset::{FlowGuards, Protected, Ruleset, SetDelta, TableFamily};
-use crate::{Error, netlink, nft};
+use crate::{Error, NodeNetns, netlink, nft};
 
 pub use host_routes::Overlap;
 
 /// Manages a node's network state in the kernel.
 ///
 /// Calls block for at most a few milliseconds and may be concurrent. They must come from threads in the host's network
-/// namespace.
+/// namespace, and enter the node's namespace themselves.
 #[derive(Debug)]
 pub struct Network {
     node_key: NodeKey,
+    netns: NodeNetns,
+    /// The host's addresses when the last plan was applied, if the namespace is private.
+    host_addresses: Mutex<Option<BTreeSet<IpAddr>>>,
     /// The nftables state last sent to the kernel, so that an unchanged plan needs no transaction.
     loaded: Mutex<Option<LoadedRules>>,
     /// The attachments that this process has configured, by interface name. They are not configured again until the
@@ -166,8 +169,15 @@ fn uses_ipv6(plan: &NodePlan) -> bool {
 impl Network {
     /// Creates the network manager for a node, without changing any kernel state.
     pub const fn new(node_key: NodeKey) -> Self {
+        Self::in_netns(node_key, NodeNetns::HOST)
+    }
+
+    /// Creates the network manager for a node whose bridges are in `netns`.
+    pub const fn in_netns(node_key: NodeKey, netns: NodeNetns) -> Self {
         Self {
             node_key,
+            netns,
+            host_addresses: Mutex::new(None),
             loaded: Mutex::new(None),
             attached: Mutex::new(BTreeMap::new()),
             configured_links: Mutex::new(BTreeMap::new()),
@@ -182,6 +192,20 @@ impl Network {
         }
     }
 
+    /// Returns the namespace of the node's bridges.
+    pub const fn netns(&self) -> &NodeNetns {
+        &self.netns
+    }
+
+    /// Returns the current and maximum number of conntrack entries, or `None` if the kernel has no conntrack table.
+    pub fn conntrack_usage(&self) -> Option<(u64, u64)> {
+        self.netns.run(|| Ok(nft::conntrack_usage())).ok()?
+    }
+
+    fn read_host_addresses(&self) -> Result<Option<BTreeSet<IpAddr>>, Error> {
+        self.netns.is_private().then(netlink::local_addresses).transpose()
+    }
+
     /// Applies a plan: removes stale interfaces, creates missing ones, and updates the nftables tables if they changed.
     /// Items that fail are listed in the report and do not stop the others.
     ///
@@ -189,6 +213,11 @@ impl Network {
     /// Fails without changing anything if the plan is invalid. Also fails if IPv4 forwarding cannot be enabled, the
     /// rules cannot be loaded, or the kernel state cannot be read.
     pub fn apply(&self, plan: &NodePlan) -> Result<Report, Error> {
+        *self.host_addresses.lock() = self.read_host_addresses()?;
+        self.netns.run(|| self.apply_inside(plan))
+    }
+
+    fn apply_inside(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
         // Start the monitor before creating anything. Otherwise early external changes would go unnoticed until the
         // next drift check.
@@ -247,6 +276,10 @@ impl Network {
     /// Connects one container to one network. The rules that allow its traffic come from
     /// [`apply`](Self::apply), which should be called first.
     pub fn attach(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
+        self.netns.run(|| self.attach_inside(network, attachment))
+    }
+
+    fn attach_inside(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
         network.validate()?;
         attachment.validate()?;
         if network.isolates_port(attachment) && !nft::supports_bridge_filtering(&self.node_key) {
@@ -258,16 +291,20 @@ impl Network {
     /// Returns the number of packets to a destination that were rejected since the rules were last replaced.
     pub fn rejected_packets(&self, to: Protected) -> Result<u64, Error> {
         let count = |family| nft::counted_packets(TableFamily::Host(family), &self.node_key.table(), to.chain_name());
-        Ok(count(Family::V4)?.saturating_add(count(Family::V6)?))
+        self.netns.run(|| Ok(count(Family::V4)?.saturating_add(count(Family::V6)?)))
     }
 
     /// Returns whether the kernel has no interface, address or route of this node.
     pub fn is_clean(&self) -> Result<bool, Error> {
-        Ok(netlink::observe(&self.node_key)? == Observed::default())
+        self.netns.run(|| Ok(netlink::observe(&self.node_key)? == Observed::default()))
     }
 
     /// Removes everything in the kernel that is marked with this node's key.
     pub fn teardown_all(&self) -> Result<Report, Error> {
+        self.netns.run(|| self.teardown_inside())
+    }
+
+    fn teardown_inside(&self) -> Result<Report, Error> {
         let empty = NodePlan::empty(self.node_key.clone());
         self.configured_links.lock().clear();
         *self.mesh_config.lock() = None;
@@ -331,12 +368,16 @@ impl Network {
     }
 
     /// Returns the plan adjusted for this host, with host firewall filtering of published ports enabled if re-injection
-    /// is set up.
+    /// is set up, and with the host's addresses if the namespace is private.
     fn effective_plan<'a>(&self, plan: &'a NodePlan) -> Cow<'a, NodePlan> {
-        match self.reinject_ready.load(Ordering::Relaxed) {
-            true => Cow::Owned(NodePlan { host_has_input_rules: true, ..plan.clone() }),
-            false => Cow::Borrowed(plan),
+        let mut plan = Cow::Borrowed(plan);
+        if self.reinject_ready.load(Ordering::Relaxed) {
+            plan.to_mut().host_has_input_rules = true;
         }
+        if let Some(addresses) = &*self.host_addresses.lock() {
+            plan.to_mut().host_behind_uplink = Some(addresses.clone());
+        }
+        plan
     }
 
     /// Sets up packet re-injection if the host has input firewall rules and this process has not done so yet. Without
@@ -409,7 +450,7 @@ impl Network {
             return Ok(());
         }
         self.attached.lock().remove(&device);
-        self.attach(network, attachment)?;
+        self.attach_inside(network, attachment)?;
         self.attached.lock().insert(device, (attachment.clone(), network.clone()));
         Ok(())
     }

@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 
 pub use reply::{Reply, Transport, reply};
 pub use server::serve;
-use upstream_socket::SocketOpener;
+pub(crate) use upstream_socket::SocketOpener;
 
 use crate::resolve::Tables;
 use crate::ruleset::Ruleset;

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use nix::sched::{CloneFlags, setns};
+use nix::sched::{CloneFlags, setns, unshare};
 use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::sync::{mpsc, oneshot};
@@ -26,14 +26,14 @@ struct Request {
 
 /// A handle to the thread that creates sockets. The thread starts on first use and exits when the handle is dropped.
 #[derive(Debug, Default)]
-pub(super) struct SocketOpener {
-    /// The queue is bounded by the callers, because each request belongs to a query that holds a quota permit.
+pub(crate) struct SocketOpener {
+    /// The queue is bounded by the callers, because each request belongs to a query or connection with a permit.
     requests: Mutex<Option<mpsc::UnboundedSender<Request>>>,
 }
 
 impl SocketOpener {
     /// Creates a non-blocking, unconnected socket for `server`, in the namespace at `netns` or else in the caller's.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         &self,
         netns: Option<&Path>,
         server: SocketAddr,
@@ -51,18 +51,27 @@ impl SocketOpener {
         if let Some(sender) = requests.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(sender.clone());
         }
-        let home = File::open("/proc/thread-self/ns/net")?;
         let (sender, receiver) = mpsc::unbounded_channel();
-        std::thread::Builder::new().name("dns-sockets".into()).spawn(move || serve(&home, receiver))?;
+        std::thread::Builder::new().name("dns-sockets".into()).spawn(move || serve(receiver))?;
         Ok(requests.insert(sender).clone())
     }
 }
 
-fn serve(home: &File, mut requests: mpsc::UnboundedReceiver<Request>) {
+/// Returns a namespace that this thread can return to. Without root, that has to be a new one instead of the host's.
+fn home() -> io::Result<File> {
+    let current = || File::open("/proc/thread-self/ns/net");
+    if setns(current()?, CloneFlags::CLONE_NEWNET).is_err() {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+    }
+    current()
+}
+
+fn serve(mut requests: mpsc::UnboundedReceiver<Request>) {
+    let home = home();
     while let Some(Request { netns, server, transport, response }) = requests.blocking_recv() {
         let entered = File::open(netns).and_then(|namespace| Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?));
         let socket = entered.and_then(|()| create(server, transport));
-        let is_home = setns(home, CloneFlags::CLONE_NEWNET).is_ok();
+        let is_home = home.as_ref().is_ok_and(|home| setns(home, CloneFlags::CLONE_NEWNET).is_ok());
         // The query may have timed out.
         let _ = response.send(socket);
         if !is_home {

@@ -8,8 +8,10 @@
 //! - [`Client`]: the agent's client.
 //! - [`main`]: the entry point of the process.
 
+mod backends;
 mod client;
 mod fd_handover;
+mod pasta;
 mod persist;
 mod ports;
 pub mod protocol;
@@ -24,20 +26,21 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::ContainerId;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use crate::mesh::MeshBackend;
 use crate::peers::{MIN_MTU, PathMtu, PeerState};
-use crate::{Error, dns};
+use crate::{Error, NodeNetns, dns};
 pub use client::Client;
-use persist::PersistedMesh;
-pub use ports::{ServerSocket, can_bind, can_reserve, host_servers};
+use pasta::Pasta;
+pub use ports::{ServerSocket, can_bind, can_reserve, host_servers, privileged_port_remedy};
 pub use protocol::{MeshReport, ProxiedPort, Report, Reservation, Tables};
 use protocol::{Reply, Request, VERSION};
 use state::State;
@@ -59,6 +62,9 @@ const MTU_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Interval between checks that each container's DNS redirect is still in place.
 const DNS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Interval between checks that pasta is running.
+const PASTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of concurrent clients. It allows for one daemon, a successor and some connections that are closing.
 const MAX_CLIENTS: usize = 16;
@@ -114,7 +120,7 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<(PathBuf, bool
 async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
     let path = run_dir.join(SOCKET);
     let mut predecessor = None;
-    let mut state = State::new(PersistedMesh::open(run_dir));
+    let mut state = State::new(run_dir);
     match connect(&path).await {
         Ok(stream) if takeover => {
             let (adopted, stream) = take_over(stream, run_dir).await?;
@@ -140,7 +146,9 @@ async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
         state.resume_mesh();
         predecessor = Some(stream);
     }
-    serve(listener, state, predecessor).await
+
+    let pasta = NodeNetns::find(run_dir).path().map(|netns| Pasta::new(run_dir, netns));
+    serve(listener, state, pasta, predecessor).await
 }
 
 async fn connect(path: &Path) -> io::Result<UnixStream> {
@@ -154,7 +162,7 @@ async fn take_over(mut stream: UnixStream, run_dir: &Path) -> Result<(State, Uni
         return Err(Error::NetdMessage { reason: "the previous netd did not send its state".into() });
     };
     let descriptors = fd_handover::receive(&stream, &handover).await?;
-    Ok((State::adopt(*handover, descriptors, PersistedMesh::open(run_dir))?, stream))
+    Ok((State::adopt(*handover, descriptors, run_dir)?, stream))
 }
 
 /// Binds the socket under a temporary name and renames it into place, so that clients always find a listening socket.
@@ -169,6 +177,8 @@ fn listen(path: &Path) -> Result<UnixListener, Error> {
 
 struct Netd {
     state: Mutex<State>,
+    /// `None` if the node uses the host's namespace, and after a shutdown.
+    pasta: Arc<Mutex<Option<Pasta>>>,
     shutdown: Notify,
     /// The connection to the previous netd, which may still be proxying connections.
     predecessor: Mutex<Option<UnixStream>>,
@@ -177,7 +187,12 @@ struct Netd {
     successor: Mutex<Option<(UnixStream, ConnectionLimit)>>,
 }
 
-async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStream>) -> Result<(), Error> {
+async fn serve(
+    listener: UnixListener,
+    state: State,
+    pasta: Option<Pasta>,
+    predecessor: Option<UnixStream>,
+) -> Result<(), Error> {
     let failed = |source| Error::Socket { step: "install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     // Ignore SIGINT and SIGHUP, which are meant for the daemon. Only SIGTERM stops netd.
@@ -185,6 +200,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
     let netd = Rc::new(Netd {
         state: Mutex::new(state),
+        pasta: Arc::new(Mutex::new(pasta)),
         shutdown: Notify::new(),
         predecessor: Mutex::new(predecessor),
         successor: Mutex::default(),
@@ -193,11 +209,16 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
     let mut tasks = JoinSet::new();
     let names = Rc::clone(&netd);
     tasks.spawn_local(async move { names.repair_dns_redirects().await });
+    let uplink = Rc::clone(&netd);
+    tasks.spawn_local(async move { uplink.supervise_pasta().await });
     let clients = Rc::new(tokio::sync::Semaphore::new(MAX_CLIENTS));
     loop {
         tokio::select! {
             () = netd.shutdown.notified() => break,
-            _ = terminate.recv() => return Ok(()),
+            _ = terminate.recv() => {
+                netd.stop_pasta().await;
+                return Ok(());
+            }
             _ = interrupt.recv() => {}
             _ = hangup.recv() => {}
             accepted = listener.accept() => {
@@ -227,6 +248,31 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
 }
 
 impl Netd {
+    async fn supervise_pasta(&self) {
+        while self.ensure_pasta().await.is_some() {
+            tokio::time::sleep(PASTA_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Starts pasta if the node needs it and it is not running. Returns the value of [`Report::pasta`].
+    async fn ensure_pasta(&self) -> Option<Result<u32, String>> {
+        let mut pasta = OwnedMutexGuard::try_map(Arc::clone(&self.pasta).lock_owned().await, Option::as_mut).ok()?;
+        let ensure = move || pasta.ensure_running().map_err(|error| error.to_string());
+        Some(tokio::task::spawn_blocking(ensure).await.unwrap_or_else(|error| Err(error.to_string())))
+    }
+
+    async fn stop_pasta(&self) {
+        if let Some(pasta) = self.pasta.lock().await.take() {
+            pasta.stop();
+        }
+    }
+
+    /// Replies to a table update once the uplink works, so that a new container's first packet gets through.
+    async fn send_report(&self, stream: &mut UnixStream, report: Report) -> Result<(), Error> {
+        let report = Report { pasta: self.ensure_pasta().await, ..report };
+        protocol::write(stream, &Reply::Report(report)).await
+    }
+
     /// Periodically checks each container's DNS redirect, and restarts DNS for containers that have lost it.
     async fn repair_dns_redirects(&self) {
         loop {
@@ -263,15 +309,15 @@ impl Netd {
                 }
                 Request::SetTables(tables) => {
                     let report = self.state.lock().await.set_tables(*tables);
-                    protocol::write(&mut stream, &Reply::Report(report)).await?;
+                    self.send_report(&mut stream, report).await?;
                 }
                 Request::AddNames(names) => {
                     let report = self.state.lock().await.add(Tables { dns: *names, ..Tables::default() });
-                    protocol::write(&mut stream, &Reply::Report(report)).await?;
+                    self.send_report(&mut stream, report).await?;
                 }
                 Request::AddTables(more) => {
                     let report = self.state.lock().await.add(*more);
-                    protocol::write(&mut stream, &Reply::Report(report)).await?;
+                    self.send_report(&mut stream, report).await?;
                 }
                 Request::Reserve(ports) => {
                     let report = self.state.lock().await.reserve(&ports.into_iter().collect());
@@ -296,6 +342,7 @@ impl Netd {
                     protocol::write(&mut stream, &Reply::Done).await?;
                 }
                 Request::Shutdown => {
+                    self.stop_pasta().await;
                     self.stop_predecessor().await;
                     protocol::write(&mut stream, &Reply::Done).await?;
                     self.shutdown.notify_one();

@@ -60,7 +60,21 @@ fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error>
     bound.map_err(|errno| match errno {
         Errno::EADDRINUSE => Error::PortInUse { port, protocol, address, owner: String::new() },
         Errno::EMFILE => Error::TooManyPorts { port, protocol, limit: nofile_limit() },
-        _ => Error::PortBind { port, protocol, address, source: errno.into() },
+        _ => match privileged_port_remedy(port, &errno.into()) {
+            Some(remedy) => Error::PrivilegedPort { port, protocol, remedy },
+            None => Error::PortBind { port, protocol, address, source: errno.into() },
+        },
+    })
+}
+
+/// Returns the cause and the remedy if binding `port` failed because the host reserves it for root.
+pub fn privileged_port_remedy(port: u16, error: &std::io::Error) -> Option<String> {
+    error.raw_os_error().filter(|errno| *errno == libc::EACCES)?;
+    let first: u16 = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").ok()?.trim().parse().ok()?;
+    (port < first).then(|| {
+        format!(
+            "only root may use ports below {first}; choose a higher port, or run `echo net.ipv4.ip_unprivileged_port_start={port} | sudo tee /etc/sysctl.d/50-orca-ports.conf && sudo sysctl --system`"
+        )
     })
 }
 

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
-use model::{MeshKey, Protocol};
+use model::{Firewall, MeshKey, Protocol};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::Error;
 use crate::peers::{Mesh, PathMtu, PeerState};
 use crate::plan::{Family, NodePlan, PortPlan};
 use crate::resolve;
+use crate::{Error, NodeNetns};
 
 /// The netd protocol version.
 pub const VERSION: u32 = 1;
@@ -38,14 +38,23 @@ pub struct Tables {
     /// The configuration of the WireGuard mesh, if the node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Mesh>,
+    /// The rules for the clients of proxied ports, if nftables does not see these clients.
+    #[serde(default, skip_serializing_if = "Firewall::is_empty")]
+    pub firewall: Firewall,
 }
 
-/// A reserved port whose IPv6 socket is proxied to containers.
+/// A reserved port whose IPv6 socket is proxied to containers. With a private node namespace, all its sockets are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxiedPort {
     pub reservation: Reservation,
     /// The addresses to which connections or datagrams are forwarded.
     pub backends: Vec<SocketAddr>,
+    /// Whether backends see the node's address even if netd could keep the client's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub snat: bool,
+    /// Whether all connections from one client address go to the same backend.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub affinity: bool,
 }
 
 /// A host port that netd binds so that no other process can use it.
@@ -94,11 +103,32 @@ impl Tables {
             let ports = plan.ports.iter().filter(move |port| port.protocol == protocol);
             ports.filter_map(|port| proxied_port(plan, port)).collect()
         };
-        Self { dns, ports, proxied_tcp_ports: proxied(Protocol::Tcp), proxied_udp_ports: proxied(Protocol::Udp), mesh }
+        Self {
+            dns,
+            ports,
+            proxied_tcp_ports: proxied(Protocol::Tcp),
+            proxied_udp_ports: proxied(Protocol::Udp),
+            mesh,
+            firewall: Firewall::default(),
+        }
     }
 
-    /// Adds DNS entries and ports. The mesh configuration is not changed.
-    pub(super) fn extend(&mut self, Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh: _ }: Self) {
+    /// Builds the tables like [`Self::new`]. If `netns` is private, netd carries all traffic of published ports.
+    pub fn for_netns(netns: &NodeNetns, dns: resolve::Tables, plan: &NodePlan) -> Self {
+        let mut tables = Self::new(dns, plan);
+        if netns.is_private() {
+            tables.proxied_tcp_ports = all_proxied(plan, Protocol::Tcp);
+            tables.proxied_udp_ports = all_proxied(plan, Protocol::Udp);
+            tables.firewall = plan.firewall.clone();
+        }
+        tables
+    }
+
+    /// Adds DNS entries and ports. The mesh configuration and the firewall are not changed.
+    pub(super) fn extend(
+        &mut self,
+        Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh: _, firewall: _ }: Self,
+    ) {
         self.dns.extend(dns);
         self.ports.extend(ports);
         self.proxied_tcp_ports.extend(proxied_tcp_ports);
@@ -107,11 +137,22 @@ impl Tables {
 
     /// Returns the DNS entries added since `before`, or `None` if anything else has changed.
     pub(super) fn names_since(&self, before: &Self) -> Option<resolve::Tables> {
-        let Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh } = self;
+        let Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh, firewall } = self;
         let is_same = (ports, proxied_tcp_ports, proxied_udp_ports, mesh)
             == (&before.ports, &before.proxied_tcp_ports, &before.proxied_udp_ports, &before.mesh);
-        dns.added_since(&before.dns).filter(|_| is_same)
+        dns.added_since(&before.dns).filter(|_| is_same && *firewall == before.firewall)
     }
+}
+
+fn all_proxied(plan: &NodePlan, protocol: Protocol) -> Vec<ProxiedPort> {
+    let mut proxied = Vec::new();
+    for port in plan.ports.iter().filter(|port| port.protocol == protocol && !port.backends.is_empty()) {
+        for reservation in BTreeSet::from([Reservation::from(port), Reservation::on_ipv6(port)]) {
+            let backends = port.backends.clone();
+            proxied.push(ProxiedPort { reservation, backends, snat: port.snat, affinity: port.affinity });
+        }
+    }
+    proxied
 }
 
 fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
@@ -130,7 +171,7 @@ fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
     };
 
     let is_proxied = port.serves_family(Family::V6) && !backends.is_empty();
-    is_proxied.then(|| ProxiedPort { reservation: Reservation::on_ipv6(port), backends })
+    is_proxied.then(|| ProxiedPort { reservation: Reservation::on_ipv6(port), backends, snat: false, affinity: false })
 }
 
 /// A request from a client to netd.
@@ -213,6 +254,9 @@ pub struct Report {
     /// User-facing messages about DNS redirects that were repaired since the last report.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
+    /// The PID of pasta or a user-facing error message, if the node has a private namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pasta: Option<Result<u32, String>>,
 }
 
 /// The status of a node's WireGuard endpoint.

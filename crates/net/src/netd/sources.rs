@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 /// use. Prefixes are limited because one client often controls a whole /64 or /48. Each share is below the per-port
 /// limit, so no source can saturate a port.
 const SHARES: [(u8, usize); 3] = [(128, 1), (64, 2), (48, 3)];
+/// The same for IPv4.
+const SHARES_V4: [(u8, usize); 3] = [(32, 1), (24, 2), (16, 3)];
 
 /// Counts open connections by source prefix. Only prefixes with an open connection take memory.
 #[derive(Debug, Clone)]
@@ -33,12 +35,13 @@ impl SourceLimits {
         Self { open: Arc::default(), capacity }
     }
 
-    /// Counts a new connection, or returns `None` if the client or one of its prefixes is at its limit. `::1` is
+    /// Counts a new connection, or returns `None` if the client or one of its prefixes is at its limit. Loopback is
     /// exempt, because all local processes share it.
     pub(super) fn try_acquire(&self, client: IpAddr) -> Option<Permit> {
         let mut open = self.open.lock();
         let mut prefixes = Vec::new();
-        for (length, share) in SHARES.into_iter().filter(|_| !client.is_loopback()) {
+        let shares = if client.is_ipv4() { SHARES_V4 } else { SHARES };
+        for (length, share) in shares.into_iter().filter(|_| !client.is_loopback()) {
             let prefix = IpSubnet::new(client, length)?;
             if open.get(&prefix).is_some_and(|count| *count >= self.capacity * share / 16) {
                 return None;

@@ -2,26 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use model::{ContainerId, MeshKey, NodeId};
+use model::{ContainerId, MeshKey, NodeId, Protocol};
 use tokio::task::JoinHandle;
 
+use super::backends::{Backends, Dialer};
 use super::persist::PersistedMesh;
 use super::ports;
 use super::protocol::{
     self, ContainerFailure, Handover, MeshReport, PortFailure, ProxiedPort, Report, Reservation, Tables,
 };
 use super::tcp_proxy::{self, ConnectionLimit, Proxy};
-use crate::Error;
 use crate::dns::{self, SharedState, Sockets};
 use crate::mesh::{MeshBackend, MeshHandover};
 use crate::peers::Mesh;
 use crate::resolve;
+use crate::{Error, NodeNetns};
 
 /// The tables that netd serves, and the sockets, proxies and mesh created from them.
 #[derive(Debug, Default)]
@@ -30,11 +30,12 @@ pub(super) struct State {
     dns: Arc<SharedState>,
     servers: BTreeMap<ContainerId, DnsServer>,
     // Declared before `ports`, so that the proxies are dropped before their sockets.
-    proxies: BTreeMap<Reservation, Proxy>,
+    proxies: BTreeMap<Reservation, Vec<Proxy>>,
     ports: BTreeMap<Reservation, Vec<Arc<OwnedFd>>>,
     /// Whether some ports could not be reserved. They are retried and reported on every update.
     has_failed_ports: bool,
     connection_limit: ConnectionLimit,
+    dialer: Arc<Dialer>,
     /// Messages about repaired DNS redirects, for the next report.
     dns_repairs: Vec<String>,
     mesh: Option<MeshBackend>,
@@ -71,9 +72,10 @@ fn local_node_id(mesh: &Mesh) -> Option<NodeId> {
 }
 
 impl State {
-    /// Creates an empty state. `persisted` is the mesh state that an earlier netd saved.
-    pub(super) fn new(persisted: PersistedMesh) -> Self {
-        Self { persisted, ..Self::default() }
+    /// Creates an empty state, apart from the mesh state that an earlier netd saved in `run_dir`.
+    pub(super) fn new(run_dir: &Path) -> Self {
+        let dialer = Arc::new(Dialer::new(NodeNetns::find(run_dir)));
+        Self { persisted: PersistedMesh::open(run_dir), dialer, ..Self::default() }
     }
 
     /// Applies new tables: closes the sockets that are no longer needed and opens new ones. Each failure is reported
@@ -87,6 +89,7 @@ impl State {
         let served: BTreeSet<Reservation> = relayed.map(|relayed| relayed.reservation).collect();
         self.proxies.retain(|reservation, _| served.contains(reservation));
         self.ports.retain(|reservation, _| desired.contains(reservation));
+        *self.dialer.firewall.lock() = tables.firewall.clone();
         self.tables = Arc::new(tables);
         self.reconcile(&changed, None)
     }
@@ -124,11 +127,9 @@ impl State {
         let to_reserve = added.filter(|_| !self.has_failed_ports).unwrap_or(&tables);
         let desired: BTreeSet<Reservation> = to_reserve.ports.iter().copied().collect();
         self.bind_ports(&desired, &mut report);
-        for ProxiedPort { reservation, backends } in
-            to_reserve.proxied_tcp_ports.iter().chain(&to_reserve.proxied_udp_ports)
-        {
-            if let Err(error) = self.ensure_proxy(*reservation, backends) {
-                report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
+        for port in to_reserve.proxied_tcp_ports.iter().chain(&to_reserve.proxied_udp_ports) {
+            if let Err(error) = self.ensure_proxy(port) {
+                report.ports.push(PortFailure { reservation: port.reservation, message: error.to_string() });
             }
         }
 
@@ -153,7 +154,13 @@ impl State {
                 continue;
             }
 
-            match ports::reserve(reservation) {
+            let reserved = if reservation.protocol == Protocol::Sctp && self.dialer.netns.is_private() {
+                Err(Error::NeedsRoot { what: "published SCTP ports" })
+            } else {
+                ports::reserve(reservation)
+            };
+
+            match reserved {
                 Ok(held) => {
                     self.ports.insert(reservation, held.into_iter().map(Arc::new).collect());
                 }
@@ -216,6 +223,10 @@ impl State {
     }
 
     fn ensure_mesh(&mut self, desired: &Mesh) -> Result<(MeshKey, Vec<String>), Error> {
+        if self.dialer.netns.is_private() {
+            return Err(Error::NeedsRoot { what: "networks between nodes" });
+        }
+
         let is_running = self.mesh.as_ref().is_some_and(|backend| backend.can_serve(desired));
         let (secret, roamed) = self.persisted.restore(local_node_id(desired), is_running)?;
         let is_reusable = |backend: &MeshBackend| is_running && secret.is_none_or(|secret| secret == backend.secret());
@@ -274,23 +285,29 @@ impl State {
         }
     }
 
-    /// Starts or updates the proxy on the IPv6 socket of a reservation. Does nothing on a host without IPv6.
-    fn ensure_proxy(&mut self, reservation: Reservation, backends: &[SocketAddr]) -> Result<(), Error> {
-        if let Some(relay) = self.proxies.get(&reservation) {
-            relay.set_backends(backends.to_vec());
+    /// Starts or updates the proxies on those sockets of a reservation whose traffic nftables cannot forward.
+    fn ensure_proxy(&mut self, port: &ProxiedPort) -> Result<(), Error> {
+        let reservation = port.reservation;
+        if let Some(proxies) = self.proxies.get(&reservation) {
+            proxies.iter().for_each(|proxy| proxy.set_backends(port.clone()));
             return Ok(());
         }
-        let sockets = self.ports.get(&reservation).map(Vec::as_slice).unwrap_or_default();
-        let Some(socket) = sockets.iter().find(|socket| tcp_proxy::is_ipv6(socket)) else { return Ok(()) };
-        let relay = Proxy::start(reservation, Arc::clone(socket), backends.to_vec(), &self.connection_limit)?;
-        self.proxies.insert(reservation, relay);
+
+        let Some(sockets) = self.ports.get(&reservation) else { return Ok(()) };
+        let backends = Backends::new(port.clone(), Arc::clone(&self.dialer));
+        let proxies = sockets
+            .iter()
+            .filter(|socket| self.dialer.netns.is_private() || tcp_proxy::is_ipv6(socket))
+            .map(|socket| Proxy::start(reservation, Arc::clone(socket), backends.clone(), &self.connection_limit))
+            .collect::<Result<Vec<_>, _>>()?;
+        self.proxies.insert(reservation, proxies);
         Ok(())
     }
 
     /// Stops serving after a new netd has received the sockets. Existing proxied connections stay open. Use the
     /// returned [`ConnectionLimit`] to wait for them to close.
     pub(super) fn finish_handover(&mut self) -> ConnectionLimit {
-        self.proxies.values_mut().for_each(Proxy::hand_over);
+        self.proxies.values_mut().flatten().for_each(Proxy::hand_over);
         std::mem::take(self).connection_limit
     }
 
@@ -345,12 +362,8 @@ impl State {
     }
 
     /// Builds the state from the handover of the previous netd.
-    pub(super) fn adopt(
-        handover: Handover,
-        descriptors: Vec<OwnedFd>,
-        persisted: PersistedMesh,
-    ) -> Result<Self, Error> {
-        let mut state = Self::new(persisted);
+    pub(super) fn adopt(handover: Handover, descriptors: Vec<OwnedFd>, run_dir: &Path) -> Result<Self, Error> {
+        let mut state = Self::new(run_dir);
         let mut descriptors = descriptors.into_iter();
         let mut next =
             || descriptors.next().ok_or(Error::Malformed { what: "the file descriptors of the previous netd" });

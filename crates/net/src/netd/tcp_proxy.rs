@@ -4,6 +4,8 @@
 //!
 //! The socket that reserves the port listens, and this process copies the data. The client's address is lost, as with
 //! `docker-proxy`. All other traffic is translated in the kernel and never reaches this module.
+//!
+//! With a private node namespace, this module carries all connections, and keeps the client's address (ADR 127).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -13,16 +15,17 @@ use std::time::{Duration, Instant};
 
 use model::Protocol;
 use nix::sys::socket::{Backlog, Shutdown, listen, setsockopt, shutdown, sockopt};
-use parking_lot::Mutex;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::protocol::Reservation;
+use super::backends::Backends;
+use super::protocol::{ProxiedPort, Reservation};
 use super::sources::{self, SourceLimits};
 use super::{ports, udp_proxy};
 use crate::Error;
+use crate::dns::Transport;
 
 /// Maximum number of concurrent proxied connections and UDP flows per node. Each takes about 20 KiB.
 const MAX_CONNECTIONS: u64 = 16_384;
@@ -101,22 +104,10 @@ impl PortLimit {
             tracing::warn!(
                 port = self.port,
                 %client,
-                "connection limit reached for IPv6 clients of a published port; this limit does not apply to containers on an IPv6-enabled network"
+                "connection limit reached for a published port; the limit applies only to a rootless daemon, and to IPv6 clients of containers without IPv6"
             );
         }
         None
-    }
-}
-
-/// The backend addresses of a proxied port.
-#[derive(Debug, Clone)]
-pub(super) struct Backends(Arc<Mutex<Vec<SocketAddr>>>);
-
-impl Backends {
-    /// Returns the backend at position `round` in round-robin order, or `None` if there are no backends.
-    pub(super) fn get(&self, round: usize) -> Option<SocketAddr> {
-        let backends = self.0.lock();
-        backends.get(round % backends.len().max(1)).copied()
     }
 }
 
@@ -153,12 +144,11 @@ impl Proxy {
     pub(super) fn start(
         reservation: Reservation,
         socket: Arc<OwnedFd>,
-        backends: Vec<SocketAddr>,
+        backends: Backends,
         node_limit: &ConnectionLimit,
     ) -> Result<Self, Error> {
         let failed = |step| move |source| Error::Socket { step, source };
         let duplicate = socket.try_clone().map_err(failed("duplicate the socket of a published port"))?;
-        let backends = Backends(Arc::new(Mutex::new(backends)));
         let is_listening = reservation.protocol != Protocol::Udp;
         let task = if is_listening {
             // Accepted connections inherit this option. Without it, the port could not be published again while one of
@@ -171,7 +161,11 @@ impl Proxy {
             let listener = tokio::net::TcpListener::from_std(listener).map_err(failed("listen on a published port"))?;
             tokio::spawn(accept(reservation, listener, backends.clone(), node_limit.for_port(reservation.port)))
         } else {
-            let result = setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true);
+            let result = if is_ipv6(&socket) {
+                setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)
+            } else {
+                setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)
+            };
             result.map_err(|errno| failed("configure the socket of a published port")(errno.into()))?;
             let datagrams = UdpSocket::from(duplicate);
             datagrams.set_nonblocking(true).map_err(failed("configure the socket of a published port"))?;
@@ -189,8 +183,8 @@ impl Proxy {
     }
 
     /// Replaces the backends for new connections.
-    pub(super) fn set_backends(&self, backends: Vec<SocketAddr>) {
-        *self.backends.0.lock() = backends;
+    pub(super) fn set_backends(&self, port: ProxiedPort) {
+        self.backends.set(port);
     }
 
     /// Marks the socket as handed over to a successor, so that dropping this proxy does not shut it down.
@@ -210,21 +204,32 @@ async fn accept(reservation: Reservation, listener: tokio::net::TcpListener, bac
             }
         };
 
-        let (Some(backend), Some(permits)) = (backends.get(round), limit.try_acquire(from.ip())) else {
+        let (Some(backend), Some(permits)) = (backends.choose(from.ip(), round), limit.try_acquire(from.ip())) else {
             reset(client);
             continue;
         };
+        let backends = backends.clone();
         tokio::spawn(async move {
             let _place = permits;
-            if let Err(error) = proxy_connection(client, backend).await {
+            if let Err(error) = proxy_connection(client, connect(&backends, from.ip(), backend)).await {
                 tracing::debug!(%backend, %error, "proxied TCP connection failed");
             }
         });
     }
 }
 
-async fn proxy_connection(mut client: TcpStream, backend: SocketAddr) -> io::Result<()> {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)).await;
+async fn connect(backends: &Backends, client: IpAddr, backend: SocketAddr) -> io::Result<TcpStream> {
+    let socket = backends.socket(client, backend, Transport::Tcp).await?;
+    // A container can be removed without closing its connections.
+    setsockopt(&socket, sockopt::KeepAlive, &true)?;
+    TcpSocket::from_std_stream(socket.into()).connect(backend).await
+}
+
+async fn proxy_connection(
+    mut client: TcpStream,
+    server: impl Future<Output = io::Result<TcpStream>>,
+) -> io::Result<()> {
+    let connected = timeout(CONNECT_TIMEOUT, server).await;
     let mut server = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(server) => server,
         Err(error) => {

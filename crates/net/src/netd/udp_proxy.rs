@@ -5,19 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, sendmsg};
+use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use super::tcp_proxy::{Backends, PortLimit};
+use super::backends::Backends;
+use super::tcp_proxy::PortLimit;
+use crate::dns::Transport;
 
 /// Idle timeout for a flow that is unanswered or was a single request and response. Matches the Linux default of
 /// `nf_conntrack_udp_timeout`.
@@ -37,17 +39,17 @@ const MAX_DATAGRAM_LEN: usize = 65_535;
 /// that host address, or the client ignores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
-    client: SocketAddrV6,
-    local: Ipv6Addr,
+    client: SocketAddr,
+    local: IpAddr,
 }
 
 /// A queued datagram, with the permit that counts its size against [`QUEUED_BYTES`].
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
-/// Proxies the datagrams that arrive on a reserved IPv6 socket. Dropping the future closes all flows.
+/// Proxies the datagrams that arrive on a reserved socket. Dropping the future closes all flows.
 pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut limit: PortLimit) {
     let socket = Arc::new(socket);
-    let mut flows: BTreeMap<Flow, mpsc::Sender<Queued>> = BTreeMap::new();
+    let mut flows: BTreeMap<Flow, (SocketAddr, mpsc::Sender<Queued>)> = BTreeMap::new();
     let memory = Arc::new(Semaphore::new(QUEUED_BYTES));
     let mut tasks = JoinSet::new();
     let mut next_backend = 0usize;
@@ -63,27 +65,29 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
 
         let Ok(bytes) = Arc::clone(&memory).try_acquire_many_owned(datagram.len() as u32) else { continue };
         let datagram = (datagram, bytes);
+        let client = flow.client.ip();
         let sent = match flows.get(&flow) {
-            Some(known) => known.try_send(datagram),
-            None => Err(TrySendError::Closed(datagram)),
+            // A client that never pauses must not stay with a backend that is gone.
+            Some((backend, known)) if backends.still_serves(client, *backend) => known.try_send(datagram),
+            _ => Err(TrySendError::Closed(datagram)),
         };
         let Err(TrySendError::Closed(datagram)) = sent else { continue };
         while tasks.try_join_next().is_some() {}
 
-        let (Some(backend), Some(permit)) = (backends.get(next_backend), limit.try_acquire((*flow.client.ip()).into()))
-        else {
+        let (Some(backend), Some(permit)) = (backends.choose(client, next_backend), limit.try_acquire(client)) else {
             continue;
         };
-        flows.retain(|_, known| !known.is_closed());
+        flows.retain(|_, (_, known)| !known.is_closed());
         next_backend = next_backend.wrapping_add(1);
 
         let (sender, datagrams) = mpsc::channel(QUEUE_LEN);
         let _ = sender.try_send(datagram);
-        flows.insert(flow, sender);
+        flows.insert(flow, (backend, sender));
+        let backends = backends.clone();
         let socket = Arc::clone(&socket);
         tasks.spawn(async move {
             let _place = permit;
-            if let Err(error) = proxy_flow(&socket, flow, backend, datagrams).await {
+            if let Err(error) = proxy_flow(&socket, flow, &backends, backend, datagrams).await {
                 tracing::debug!(%backend, %error, "proxied UDP flow failed");
             }
         });
@@ -99,11 +103,11 @@ fn idle_timeout(is_answered: bool, age: Duration) -> Duration {
 async fn proxy_flow(
     socket: &UdpSocket,
     flow: Flow,
+    backends: &Backends,
     backend: SocketAddr,
     mut datagrams: mpsc::Receiver<Queued>,
 ) -> io::Result<()> {
-    let any = if backend.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let server = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    let server = UdpSocket::from_std(backends.socket(flow.client.ip(), backend, Transport::Udp).await?.into())?;
     server.connect(backend).await?;
     let mut buffer = Vec::with_capacity(MAX_DATAGRAM_LEN);
     let start = Instant::now();
@@ -131,12 +135,16 @@ async fn receive(socket: &UdpSocket) -> io::Result<(Flow, Vec<u8>)> {
         let mut buffer = vec![0; MAX_DATAGRAM_LEN];
         let mut space = nix::cmsg_space!(libc::in6_pktinfo);
         let mut parts = [IoSliceMut::new(&mut buffer)];
-        let message = recvmsg::<SockaddrIn6>(socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::empty())?;
+        let message = recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::empty())?;
         let local = message.cmsgs()?.find_map(|control| match control {
-            ControlMessageOwned::Ipv6PacketInfo(info) => Some(Ipv6Addr::from(info.ipi6_addr.s6_addr)),
+            ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
+            ControlMessageOwned::Ipv4PacketInfo(info) => Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())),
             _ => None,
         });
-        let client = message.address.map(SocketAddrV6::from);
+        let client = message.address.and_then(|address| {
+            let v4 = address.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
+            v4.or_else(|| address.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
+        });
         let flow = client.zip(local).map(|(client, local)| Flow { client, local });
         let flow = flow.ok_or(io::ErrorKind::InvalidData)?;
         let length = message.bytes;
@@ -146,16 +154,24 @@ async fn receive(socket: &UdpSocket) -> io::Result<(Flow, Vec<u8>)> {
 }
 
 async fn send_reply(socket: &UdpSocket, flow: Flow, datagram: &[u8]) -> io::Result<()> {
-    // A link-local address also needs the interface index.
-    let info = libc::in6_pktinfo {
-        ipi6_addr: libc::in6_addr { s6_addr: flow.local.octets() },
-        ipi6_ifindex: flow.client.scope_id(),
+    let to = SockaddrStorage::from(flow.client);
+    let send = |source: ControlMessage<'_>| -> io::Result<()> {
+        sendmsg(socket.as_raw_fd(), &[IoSlice::new(datagram)], &[source], MsgFlags::empty(), Some(&to))?;
+        Ok(())
     };
-    let to = SockaddrIn6::from(flow.client);
-    let source = [ControlMessage::Ipv6PacketInfo(&info)];
-    let try_send = || {
-        let parts = [IoSlice::new(datagram)];
-        Ok(sendmsg(socket.as_raw_fd(), &parts, &source, MsgFlags::empty(), Some(&to)).map(drop)?)
+
+    let try_send = || match flow.local {
+        IpAddr::V4(local) => {
+            let local = libc::in_addr { s_addr: u32::from_ne_bytes(local.octets()) };
+            let info = libc::in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: local, ipi_addr: local };
+            send(ControlMessage::Ipv4PacketInfo(&info))
+        }
+        IpAddr::V6(local) => {
+            // A link-local address also needs the interface index.
+            let ipi6_ifindex = to.as_sockaddr_in6().map_or(0, |client| client.scope_id());
+            let info = libc::in6_pktinfo { ipi6_addr: libc::in6_addr { s6_addr: local.octets() }, ipi6_ifindex };
+            send(ControlMessage::Ipv6PacketInfo(&info))
+        }
     };
     socket.async_io(Interest::WRITABLE, try_send).await
 }

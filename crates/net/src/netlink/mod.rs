@@ -1,7 +1,7 @@
 //! Manages namespaces, interfaces, addresses and routes over rtnetlink (rtnetlink(7)), without running external
 //! commands.
 //!
-//! All functions operate on the network namespace of the calling thread. In the agent, that is the host's namespace.
+//! All functions operate on the network namespace of the calling thread. [`NodeNetns::run`] selects the node's.
 //! Work inside a container's namespace runs on a short-lived thread that enters it. Requests are sent in batches;
 //! attaching a container takes two batches.
 
@@ -14,12 +14,14 @@ mod mesh;
 pub(crate) mod message;
 mod monitor;
 pub mod netns;
+mod node_netns;
 mod reinject;
 mod removal;
 mod route;
 mod rtnetlink;
 mod sock_diag;
 pub(crate) mod socket;
+pub(crate) mod uplink;
 pub mod userns;
 pub(crate) mod wireguard;
 
@@ -32,6 +34,7 @@ pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address,
 pub use ingress::{ensure_ingress, remove_zone_rules};
 pub use mesh::{add_remote_route, ensure_mesh, remove_remote_route};
 pub use monitor::Monitor;
+pub use node_netns::NodeNetns;
 pub use reinject::ensure_reinject_veth;
 pub use removal::remove_devices;
 pub use sock_diag::{Connection, Connections};

@@ -5,7 +5,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -104,16 +104,24 @@ pub(super) fn prepare() -> Result<(), Error> {
         sysctl_if_present(disable_ipv6, "1")?;
     }
 
+    let ping_groups = ping_group_range(sys::userns::gid_ranges());
     let parameters = [
         // The host forwards between addresses on the same interface, so its ICMP redirects must be ignored.
         ("net/ipv4/conf/all/accept_redirects", "0"),
         ("net/ipv4/conf/default/accept_redirects", "0"),
         ("net/ipv4/ip_unprivileged_port_start", "0"),
-        ("net/ipv4/ping_group_range", "0 2147483647"),
+        ("net/ipv4/ping_group_range", ping_groups.as_str()),
     ];
 
     let mut remaining = parameters.into_iter().filter(|(name, value)| try_write(name, value).is_none());
     remaining.try_for_each(|(name, value)| sysctl(name, value))
+}
+
+/// Returns a range that includes all groups. Both ends must be mapped, and the kernel compares the host's IDs.
+fn ping_group_range(ranges: &[sys::userns::Range]) -> String {
+    let first = ranges.iter().min_by_key(|it| it.outside).map_or(0, |it| it.inside);
+    let last = ranges.iter().max_by_key(|it| it.outside).map_or(0, |it| it.inside + (it.count - 1));
+    format!("{first} {}", last.min(i32::MAX.cast_unsigned()))
 }
 
 /// Creates a detached procfs mount that disappears when its descriptor is closed. Returns `None` if the kernel does not
@@ -158,9 +166,18 @@ pub(crate) fn within_file<T: Send>(
     work: impl FnOnce() -> Result<T, Error> + Send,
 ) -> Result<T, Error> {
     on_thread(path, || {
-        setns(namespace, CloneFlags::CLONE_NEWNET).map_err(|errno| failed("enter", path, errno))?;
+        match setns(namespace, CloneFlags::CLONE_NEWNET) {
+            // A rootless daemon may not enter the host's namespace, even though it is already there.
+            Err(nix::Error::EPERM) if is_current(namespace) => {}
+            entered => entered.map_err(|errno| failed("enter", path, errno))?,
+        }
         work()
     })
+}
+
+fn is_current(namespace: &File) -> bool {
+    let both = namespace.metadata().ok().zip(std::fs::metadata("/proc/thread-self/ns/net").ok());
+    both.is_some_and(|(one, other)| (one.dev(), one.ino()) == (other.dev(), other.ino()))
 }
 
 fn on_thread<T: Send>(path: &Path, work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {

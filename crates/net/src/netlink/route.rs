@@ -12,6 +12,7 @@ use crate::plan::Family;
 
 const NEWROUTE: u16 = 24;
 const DELROUTE: u16 = 25;
+const RTN_LOCAL: u8 = 2;
 
 /// A route to add or remove.
 pub(super) struct Route {
@@ -64,6 +65,16 @@ pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Erro
     socket.execute(&batch, &[])
 }
 
+/// Adds a route to `table` that treats every destination as local.
+pub(super) fn add_local_default(batch: &mut Batch, family: Family, table: u32) {
+    let mut header = [0; ROUTE_HEADER_LEN];
+    header[..8].copy_from_slice(&[family_number(family), 0, 0, 0, 0, ROUTE_PROTOCOL, libc::RT_SCOPE_HOST, RTN_LOCAL]);
+    batch.message("add a local default route", NEWROUTE, NLM_F_CREATE | NLM_F_EXCL | NLM_F_ACK, &header, |a| {
+        a.number(4, LOOPBACK); // RTA_OIF
+        a.number(15, table); // RTA_TABLE
+    });
+}
+
 /// Removes a route.
 pub(super) fn remove_route(batch: &mut Batch, route: &Route) {
     route_message(batch, format!("remove the route to {}", route.destination), DELROUTE, 0, route);
@@ -73,7 +84,6 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
     const RTNH_F_ONLINK: u32 = 4;
     const RTPROT_BOOT: u8 = 3;
     const RTN_UNICAST: u8 = 1;
-    const RTN_LOCAL: u8 = 2;
     const RTN_UNREACHABLE: u8 = 7;
 
     let family = Family::of(route.destination.network());

@@ -4,8 +4,8 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, sendto, setsockopt, socket,
-    sockopt,
+    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockopt, recv, sendto, setsockopt,
+    socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
@@ -120,12 +120,22 @@ impl Netlink {
     }
 
     /// Enlarges the socket buffers to hold a transaction of `bytes` bytes and its error responses.
-    pub(crate) fn grow_buffers(&self, bytes: usize) -> Result<(), Error> {
+    ///
+    /// Returns how many bytes fit into one datagram. Only the host's root may exceed `net.core.wmem_max`.
+    pub(crate) fn grow_buffers(&self, bytes: usize) -> Result<usize, Error> {
+        /// The part of the buffer that `netlink_sendmsg` keeps free.
+        const RESERVED: usize = 32;
+
         let size = bytes.saturating_mul(2).max(1 << 20);
         setsockopt(&self.fd, sockopt::SndBufForce, &size)
+            .or_else(|_| setsockopt(&self.fd, sockopt::SndBuf, &size))
             .map_err(failed("enlarge the send buffer of a netlink socket"))?;
         setsockopt(&self.fd, sockopt::RcvBufForce, &size)
-            .map_err(failed("enlarge the receive buffer of a netlink socket"))
+            .or_else(|_| setsockopt(&self.fd, sockopt::RcvBuf, &size))
+            .map_err(failed("enlarge the receive buffer of a netlink socket"))?;
+
+        let granted = getsockopt(&self.fd, sockopt::SndBuf).map_err(failed("read the size of a netlink buffer"))?;
+        Ok(granted.saturating_sub(RESERVED))
     }
 
     pub(crate) fn send(&self, bytes: &[u8]) -> Result<(), Error> {

@@ -16,8 +16,15 @@ impl Network {
             Some(loaded) => loaded.generation,
             None => return false,
         };
-        let has_changes = self.monitor().as_ref().is_some_and(netlink::Monitor::has_changes);
-        has_changes || known.is_none() || nft::generation().ok() != known
+        if self.read_host_addresses().is_ok_and(|now| now != *self.host_addresses.lock()) {
+            return true;
+        }
+
+        let has_drifted = self.netns.run(|| {
+            let has_changes = self.monitor().as_ref().is_some_and(netlink::Monitor::has_changes);
+            Ok(has_changes || known.is_none() || nft::generation().ok() != known)
+        });
+        has_drifted.unwrap_or(true)
     }
 
     /// Locks the netlink monitor, and tries to start it if it is not running yet.
@@ -32,14 +39,21 @@ impl Network {
     /// Returns the changes that other programs made to this node's kernel objects, ignoring objects that `plan` no
     /// longer needs. Does not modify the kernel state.
     pub fn find_drift(&self, plan: &NodePlan) -> Result<Vec<Drift>, Error> {
-        let mut differences = self.link_drift(plan, &netlink::observe(&self.node_key)?);
-        differences.extend(self.table_drift()?);
-        Ok(differences)
+        self.netns.run(|| {
+            let mut differences = self.link_drift(plan, &netlink::observe(&self.node_key)?);
+            differences.extend(self.table_drift()?);
+            Ok(differences)
+        })
     }
 
     /// Detects and repairs external changes to this node's kernel state, then applies the plan. Changes inside
     /// container namespaces are left alone.
     pub fn repair_drift(&self, plan: &NodePlan) -> Result<Report, Error> {
+        *self.host_addresses.lock() = self.read_host_addresses()?;
+        self.netns.run(|| self.repair_inside(plan))
+    }
+
+    fn repair_inside(&self, plan: &NodePlan) -> Result<Report, Error> {
         plan.validate()?;
         let found = netlink::observe(&self.node_key)?;
         let mut differences = self.link_drift(plan, &found);
@@ -60,7 +74,7 @@ impl Network {
         }
 
         *self.observed.lock() = Some(found);
-        let mut report = self.apply(plan)?;
+        let mut report = self.apply_inside(plan)?;
         report.forward_policy = firewall_report.forward_policy.or(report.forward_policy);
         report.failures.append(&mut firewall_report.failures);
         report.drift = differences;

@@ -61,7 +61,7 @@ impl Network {
     ) -> Result<Vec<(&'a NetworkPlan, Error)>, Error> {
         let mut conflicts = Vec::new();
         for (network, name) in networks.iter().filter_map(|network| Some((network, network.custom_bridge_name()?))) {
-            if netlink::is_foreign_device(&self.node_key, name)? {
+            if self.netns.run(|| netlink::is_foreign_device(&self.node_key, name))? {
                 conflicts.push((network, Error::BridgeNameInUse { name: name.into() }));
             }
         }
@@ -73,7 +73,7 @@ impl Network {
         let mut slot = self.observed.lock();
         let observed = match slot.take() {
             Some(observed) => observed,
-            None => netlink::observe(&self.node_key)?,
+            None => self.netns.run(|| netlink::observe(&self.node_key))?,
         };
         let exists = |side: &SubnetPlan| {
             observed.subnets.contains_key(&side.subnet) || observed.address_devices.contains_key(&side.gateway)

@@ -87,7 +87,10 @@ impl Network {
         ports: Vec<PortPlan>,
     ) -> Result<bool, Error> {
         let part = NodePlan { networks, attachments, ports, ..NodePlan::empty(self.node_key.clone()) };
-        let part = &*self.effective_plan(&part);
+        self.netns.run(|| self.add_inside(&self.effective_plan(&part)))
+    }
+
+    fn add_inside(&self, part: &NodePlan) -> Result<bool, Error> {
         part.validate()?;
         netlink::enable_forwarding(Family::V4)?;
         if uses_ipv6(part) {

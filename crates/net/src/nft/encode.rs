@@ -7,9 +7,9 @@ use model::{IpSubnet, Protocol};
 use super::dump::ObjectNames;
 use super::expression::rule_expressions;
 use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, family_name, nfgenmsg, nfproto};
-use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, octets};
+use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, Received, attribute, octets, read_text};
 use crate::plan::Family;
-use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type};
+use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type, is_balancer_map};
 
 const NEWCHAIN: u16 = SUBSYSTEM | 3;
 const DELCHAIN: u16 = SUBSYSTEM | 5;
@@ -247,6 +247,12 @@ pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<
         remove_elements(batch, &header, table, change);
         add_elements(batch, &header, table, change.set, &change.added);
     }
+}
+
+/// Returns whether a message adds or removes the slots of load balancers.
+pub(super) fn changes_slots(message: Received<'_>) -> bool {
+    let set = message.payload.get(4..).and_then(|attributes| attribute(attributes, 2));
+    [NEWSETELEM, DELSETELEM].contains(&message.kind) && set.is_some_and(|name| is_balancer_map(&read_text(name)))
 }
 
 fn remove_elements(batch: &mut Batch, header: &[u8], table: &str, change: &SetDelta<'_>) {

@@ -245,6 +245,15 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
             });
         }
         Action::Masquerade => expression(a, "masq", |_| {}),
+        Action::MasqueradeFromPort(first) => {
+            immediate(a, &first.to_be_bytes());
+            immediate_in(a, FIRST_REGISTER + 4, &u16::MAX.to_be_bytes());
+            expression(a, "masq", |a| {
+                a.be32(2, FIRST_REGISTER); // NFTA_MASQ_REG_PROTO_MIN
+                a.be32(3, FIRST_REGISTER + 4); // NFTA_MASQ_REG_PROTO_MAX
+                a.be32(1, 2); // NF_NAT_RANGE_PROTO_SPECIFIED
+            });
+        }
         Action::RejectTcp => expression(a, "reject", |a| a.be32(1, 1)), // NFT_REJECT_TCP_RST
         Action::RejectPort => expression(a, "reject", |a| {
             a.be32(1, 0); // NFT_REJECT_ICMP_UNREACH

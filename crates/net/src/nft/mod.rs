@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use crate::Error;
-use crate::netlink::message::{Batch, NLM_F_CREATE, NLM_F_EXCL, attribute};
+use crate::netlink::message::{Batch, HEADER_LEN, NLM_F_CREATE, NLM_F_EXCL, attribute, messages};
 use crate::netlink::socket::Netlink;
 use crate::plan::{Family, NodeKey, NodePlan};
 use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
@@ -204,14 +204,83 @@ fn delete_table(batch: &mut Batch, kind: TableFamily, table: &str) {
     batch.message(format!("delete nftables table {family} {table}"), DELTABLE, 0, &header, name);
 }
 
-fn commit(mut batch: Batch) -> Result<(), Error> {
-    batch.message("commit an nftables transaction", BATCH_END, 0, &nfgenmsg(0, 10), |_| {});
+fn commit(batch: Batch) -> Result<(), Error> {
+    const END_LEN: usize = HEADER_LEN + 4;
+
     let socket = Netlink::netfilter()?;
-    socket.grow_buffers(batch.as_bytes().len())?;
+    let needed = batch.as_bytes().len() + END_LEN;
+    let limit = socket.grow_buffers(needed)?;
+    if needed <= limit {
+        return send(&socket, batch);
+    }
+
+    let parts = split_off_slots(&batch);
+    if parts.iter().any(|part| part.as_bytes().len() + END_LEN > limit) {
+        return Err(Error::RulesTooLarge { bytes: needed });
+    }
+    parts.into_iter().try_for_each(|part| send(&socket, part))
+}
+
+/// Moves each change of load balancer slots to a separate, later transaction. Slots are most of a large table, and the
+/// rules that isolate containers still change atomically.
+fn split_off_slots(batch: &Batch) -> Vec<Batch> {
+    let mut rules = Batch::default();
+    let mut slots = Vec::new();
+    for message in messages(batch.as_bytes()) {
+        let copy_to = |part: &mut Batch| {
+            part.message(batch.label(message.sequence), message.kind, message.flags, message.payload, |_| {});
+        };
+
+        if encode::changes_slots(message) {
+            let mut part = begin();
+            copy_to(&mut part);
+            slots.push(part);
+        } else {
+            copy_to(&mut rules);
+        }
+    }
+    std::iter::once(rules).chain(slots).collect()
+}
+
+fn send(socket: &Netlink, mut batch: Batch) -> Result<(), Error> {
+    batch.message("commit an nftables transaction", BATCH_END, 0, &nfgenmsg(0, 10), |_| {});
     socket.send(batch.as_bytes())?;
     if let Some(error) = socket.pending_error(&batch)? {
         return Err(error.into());
     }
     COMMITS.set(COMMITS.get().wrapping_add(1));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeNetns;
+    use crate::plan::{PortPlan, fixtures};
+
+    #[test]
+    fn rootless_table_with_a_port_range_loads_through_the_default_buffer() {
+        let mut plan = fixtures::bridge_plan();
+        let port = plan.ports.iter().find(|port| !port.backends.is_empty()).unwrap().clone();
+        plan.ports = (10_000..10_200).map(|published| PortPlan { published, ..port.clone() }).collect();
+        plan.host_behind_uplink = Some(["192.0.2.1".parse().unwrap()].into());
+        let ruleset = Ruleset::new(Family::V4, &plan);
+
+        let mut batch = begin();
+        encode::table(&mut batch, &ruleset, 0);
+        let parts = split_off_slots(&batch);
+        assert!(batch.as_bytes().len() > 400_000);
+        assert!(parts.iter().all(|part| part.as_bytes().len() < 200_000));
+
+        let dir = tempfile::tempdir().unwrap();
+        let netns = NodeNetns::private(dir.path()).unwrap();
+        let differences = netns.run(|| {
+            let socket = Netlink::netfilter()?;
+            parts.into_iter().try_for_each(|part| send(&socket, part))?;
+            let expected = TableDump::expected(&ruleset, chains(ruleset.table_family, &ruleset.table)?);
+            Ok(Vec::from_iter(expected.differences(&TableDump::read(&ruleset)?, &ruleset)))
+        });
+        netns.remove().unwrap();
+        assert_eq!(differences.unwrap(), Vec::<String>::new());
+    }
 }

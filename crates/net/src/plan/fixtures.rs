@@ -102,6 +102,7 @@ pub(crate) fn plan() -> NodePlan {
         proxy: None,
         daemon_ports: BTreeSet::new(),
         host_has_input_rules: false,
+        host_behind_uplink: None,
         running: BTreeSet::new(),
         draining: BTreeSet::new(),
         orphaned_addresses: BTreeSet::new(),

@@ -13,6 +13,7 @@ mod family;
 mod maglev;
 mod names;
 mod sanitize;
+pub(crate) mod uplink;
 mod validate;
 
 #[cfg(test)]
@@ -67,6 +68,9 @@ pub struct NodePlan {
     /// this automatically.
     #[serde(skip)]
     pub host_has_input_rules: bool,
+    /// The host's addresses, if the node has a private namespace. [`crate::Network`] fills this in.
+    #[serde(skip)]
+    pub host_behind_uplink: Option<BTreeSet<IpAddr>>,
     /// The addresses of running tasks on all nodes.
     #[serde(default)]
     pub running: BTreeSet<IpAddr>,
@@ -276,6 +280,7 @@ impl NodePlan {
             firewall: Firewall::default(),
             daemon_ports: BTreeSet::new(),
             host_has_input_rules: false,
+            host_behind_uplink: None,
             running: BTreeSet::new(),
             draining: BTreeSet::new(),
             orphaned_addresses: BTreeSet::new(),

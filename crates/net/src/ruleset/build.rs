@@ -35,6 +35,7 @@ use super::mesh::{MeshRules, remote_set_name};
 use super::ports::PortSets;
 use super::proxy::{self, ProxyRules};
 use super::stale_peers;
+use super::uplink::UplinkRules;
 use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
@@ -82,6 +83,8 @@ impl Ruleset {
         sets.extend(host_isolation::sets(family, plan));
         sets.extend(host_input::ports(family, plan).into_iter().flatten());
         sets.extend(stale_peers::sets(family, plan));
+        let uplink = UplinkRules::new(family, plan);
+        sets.extend(uplink.iter().flat_map(UplinkRules::sets));
         keep_capacity(previous, &mut sets);
 
         let mut chains = vec![reject_all(), lost_backend()];
@@ -108,6 +111,10 @@ impl Ruleset {
         chains.extend(firewall(family, plan));
         chains.extend(host_input::reinject_chain(family, plan));
         chains.extend(host_input::confine_copies(plan));
+        if let Some(uplink) = &uplink {
+            uplink.extend(&mut chains);
+        }
+
         let owners = networks.iter().flat_map(|&TableNetwork { network, .. }| {
             [from_chain(network), members_set(network), remote_set_name(network.id)].map(|name| (name, network))
         });

@@ -52,6 +52,11 @@ pub(super) fn balancer_sets(
     rules
 }
 
+/// Returns whether `name` is one of the maps of [`balancer_sets`].
+pub(crate) fn is_balancer_map(name: &str) -> bool {
+    SlotSelector::all().any(|selector| ["vips", "ports_at", "ports"].iter().any(|what| selector.map_name(what) == name))
+}
+
 /// How a new connection's slot is chosen, and the size of the slot table.
 #[derive(Clone, Copy)]
 struct SlotSelector {

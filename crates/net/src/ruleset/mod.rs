@@ -24,6 +24,7 @@ mod proxy;
 mod stale_conntrack;
 mod stale_peers;
 mod text;
+mod uplink;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,6 +35,7 @@ use crate::plan::{Family, NodeKey};
 
 pub use delta::SetDelta;
 pub use host_isolation::Protected;
+pub(crate) use load_balancer::is_balancer_map;
 pub use stale_conntrack::{Flow, FlowGuards, FlowState};
 
 /// The seed for hashing source addresses to slots: "orca" in ASCII. Changing it would move clients to other backends.
@@ -344,6 +346,8 @@ pub enum Action {
     },
     /// Translates the source to the address of the output interface.
     Masquerade,
+    /// Masquerades, and replaces a source port that is lower than this one.
+    MasqueradeFromPort(u16),
     /// Rewrites a port in the packet, without connection tracking.
     SetPort {
         /// The packet's transport protocol.

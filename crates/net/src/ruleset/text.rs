@@ -231,6 +231,7 @@ impl fmt::Display for Action {
             Self::Snat { field, map } => write!(f, "snat to {field} map @{map}"),
             Self::SetPort { field, port, .. } => write!(f, "{field} set {port}"),
             Self::Masquerade => f.write_str("masquerade"),
+            Self::MasqueradeFromPort(first) => write!(f, "masquerade to :{first}-65535"),
             Self::ZoneFromMac => f.write_str("ct original zone set @ll,80,16"),
             Self::Track => f.write_str("ct zone set 0"),
             Self::NoTrack => f.write_str("notrack"),

@@ -359,6 +359,7 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
         proxy: None,
         daemon_ports: Default::default(),
         host_has_input_rules: false,
+        host_behind_uplink: None,
         running: Default::default(),
         draining: Default::default(),
         orphaned_addresses: Default::default(),
