@@ -8,6 +8,7 @@ use std::sync::Arc;
 use image::Unpacker;
 use model::ipam::LocalNetworkConfig;
 use model::{Assignments, NodeDescription, NodeId};
+use net::NodeNetns;
 use net::netlink::netns;
 use net::plan::NodeKey;
 use tokio::sync::watch;
@@ -183,9 +184,10 @@ impl Agent {
         let default_network = default_network(identity.id, &networks, &paths, &mut contents)?;
         db.save_network(&default_network);
 
+        let node_netns = if rootless.is_some() { NodeNetns::private(paths.run())? } else { NodeNetns::HOST };
         let networks = NetworkController::new(
             (identity.id, node_id),
-            paths.clone(),
+            (paths.clone(), node_netns),
             programs.clone(),
             (networks, default_network),
             contents.networks,
@@ -193,11 +195,16 @@ impl Agent {
             repairs,
         );
 
-        let local = LocalFacts { node: node_id, ingress_device: networks.ingress_device(), statuses: BTreeMap::new() };
+        let local = LocalFacts {
+            node: node_id,
+            ingress_device: networks.ingress_device(),
+            enforces_firewall: networks.netns().is_private(),
+            statuses: BTreeMap::new(),
+        };
         let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, local));
         let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
         contents.assigned.iter().for_each(|assigned| proxy.reserve_ports(assigned));
-        let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
+        let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone(), networks.netns().clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
         let (handled_tx, submitted) = watch::channel(Default::default());
@@ -403,6 +410,7 @@ impl Agent {
         let _ = std::fs::remove_file(self.paths.crashes());
         let _ = std::fs::remove_file(self.paths.metrics());
         let _ = std::fs::remove_file(self.paths.closed_ports());
+        let _ = self.node.networks.netns().remove();
         let _ = image::fs_archive::remove_directory(&self.node.volumes.shadows());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {

@@ -192,7 +192,12 @@ impl AssignmentLoop {
         }
 
         let statuses = if has_routes { containers.reports() } else { BTreeMap::new() };
-        let local = LocalFacts { node: update.node, ingress_device: networks.ingress_device(), statuses };
+        let local = LocalFacts {
+            node: update.node,
+            ingress_device: networks.ingress_device(),
+            enforces_firewall: networks.netns().is_private(),
+            statuses,
+        };
         if update.primary.is_stored && (update.projects.is_stored || update.has_stored_routes(Source::Primary)) {
             proxy.configure_stored(stored_proxy_config(&update.assignments, local));
         } else {

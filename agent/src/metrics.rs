@@ -66,7 +66,7 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
             .with_labeled_values("condition", conditions),
     );
 
-    if let Some((used, max)) = net::nft::conntrack_usage() {
+    if let Some((used, max)) = node.networks.conntrack_usage() {
         let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
         metrics.push(
             Metric::gauge("orca_connections", "Number of entries in the host's conntrack table.").with_value(used),

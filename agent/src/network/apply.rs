@@ -68,6 +68,8 @@ struct ApplyLoop {
     netd: Option<net::netd::Client>,
     /// PID of the netd process that was last configured, or 0 if there has been none.
     netd_pid: u32,
+    /// The same for pasta.
+    pasta_pid: u32,
     /// Another node that advertises the same endpoint as this node.
     duplicate_addr_node: Option<NodeId>,
     last_conntrack_warning: Option<Instant>,
@@ -86,6 +88,7 @@ impl NetworkController {
             baseline: None,
             netd: None,
             netd_pid: 0,
+            pasta_pid: 0,
             duplicate_addr_node: None,
             last_conntrack_warning: None,
             blocked: Protected::ALL.map(BlockedTraffic::new),
@@ -189,7 +192,7 @@ impl ApplyLoop {
 
     /// Warns when the conntrack table is nearly full.
     fn check_conntrack(&mut self) {
-        let full = net::nft::conntrack_usage().and_then(|(used, max)| check_conntrack(used, max));
+        let full = self.controller.conntrack_usage().and_then(|(used, max)| check_conntrack(used, max));
         if let Some(finding) =
             full.filter(|_| self.last_conntrack_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL))
         {
@@ -252,7 +255,7 @@ impl ApplyLoop {
         self.record_omissions(from.excluded.clone(), denied);
 
         let mut applied =
-            ApplyResult { request, containers, ports: self.status.withheld_ports.clone(), fatal_error: None };
+            ApplyResult { request, containers, ports: self.status.withheld_ports.clone(), ..ApplyResult::default() };
         let kernel = self.controller.kernel.clone();
         let wanted = node_plan.clone();
         let done =
@@ -279,7 +282,8 @@ impl ApplyLoop {
         }
 
         if applied.fatal_error.is_none() {
-            self.update_netd(Tables { ports, ..Tables::new(names, &node_plan) }, &mut applied).await;
+            let tables = Tables { ports, ..Tables::for_netns(self.controller.netns(), names, &node_plan) };
+            self.update_netd(tables, &mut applied).await;
         }
 
         self.baseline = (is_complete && applied.fatal_error.is_none())
@@ -374,7 +378,7 @@ impl ApplyLoop {
         )?;
 
         let kernel = self.controller.kernel.clone();
-        let more = Tables::new(names, &part);
+        let more = Tables::for_netns(kernel.netns(), names, &part);
         let joined =
             tokio::task::spawn_blocking(move || kernel.add_containers(part.networks, part.attachments, part.ports))
                 .await;
@@ -436,6 +440,14 @@ impl ApplyLoop {
             self.controller.drift.record_repair(&Drift { kind, message });
         }
         self.record_mesh_status(report.mesh);
+        match report.pasta {
+            Some(Ok(pid)) if pid != self.pasta_pid => {
+                self.pasta_pid = pid;
+                crate::reexec::move_to_scope("pasta", pid);
+            }
+            Some(Err(reason)) => applied.uplink_error = Some(reason),
+            _ => {}
+        }
         applied.ports = report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
     }
 

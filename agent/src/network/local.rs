@@ -312,6 +312,9 @@ impl NetworkController {
     /// Checks that a parent interface exists and that a custom bridge name is not already in use.
     fn check_link(&self, link: &NetworkDriver, existing: &[LocalNetwork]) -> std::result::Result<(), String> {
         match link {
+            NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. } if self.netns().is_private() => {
+                Err(net::Error::NeedsRoot { what: "macvlan and ipvlan networks" }.to_string())
+            }
             NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
                 let created = net::netlink::ensure_parent(&self.key, parent);
                 // Invalidate the cached kernel state so that no VLAN interface is left behind if the network is

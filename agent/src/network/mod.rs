@@ -44,6 +44,7 @@ use model::{
     Assignments, Attachment, AttachmentSpec, ContainerId, LocalNetwork, MacAddress, NetworkId, NetworkMode, NodeId,
     PortSpec, WireGuardEndpoint,
 };
+use net::NodeNetns;
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
 use parking_lot::Mutex;
@@ -155,7 +156,7 @@ impl NetworkController {
     /// daemon stored.
     pub fn new(
         (local_id, node): (NodeId, NodeId),
-        paths: Paths,
+        (paths, netns): (Paths, NodeNetns),
         programs: Arc<dyn Reexec>,
         (config, default_network): (LocalNetworkConfig, LocalNetwork),
         assigned: Assignments,
@@ -167,7 +168,7 @@ impl NetworkController {
         let closed = closed_ports::load(&paths.closed_ports());
         Arc::new(Self {
             local_id,
-            kernel: Arc::new(net::Network::new(key.clone())),
+            kernel: Arc::new(net::Network::in_netns(key.clone(), netns)),
             key,
             default_network,
             bridge,
@@ -189,6 +190,16 @@ impl NetworkController {
     /// Returns this node's ID as used in the current assignments.
     pub fn node(&self) -> NodeId {
         self.state.lock().node
+    }
+
+    /// Returns the namespace of the node's bridges, from which containers can be reached.
+    pub fn netns(&self) -> &NodeNetns {
+        self.kernel.netns()
+    }
+
+    /// Returns the current and maximum number of conntrack entries in that namespace.
+    pub fn conntrack_usage(&self) -> Option<(u64, u64)> {
+        self.kernel.conntrack_usage()
     }
 
     /// Returns the reporter for changes that other programs made to the node's network.

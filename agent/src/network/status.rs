@@ -39,6 +39,8 @@ pub struct ApplyResult {
     pub(super) request: u64,
     /// The error, if the entire pass failed.
     pub(super) fatal_error: Option<String>,
+    /// The reason why pasta is not running, if the node needs it.
+    pub(super) uplink_error: Option<String>,
     /// Error messages for individual containers.
     pub(super) containers: BTreeMap<ContainerId, String>,
     /// Ports that could not be reserved because another process on the host uses them.
@@ -51,7 +53,7 @@ impl ApplyResult {
         if let Some(reason) = &self.fatal_error {
             return Err(Error::Port(format!("cannot set up the node's network: {reason}")));
         }
-        if let Some(reason) = self.containers.get(&id) {
+        if let Some(reason) = self.containers.get(&id).or(self.uplink_error.as_ref()) {
             return Err(Error::Port(reason.clone()));
         }
 

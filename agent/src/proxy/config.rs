@@ -15,13 +15,15 @@ pub struct LocalFacts {
     pub node: NodeId,
     /// The device through which the proxy reaches other nodes.
     pub ingress_device: String,
+    /// Whether the proxy must apply the firewall, because its clients do not pass the node's nftables rules.
+    pub enforces_firewall: bool,
     /// The current status of the node's tasks. A container may get another address whenever it starts.
     pub statuses: BTreeMap<TaskId, TaskStatus>,
 }
 
 /// Returns the configuration of the proxy.
 pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
-    let LocalFacts { node, ingress_device, statuses } = local;
+    let LocalFacts { node, ingress_device, enforces_firewall, statuses } = local;
     let zones = std::cell::LazyCell::new(|| assign_zones(assigned.peers.keys().copied()));
     let backend = |endpoint: &ServiceEndpoint, backend: &Backend| {
         let container = statuses.get(&backend.task).and_then(|status| status.container.as_ref());
@@ -64,6 +66,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
         hosts: assigned.hosts.clone(),
         relay,
         edge: Box::new(assigned.edge.clone()),
+        firewall: if enforces_firewall { assigned.firewall.clone() } else { model::Firewall::default() },
         outage: None,
     }
 }
@@ -185,8 +188,12 @@ mod tests {
             assert_eq!(isolation(&assigned, &others).is_some(), fails);
             assert_eq!(isolation(&assigned, &BTreeSet::new()), None);
 
-            let local =
-                LocalFacts { node: NodeId::from_random(99), ingress_device: String::new(), statuses: BTreeMap::new() };
+            let local = LocalFacts {
+                node: NodeId::from_random(99),
+                ingress_device: String::new(),
+                enforces_firewall: false,
+                statuses: BTreeMap::new(),
+            };
             assert_eq!(stored_proxy_config(&assigned, local).outage.is_some(), fails);
         }
     }
@@ -206,7 +213,12 @@ mod tests {
 
         for (started, expected) in [(&[65, 67, 68][..], &[65, 68][..]), (&[67], &[67]), (&[68], &[68])] {
             let statuses = started.iter().map(|&number| (TaskId::from_random(number), status.clone())).collect();
-            let local = LocalFacts { node: NodeId::from_random(1), ingress_device: String::new(), statuses };
+            let local = LocalFacts {
+                node: NodeId::from_random(1),
+                ingress_device: String::new(),
+                enforces_firewall: false,
+                statuses,
+            };
 
             let config = stored_proxy_config(&stored, local);
             let routed = BTreeSet::from_iter(config.services[0].backends.iter().map(|backend| backend.task));

@@ -91,6 +91,10 @@ fn listen(port: u16) -> io::Result<TcpListener> {
 
 /// Describes a failure to bind `port` or to listen on it.
 pub fn listen_error(port: u16, error: &io::Error) -> String {
+    if let Some(remedy) = net::netd::privileged_port_remedy(port, error) {
+        return format!("cannot listen on port {port}: {remedy}");
+    }
+
     match error.kind() {
         io::ErrorKind::AddrInUse => format!("cannot listen on port {port}: the port is already in use"),
         _ => format!("cannot listen on port {port}: {error}"),

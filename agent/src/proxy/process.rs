@@ -29,6 +29,12 @@ pub struct Process {
 impl Process {
     /// Starts a proxy without routes or listeners, and waits until it accepts requests.
     pub async fn start(command: Command, socket_dir: &Path, log_dir: &Path) -> io::Result<Self> {
+        if !sys::userns::maps_uid(PROXY_UID) || !sys::userns::maps_gid(PROXY_UID) {
+            return Err(io::Error::other(format!(
+                "the proxy runs as user and group {PROXY_UID}; give the daemon's user 65536 IDs in /etc/subuid and /etc/subgid"
+            )));
+        }
+
         image::permissions::ensure_dir(socket_dir, 0o700)?;
         let mut command = tokio::process::Command::from(command);
         let mut child = command.args([socket_dir, log_dir]).env_clear().stdout(Stdio::piped()).spawn()?;

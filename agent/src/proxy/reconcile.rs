@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::select_all;
 use model::proxy::control::{Reply, Request};
 use model::proxy::{ProxyConfig, ProxyStatus};
+use net::NodeNetns;
 
 use super::listeners::Listeners;
 use super::process::Process;
@@ -43,15 +44,17 @@ struct Instance {
 pub struct Reconciler {
     supervisor: Arc<ProxySupervisor>,
     programs: Arc<dyn Reexec>,
+    /// The proxy runs here, to reach the tasks. Its listeners are always in the host's namespace.
+    netns: NodeNetns,
     instances: Vec<Instance>,
     listeners: Listeners,
     next_start: tokio::time::Instant,
 }
 
 impl Reconciler {
-    pub fn new(supervisor: Arc<ProxySupervisor>, programs: Arc<dyn Reexec>) -> Self {
+    pub fn new(supervisor: Arc<ProxySupervisor>, programs: Arc<dyn Reexec>, netns: NodeNetns) -> Self {
         let next_start = tokio::time::Instant::now();
-        Self { supervisor, programs, instances: Vec::new(), listeners: Listeners::default(), next_start }
+        Self { supervisor, programs, netns, instances: Vec::new(), listeners: Listeners::default(), next_start }
     }
 
     /// Runs until the node is stopped or reset. Dropping the future leaves the proxy running.
@@ -151,7 +154,10 @@ impl Reconciler {
         tokio::time::sleep_until(self.next_start).await;
         self.next_start = tokio::time::Instant::now() + START_INTERVAL;
         let ProxySupervisor { run_dir, socket_dir, log_dir, .. } = &*self.supervisor;
-        let process = Arc::new(Process::start(self.programs.proxy(run_dir), socket_dir, log_dir).await?);
+        let mut command = self.programs.proxy(run_dir);
+        self.netns.enter_on_exec(&mut command).map_err(io::Error::other)?;
+
+        let process = Arc::new(Process::start(command, socket_dir, log_dir).await?);
         let mut instance = Instance { process, role: Role::Active, config: None, has_listeners: false };
         if let Err(error) = instance.update(config, &self.listeners).await {
             instance.process.kill().await;

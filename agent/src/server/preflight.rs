@@ -145,6 +145,10 @@ fn route_problems(
     standalone: &[String],
 ) -> Vec<wire::SettingFinding> {
     let Some(spec) = specs.iter().find(|spec| !spec.routes.is_empty()) else { return Vec::new() };
+    if let Some(reason) = privileged_proxy_port(proxy) {
+        return vec![findings::of_service(spec, error_finding(Setting::Routes, "", reason))];
+    }
+
     let problem = |(port, flag): (u16, &str)| {
         let has_port = |it: &&PublishedPorts| it.ports.iter().any(|other| tcp_port(port).conflicts_with(other));
         // A concurrent deploy may be starting the proxy.
@@ -163,6 +167,16 @@ fn route_problems(
 
     let ports = proxy.config().ports;
     [(ports.http, "--proxy-http-port"), (ports.https, "--proxy-https-port")].into_iter().filter_map(problem).collect()
+}
+
+/// Returns one message for both ports of the proxy, if the host reserves the lower one for root.
+fn privileged_proxy_port(proxy: &ProxySupervisor) -> Option<String> {
+    let ports = proxy.config().ports;
+    let port = [ports.http, ports.https].into_iter().filter(|port| !proxy.ports().contains(port)).min()?;
+    let remedy = net::netd::privileged_port_remedy(port, &listeners::bind(port).err()?)?;
+    Some(format!(
+        "the HTTP proxy cannot listen on port {port}: {remedy}. To choose higher ports, run `orca swarm update --proxy-http-port 8080 --proxy-https-port 8443`"
+    ))
 }
 
 /// Returns warnings about conditions that do not prevent the services from running. The `network` warnings are included
@@ -248,7 +262,10 @@ fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPo
     match bind_with_retry(|| try_bind(SocketAddr::new(address, number), port.protocol)) {
         Ok(()) => None,
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => Some(taken(" to another process of this host")),
-        Err(error) => Some(format!("bind for {address}:{number}/{} failed: {error}", port.protocol)),
+        Err(error) => {
+            let reason = net::netd::privileged_port_remedy(number, &error).unwrap_or_else(|| error.to_string());
+            Some(format!("bind for {address}:{number}/{} failed: {reason}", port.protocol))
+        }
     }
 }
 

@@ -109,6 +109,7 @@ async fn flush_log(local: Rc<Local>) {
 /// Passes each new connection to the thread that has the fewest. Cancelling this future loses no connection.
 async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, threads: Vec<IoThread>) {
     let limit = shared.limits.max_connections;
+    let port = (model::Protocol::Tcp, listener.local_addr().map_or(0, |address| address.port()));
     loop {
         while open_connections(&threads) >= limit as u64 {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -118,6 +119,10 @@ async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, thre
             Ok((stream, peer)) => {
                 let Some(thread) = threads.iter().min_by_key(|thread| thread.connections.get()) else { return };
                 let address = peer.ip().to_canonical();
+                if !address.is_loopback() && !shared.table.read().firewall.allows(address, port) {
+                    continue;
+                }
+
                 let others = open_connections(&threads);
                 let Some(source) = shared.admit(address, others) else { continue };
                 let open = thread.connections.enter();

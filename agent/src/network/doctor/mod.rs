@@ -75,7 +75,11 @@ impl NetworkController {
 
         let mut findings = check_kernel(&differences, &self.connectivity_warnings(), self.port_warning());
         findings.extend(check_assignments(&self.assignment_warnings()));
-        findings.extend(net::nft::conntrack_usage().and_then(|(used, most)| check_conntrack(used, most)));
+        findings.extend(self.conntrack_usage().and_then(|(used, most)| check_conntrack(used, most)));
+        let uplink_error = self.status.borrow().applied.uplink_error.clone();
+        findings.extend(
+            uplink_error.map(|it| Finding::broken("kernel", "", "containers have no outside access".to_owned(), it)),
+        );
         if assigned.data_path_port.is_some() && !assigned.peers.is_empty() {
             let states = match net::netd::Client::connect(self.paths.run()).await {
                 Ok(mut client) => client.peers().await,

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use http::{Request, header};
 use model::proxy::{ProxyBackend, ProxyConfig};
 use model::{ServiceEndpoint, ServiceId};
+use net::NodeNetns;
 use registry::WebClient;
 use tokio::net::TcpSocket;
 
@@ -30,7 +31,7 @@ impl NetworkController {
             has_routes = true;
             let Some(endpoint) = assigned.endpoints.get(&service.id) else { continue };
             for port in endpoint.route_targets() {
-                checks.push(check_target(endpoint, &service.backends, port, &config.ingress_device));
+                checks.push(check_target(self.netns(), endpoint, &service.backends, port, &config.ingress_device));
             }
         }
 
@@ -39,7 +40,7 @@ impl NetworkController {
         }
 
         let mut findings = vec![check_proxy(config.ports.http, proxy_error).await];
-        findings.extend(check_relay(config).await);
+        findings.extend(check_relay(self.netns(), config).await);
         findings.extend(futures::stream::iter(checks).buffered(MAX_CONCURRENT_PROBES).concat().await);
         findings
     }
@@ -69,7 +70,7 @@ async fn request_proxy(port: u16) -> io::Result<()> {
 }
 
 /// Checks that a node without keys reaches a node that has them.
-async fn check_relay(config: &ProxyConfig) -> Option<Finding> {
+async fn check_relay(netns: &NodeNetns, config: &ProxyConfig) -> Option<Finding> {
     let relay = &config.relay;
     let has_key = |host: &String| config.hosts.get(host).is_some_and(|it| it.certificate.is_some());
     if relay.hosts.is_empty() || relay.terminators.is_empty() || relay.hosts.iter().any(has_key) {
@@ -77,7 +78,7 @@ async fn check_relay(config: &ProxyConfig) -> Option<Finding> {
     }
 
     let probed = relay.terminators.iter().take(MAX_PROBED_TASKS);
-    let probes: Vec<_> = probed.map(|it| connect(it.source, it.address, &config.ingress_device)).collect();
+    let probes: Vec<_> = probed.map(|it| connect(netns, it.source, it.address, &config.ingress_device)).collect();
     let results = futures::future::join_all(probes).await;
     let reached = results.iter().filter(|result| result.is_ok()).count();
 
@@ -94,7 +95,13 @@ async fn check_relay(config: &ProxyConfig) -> Option<Finding> {
     Some(Finding::broken("proxy", "", message, advice))
 }
 
-async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], port: u16, device: &str) -> Vec<Finding> {
+async fn check_target(
+    netns: &NodeNetns,
+    endpoint: &ServiceEndpoint,
+    backends: &[ProxyBackend],
+    port: u16,
+    device: &str,
+) -> Vec<Finding> {
     let service = &endpoint.name;
     if backends.is_empty() {
         let message = format!("no task accepts requests on port {port}: the proxy responds with 503");
@@ -104,7 +111,7 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
     let probes: Vec<_> = backends
         .iter()
         .take(MAX_PROBED_TASKS)
-        .map(|it| connect(it.source, SocketAddr::new(it.address, port), device))
+        .map(|it| connect(netns, it.source, SocketAddr::new(it.address, port), device))
         .collect();
     let results = futures::future::join_all(probes).await;
     let mut findings = Vec::new();
@@ -129,8 +136,9 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
 }
 
 /// Connects to a task or another node in the same way as the proxy.
-async fn connect(source: Option<Ipv4Addr>, address: SocketAddr, device: &str) -> io::Result<()> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+async fn connect(netns: &NodeNetns, source: Option<Ipv4Addr>, address: SocketAddr, device: &str) -> io::Result<()> {
+    let open = || Ok(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() });
+    let socket = netns.run(open).map_err(io::Error::other)??;
     if let Some(source) = source {
         socket.bind_device(Some(device.as_bytes()))?;
         socket.bind((source, 0).into())?;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{EdgeSettings, RouteSpec, RouteState, SecretData, ServiceId, TaskId};
+use crate::{EdgeSettings, Firewall, RouteSpec, RouteState, SecretData, ServiceId, TaskId};
 
 /// The complete configuration of one node's proxy. It contains private keys and must not be written to disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,9 @@ pub struct ProxyConfig {
     pub hosts: BTreeMap<String, HostCredentials>,
     pub relay: RelayConfig,
     pub edge: Box<EdgeSettings>,
+    /// The rules for clients, if nftables does not apply them.
+    #[serde(skip_serializing_if = "Firewall::is_empty")]
+    pub firewall: Firewall,
     /// Set while the health check must fail. The proxy still serves what it can.
     pub outage: Option<Outage>,
 }

@@ -28,6 +28,7 @@ impl Table {
         let table = Table {
             https_port: config.ports.https,
             edge: config.edge.clone(),
+            firewall: config.firewall.clone(),
             outage: config.outage,
             ..Table::default()
         };

@@ -28,6 +28,7 @@ pub use terminator::Terminator;
 pub struct Table {
     pub https_port: u16,
     pub edge: Box<EdgeSettings>,
+    pub firewall: model::Firewall,
     pub outage: Option<Outage>,
     /// The address from which the proxies of other nodes connect.
     pub trusted_source: Option<IpAddr>,
