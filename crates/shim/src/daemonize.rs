@@ -104,6 +104,24 @@ pub fn tune_allocator() {
 pub fn trim_memory() {
     // SAFETY: malloc_trim(3) may be called at any time.
     unsafe { libc::malloc_trim(0) };
+    trim_stack();
+}
+
+/// Discards the main thread's stack below the current frame. Creating a container needs far more than supervising it.
+#[inline(never)]
+fn trim_stack() {
+    const BYTES: usize = 512 << 10;
+
+    if rustix::thread::gettid() != rustix::process::getpid() {
+        return;
+    }
+
+    let page = rustix::param::page_size();
+    let frame = (&raw const page).addr();
+    let end = frame - frame % page - page;
+    // SAFETY: a whole page is left for this frame and the call, and the stack below it is unused. Linux maps nothing
+    // else this close to the main thread's stack, and madvise(2) skips the unmapped part of the range.
+    unsafe { libc::madvise((end - BYTES) as *mut libc::c_void, BYTES, libc::MADV_DONTNEED) };
 }
 
 /// Returns the shim's `oom_score_adj`. libcontainer writes the container's value to the shim process, so the shim must

@@ -77,6 +77,9 @@ impl SealedBinary {
     pub fn shim(&self, bundle: &Path) -> Command {
         let mut command = self.command();
         command.arg("--bundle").arg(bundle);
+        // Freed blocks in glibc's thread cache keep their pages resident, and only this variable disables the cache.
+        // Fast bins would take its place, and detect fewer double frees.
+        command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0");
         // These variables select the CAs that logging drivers trust.
         command.envs(std::env::vars_os().filter(|(name, _)| name == "SSL_CERT_FILE" || name == "SSL_CERT_DIR"));
         command

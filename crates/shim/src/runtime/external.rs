@@ -67,6 +67,7 @@ impl External {
     /// with the container's.
     fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
+        command.env_remove("GLIBC_TUNABLES");
         command.current_dir(&self.config_dir).arg("--root").arg(self.state_dir.join("runtime"));
         command.arg("--log").arg(self.state_dir.join("runtime.log"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
