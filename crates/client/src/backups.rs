@@ -49,7 +49,8 @@ impl Operation {
                 Err(status) => return Err(status.into()),
             }
         };
-        Err(Status::unknown(format!("{reason}. The result is unknown: repeat the command")).into())
+        let advice = "check `orca backup ls`, and repeat the command unless the next leader has finished it";
+        Err(Status::unknown(format!("{reason}. The result is unknown: {advice}")).into())
     }
 }
 
