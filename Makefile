@@ -14,7 +14,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES)
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
-BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
+BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light passt uidmap wireguard-tools wrk
 PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
 CHAOS_PACKAGES := e2fsprogs iproute2 mount nftables python3 util-linux
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
@@ -27,7 +27,7 @@ PROFILE := release
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-arm test-public test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+	test-runtime test-rootless test-arm test-public test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -90,7 +90,16 @@ test-external: ## Run the tests with virtual machines and third-party clients (n
 
 test-cgroup-v2: build ## Run the container scenarios in a VM with systemd and cgroup v2 (needs root): make test-cgroup-v2 [ARGS=pattern]
 	@tools/scripts/need $(TEST_PACKAGES)
-	chaos-tests/compat/cgroup-v2/run $(ORCA) $(ARGS)
+	ORCA_E2E=$$($(CLIPPY) cargo test --workspace --locked --no-run --message-format json-render-diagnostics | \
+		jq -r 'select(.target.name == "e2e").executable') chaos-tests/compat/cgroup-v2/run $(ORCA) $(ARGS)
+
+test-runtime: quick ## Run the container scenarios on dockerd with `orca runtime` (needs root): make test-runtime [ARGS=runtime/exec]
+	@tools/scripts/need $(TEST_PACKAGES)
+	chaos-tests/compat/run --runtime $(QUICK_ORCA) $(or $(ARGS),containers/ runtime/ volumes/ compose_file/)
+
+test-rootless: quick ## Run the differential scenarios on a rootless daemon (needs root): make test-rootless [ARGS=dns/]
+	@tools/scripts/need $(TEST_PACKAGES) passt procps uidmap
+	echo $(or $(ARGS),$$(ls -p chaos-tests/compat/scenarios)) | xargs -P 3 -n 1 chaos-tests/compat/run --rootless $(QUICK_ORCA)
 
 test-arm: quick ## Join an emulated aarch64 node to an x86_64 cluster (needs root and rustup)
 	@tools/scripts/need $(TEST_PACKAGES) binutils cpio debian-archive-keyring kmod qemu-system-arm
@@ -113,7 +122,7 @@ test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and
 	ls chaos-tests/compat/scenarios | xargs -P 3 -I AREA chaos-tests/compat/run --docker-cli $(QUICK_ORCA) AREA/
 
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
-	@tools/scripts/need $(TEST_PACKAGES) openssh-server python3-venv
+	@tools/scripts/need $(TEST_PACKAGES) openssh-server passt python3-venv uidmap
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
 
 test-rebuild: quick ## Destroy a cluster and rebuild it from a real S3 server (needs root and micromamba)
@@ -136,7 +145,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-runtime test-rootless test-clients test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 

@@ -1,6 +1,7 @@
 # The test host and its daemon. Sourced by `run` and by every scenario, inside the host's namespaces.
 #
 # ENGINE is `docker` or `orca`, and HOST_DIR holds the daemon's state, socket and log.
+# MODE is `runtime` if dockerd uses `orca runtime`, and `rootless` if an ordinary user runs Orca's daemon.
 
 # Succeeds in the virtual machine of cgroup-v2/run, where the daemon is a service.
 has_systemd() { [ "${HOST_INIT:-}" = systemd ]; }
@@ -41,6 +42,18 @@ create_host() {
   ip route add default via 10.98.0.254
 }
 
+# Prepares the host for a rootless daemon, which may use low ports and send pings.
+allow_rootless() {
+  add_user "$HOST_DIR/user"
+  mkdir "$HOST_DIR/files"
+  echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
+  echo "$USER_ID $USER_ID" >/proc/sys/net/ipv4/ping_group_range
+
+  # The user may be unable to reach the build directory.
+  cp "$ORCA" "$HOST_DIR/orca"
+  ORCA=$HOST_DIR/orca
+}
+
 # start_daemon [FLAG...]: starts the daemon and waits until it responds.
 start_daemon() {
   local command
@@ -52,6 +65,15 @@ start_daemon() {
   else
     command=(env ORCA_NO_DEMO_IMAGE=true "$ORCA" daemon --data-dir "$HOST_DIR/data" --run-dir /run/orca)
   fi
+  case ${MODE:-} in
+    runtime) command+=(--add-runtime "orca=$HOST_DIR/orca-runtime" --default-runtime orca) ;;
+    rootless)
+      install -d -m 700 -o $USER_ID -g $USER_ID "$HOST_DIR/data" /run/orca
+      # The scenarios put certificates into /etc/docker.
+      command=("$COMPAT_DIR/map-owners" "$HOST_DIR/files" $USER_ID $FIRST_SUBORDINATE_ID $AS_USER
+        env HOME="$HOST_DIR/user" XDG_RUNTIME_DIR=/run/user/$USER_ID XDG_CONFIG_HOME=/etc "${command[@]}")
+      ;;
+  esac
   if has_systemd; then
     echo "echo \$\$ >$HOST_DIR/daemon.pid; exec ${command[*]@Q} ${*@Q}" >"$HOST_DIR/daemon.sh"
     # systemd may not have noticed yet that the previous daemon has exited.
@@ -104,6 +126,7 @@ reboot_host() {
     # The shim dies first, so that it cannot record the container's exit.
     pids+=" $(awk '/^PPid:/ { print $2 }' "/proc/$pid/status") $pid"
   done
+  [ "${MODE:-}" != rootless ] || pids+=" $(pgrep -U $USER_ID)"
   stop_daemon KILL
   kill -KILL $pids 2>/dev/null
   for pid in $pids; do retry sh -c "! grep -qs '^State:.[^Z]' /proc/$pid/status"; done

@@ -1,5 +1,6 @@
 # Functions for scenarios. See README.md.
 . "$COMPAT_DIR/host.sh"
+. "$COMPAT_DIR/user.sh"
 . "$COMPAT_DIR/network.sh"
 . "$COMPAT_DIR/registry.sh"
 
@@ -88,5 +89,5 @@ fails_with() {
 # init_swarm [FLAG...]: makes the host the only manager of a swarm, until the scenario ends.
 init_swarm() {
   touch "$HOST_DIR/swarm"
-  quiet docker swarm init --advertise-addr 10.98.0.1 "$@"
+  docker swarm init --advertise-addr 10.98.0.1 "$@" >&2 || exit
 }

@@ -1,0 +1,3 @@
+# Podman behaves the same with `orca runtime` as with runc.
+"$COMPAT_DIR/compare-podman" root cgroupfs
+"$COMPAT_DIR/compare-podman" rootless cgroupfs
