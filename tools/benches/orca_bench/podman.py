@@ -27,31 +27,33 @@ events_logger = "file"
 STORAGE = """[storage]
 driver = "overlay"
 graphroot = "{dir}/data"
-runroot = "/run/containers/storage"
+runroot = "{run}/containers/storage"
 """
+# Podman keeps its locks in /dev/shm and a cache in /var/lib. crun rejects a hybrid cgroup layout.
+PRIVATE_STATE = (
+    "umount -q /sys/fs/cgroup/unified; mount -t tmpfs tmpfs /dev/shm && mount -t tmpfs tmpfs /var/lib && " + PRIVATE_RUN
+)
 
 
 class Podman(Engine):
     """Podman has no daemon, so a sleeping process holds the namespaces that each command enters."""
 
     name = "podman"
-    # Podman keeps its locks in /dev/shm and a cache in /var/lib. crun rejects a hybrid cgroup layout.
-    start_script = (
-        "umount -q /sys/fs/cgroup/unified; mount -t tmpfs tmpfs /dev/shm && mount -t tmpfs tmpfs /var/lib && "
-        + PRIVATE_RUN
-        + START
-    )
+    start_script = PRIVATE_STATE + START
+    prefix = peers.CONDA
+    nsenter_flags = []
+    run_root = "/run"
 
     @property
     def client(self):
-        return ["nsenter", "--net", "--mount", f"--target={self.daemon.pid}", peers.CONDA / "bin/podman"]
+        return ["nsenter", "--net", "--mount", f"--target={self.daemon.pid}", *self.nsenter_flags, self.prefix / "bin/podman"]
 
     def variables(self):
         return {
             "CONTAINERS_CONF": str(self.dir / "containers.conf"),
             "CONTAINERS_STORAGE_CONF": str(self.dir / "storage.conf"),
             "HOME": str(self.dir),
-            "PATH": f"{peers.CONDA}/bin:{os.environ['PATH']}",
+            "PATH": f"{self.prefix}/bin:{os.environ['PATH']}",
         }
 
     def daemon_argv(self):
@@ -60,7 +62,7 @@ class Podman(Engine):
     def start(self):
         self.sandbox.claim_cgroup("libpod_parent")
         for name, template in {"containers.conf": CONFIGURATION, "storage.conf": STORAGE}.items():
-            (self.dir / name).write_text(template.format(prefix=peers.CONDA, dir=self.dir))
+            (self.dir / name).write_text(template.format(prefix=self.prefix, dir=self.dir, run=self.run_root))
         # Importing an image needs a signature policy, which the host may not have.
         shutil.copytree(peers.CONDA / "etc/containers", self.dir / ".config/containers")
         super().start()

@@ -26,4 +26,4 @@ def measure(engines, directory):
     """Times both commands on each engine."""
     file = compose_file(directory / "project.yml")
     results = compare(engines, lambda engine: cycle(engine, file), ROUNDS, warm_up=True)
-    return {"services": SERVICES, **results, "target_up": 0.07, "target_down": 0.15}
+    return {"services": SERVICES, **results, "target_up": 0.05, "target_down": 0.15}

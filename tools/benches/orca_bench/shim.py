@@ -12,7 +12,7 @@ from .measure import Failed, compare, timed
 from .sandbox import busybox, without_hybrid
 
 ROUNDS = 30
-TARGET = 1.5
+TARGET = 0.9
 PROFILE = Path(__file__).resolve().parents[3] / "agent/data/seccomp.json"
 
 CAPABILITIES = [
@@ -32,7 +32,7 @@ def measure(sandbox, orca):
         filtered = compare_runtimes(sandbox, lower, orca, seccomp())
     # Creating a container reads the host's mount table, and Orca reads it more often than crun.
     mounts = len(Path("/proc/self/mountinfo").read_text().splitlines())
-    return {"host_mounts": mounts, **plain, "target": TARGET, "with_seccomp_profile": filtered}
+    return {"host_mounts": mounts, **plain, "target_cpu": TARGET, "with_seccomp_profile": filtered}
 
 
 def compare_runtimes(sandbox, lower, orca, profile):

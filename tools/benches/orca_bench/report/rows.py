@@ -29,12 +29,14 @@ class Metric(NamedTuple):
     path: str
     label: str
     unit: str
-    # The field that holds the target. In a comparison, the target is a share of Docker's or Swarm's result.
+    # The field that holds the target. In a comparison, the target is a share of the result of `target_peers`.
     target: str = ""
+    target_peers: tuple = ("docker", "swarm")
 
 
 COMPARISONS = [
     Metric("run_rm", "wall_ms", "Run and remove a container", "ms", "target"),
+    Metric("rootless_run_rm", "wall_ms", "Run and remove a container, rootless", "ms", "target", ("podman",)),
     Metric("up_down", "up_ms", "Start a project of 10 services", "ms", "target_up"),
     Metric("up_down", "down_ms", "Remove a project of 10 services", "ms", "target_down"),
     Metric("create", "s", "Start a service of 50 replicas", "s", "target"),
@@ -45,11 +47,11 @@ COMPARISONS = [
     Metric("parallel_50", "s", "Start 50 containers concurrently", "s"),
     Metric("engine_api", "run_rm.ms", "Run a container with the Docker CLI", "ms"),
     Metric("shim_cpu", "with_seccomp_profile.cpu_ms", "Runtime CPU time per container", "ms"),
-    Metric("shim_cpu", "cpu_ms", "Runtime CPU time without seccomp", "ms"),
+    Metric("shim_cpu", "cpu_ms", "Runtime CPU time without seccomp", "ms", "target_cpu", ("crun",)),
     Metric("boot", "idle_mib", "Memory of an idle node", "MiB"),
     Metric("boot", "loaded_mib", "Memory of a node with 50 containers", "MiB"),
     Metric("boot", "container_mib", "Memory per container", "MiB"),
-    Metric("parallel_50", "shim_mib", "PSS of one shim process", "MiB"),
+    Metric("parallel_50", "shim_mib", "PSS of one shim process", "MiB", "target_shim", ("podman",)),
     Metric("idle", "percent", "CPU usage of an idle manager", "% of a core"),
     Metric("job", "ms", "Run a job", "ms"),
     Metric("rolling", "s", "Update 20 replicas", "s"),
@@ -132,6 +134,7 @@ CLUSTER = [
 CONTAINERS = [
     Metric("containers", "running", "Real containers on one node", ""),
     Metric("containers", "start_s", "Start them, 50 at a time", "s"),
+    Metric("containers", "slowdown", "Start the last 50, against the first 50", "times as long", "target_slowdown"),
     Metric("containers", "daemons_mib", "PSS of the daemons", "MiB"),
     Metric("containers", "shims_mib", "PSS of all shims", "MiB"),
     Metric("containers", "idle_percent", "Idle CPU usage", "% of a core"),
@@ -185,6 +188,6 @@ def comparisons(results):
         sides = field(record, metric.path) or {}
         for side, peer in PEERS.items():
             if side in sides:
-                target = record.get(metric.target) if side in ("docker", "swarm") else None
+                target = record.get(metric.target) if side in metric.target_peers else None
                 found.append(Comparison(metric, peer, sides["orca"], sides[side], target, run))
     return found

@@ -156,7 +156,7 @@ def details(results):
             missing and wrap(f"These comparisons have no stored result: {', '.join(missing)}."),
         ),
         section("Where Orca is not ahead", not_ahead(compared)),
-        section("Latency targets", targets(compared)),
+        section("Targets", targets(compared)),
         section("Scale", clusters(results, runs), standalone(rows.CONTAINERS, results, runs)),
         section("Measurements without a peer", standalone(rows.STANDALONE, results, runs)),
         section("Runs", "\n".join(wrap(f"{n}. {text}", "   ") for n, text in enumerate(runs.descriptions(), 1))),

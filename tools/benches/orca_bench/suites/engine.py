@@ -5,7 +5,7 @@ import json
 import statistics
 from pathlib import Path
 
-from .. import engine_api, health, plan, project, proxy, scaling, shim, streams
+from .. import engine_api, health, plan, project, proxy, rootless, scaling, shim, streams
 from ..measure import MIB, bench_binary, compare, pss_bytes, rounded, run_json, spread
 from ..podman import Podman
 from .base import SingleHostSuite
@@ -36,7 +36,11 @@ class Suite(SingleHostSuite):
 
     def run_rm(self):
         """`run --rm busybox true` on each engine's default network."""
-        return {**self.time_command("run", "--rm", "busybox", "true"), "target": 0.08}
+        return {**self.time_command("run", "--rm", "busybox", "true"), "target": 0.06}
+
+    def rootless_run_rm(self):
+        """`run --rm busybox true` as an ordinary user."""
+        return {**rootless.run_rm(self.orca_binary, self.archive), "target": 0.15}
 
     def ps(self):
         """`ps` without containers, which is the fixed cost of a command."""
@@ -63,7 +67,7 @@ class Suite(SingleHostSuite):
             engine.remove_all()
             return {"s": wall / 1000, "shim_mib": memory / MIB}
 
-        return {**compare(self.with_podman, sample, 3), "target_shim_mib": 1}
+        return {**compare(self.with_podman, sample, 3), "target_shim": 1}
 
     def compose_load(self):
         """Time to load a project of 1,000 services, compared with only parsing its YAML."""
@@ -119,6 +123,7 @@ MEASUREMENTS = [
     Suite.binary_bytes,
     Suite.shim_cpu,
     Suite.run_rm,
+    Suite.rootless_run_rm,
     Suite.ps,
     Suite.health_cpu,
     Suite.engine_api,

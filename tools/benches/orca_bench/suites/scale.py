@@ -50,6 +50,8 @@ class Suite(SingleHostSuite):
             "running": len(node.running()),
             "start_s": rounded(sum(times) / 1000),
             "ms_per_container": {"first": rounded(times[0] / batches[0]), "last": rounded(times[-1] / batches[-1])},
+            "slowdown": rounded(times[-1] / batches[-1] / (times[0] / batches[0])),
+            "target_slowdown": 1.2,
             "idle_percent": rounded(idle),
             "daemons_mib": pss_mib(node.daemons()),
             "shims_mib": pss_mib(node.shims()),

@@ -102,7 +102,7 @@ def create(suite):
     def measure(cluster):
         return {"s": seconds_to_run(cluster, cluster.start_replicas, REPLICAS)}
 
-    return {**suite.compare_shared(WITH_NOMAD, measure), "target": 0.09}
+    return {**suite.compare_shared(WITH_NOMAD, measure), "target": 0.07}
 
 
 def job(suite):
