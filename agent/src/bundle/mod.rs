@@ -105,6 +105,8 @@ pub struct HostInfo {
     /// The sysfs paths of the CPUs' thermal throttle counters. They leak information about other workloads, so they are
     /// masked as in Docker (GHSA-6fw5-f8r9-fgfm).
     pub thermal_paths: Vec<String>,
+    /// Whether time namespaces can be created.
+    pub time_namespaces: bool,
     /// Whether AppArmor is enabled.
     pub apparmor: bool,
     /// Whether the default AppArmor profile is loaded.
@@ -491,6 +493,12 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
         IpcMode::Private | IpcMode::None | IpcMode::Shareable => list.push(own(LinuxNamespaceType::Ipc)?),
         IpcMode::Host => {}
         IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", input.peers.ipc)?),
+    }
+
+    // As in Docker 29.5, so that containers cannot signal each other through locks on a shared namespace file. External
+    // runtimes such as runc 1.1 and Sysbox reject this namespace.
+    if input.host.time_namespaces && input.spec.runtime.is_none() {
+        list.push(own(LinuxNamespaceType::Time)?);
     }
 
     if has_private_cgroupns(input.spec, input.host) {

@@ -28,6 +28,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         cpus: [0, 1].into(),
         memory_nodes: [0].into(),
         thermal_paths: Vec::new(),
+        time_namespaces: false,
         apparmor: false,
         default_profile: false,
         selinux: false,
@@ -135,6 +136,19 @@ fn golden(name: &str, config: &Value) {
 #[test]
 fn default_config_on_cgroup_v1_matches_golden() {
     golden("default-v1", &config(&ContainerSpec::default(), &root(), &host(false)));
+}
+
+#[test]
+fn time_namespace_needs_the_kernel_and_the_built_in_runtime() {
+    let is_private = |time_namespaces, runtime: Option<&str>| {
+        let spec = ContainerSpec { runtime: runtime.map(Into::into), ..ContainerSpec::default() };
+        let config = config(&spec, &root(), &HostInfo { time_namespaces, ..host(true) });
+        config["linux"]["namespaces"].as_array().unwrap().contains(&serde_json::json!({"type": "time"}))
+    };
+
+    assert!(is_private(true, None));
+    assert!(!is_private(false, None));
+    assert!(!is_private(true, Some("crun")));
 }
 
 #[test]

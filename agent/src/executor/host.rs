@@ -47,6 +47,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         io_weight: cgroup::features::io_weight(),
         cpus,
         memory_nodes: online("/sys/devices/system/node/online"),
+        time_namespaces: has_time_namespaces(),
         apparmor: apparmor::is_active(),
         default_profile: false,
         selinux: crate::mounts::has_selinux(),
@@ -57,6 +58,12 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         cdi: super::cdi::DIRECTORIES.map(PathBuf::from).to_vec(),
         default_ulimits: BTreeMap::new(),
     }
+}
+
+/// Returns whether the kernel has time namespaces, and the administrator has not turned them off.
+fn has_time_namespaces() -> bool {
+    let is_off = fs::read_to_string("/proc/sys/user/max_time_namespaces").is_ok_and(|limit| limit.trim() == "0");
+    !is_off && fs::read_link("/proc/self/ns/time").is_ok()
 }
 
 /// Parses the cgroup v1 mount points from the contents of `/proc/self/mountinfo`. A combined hierarchy appears under

@@ -255,6 +255,16 @@ fn unsupported_run_flags_fail_with_specific_errors() {
 }
 
 #[test]
+fn container_and_its_execs_share_a_private_time_namespace() {
+    let node = Node::start().with_busybox();
+    node.ok(&["run", "-d", "--name", "clock", "--stop-timeout", "0", "busybox", "sleep", "1000"]);
+
+    let namespace = node.ok(&["exec", "clock", "readlink", "/proc/1/ns/time"]);
+    assert_ne!(namespace.trim(), std::fs::read_link("/proc/self/ns/time").unwrap().to_str().unwrap());
+    assert_eq!(node.ok(&["exec", "clock", "readlink", "/proc/self/ns/time"]), namespace);
+}
+
+#[test]
 fn compose_services_share_namespaces() {
     let node = Node::start().with_busybox();
     let file = node.file("compose.yaml", "name: share\nservices:\n  donor:\n    image: busybox\n    ipc: shareable\n    command: sh -c 'echo hi > /dev/shm/x; exec sleep 1000'\n    stop_grace_period: 0s\n  guest:\n    image: busybox\n    pid: service:donor\n    ipc: service:donor\n    oom_score_adj: 5\n    command: sh -c 'until grep -qx sleep /proc/1/comm; do sleep 0.1; done; cat /dev/shm/x /proc/1/comm; sleep 1000'\n");

@@ -59,6 +59,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         cpus: [0, 1].into(),
         memory_nodes: [0].into(),
         thermal_paths: Vec::new(),
+        time_namespaces: true,
         apparmor: false,
         default_profile: false,
         selinux: false,
