@@ -8,25 +8,18 @@
 //! each copy stays in memory until its last shim exits.
 
 use std::collections::BTreeSet;
-use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rustix::fs::{CWD, SealFlags, fcntl_add_seals, fcntl_get_seals};
+use rustix::fs::{CWD, fcntl_get_seals};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use crate::error::{Result, ShimError};
 use crate::userns::{UNCHANGED, set_attributes};
-
-/// The memfd_create(2) flag that requests an executable memfd. Available since Linux 6.3.
-const MFD_EXEC: libc::c_uint = 0x10;
-
-/// The seals that make the content of a memfd final.
-const SEALS: SealFlags = SealFlags::WRITE.union(SealFlags::GROW).union(SealFlags::SHRINK).union(SealFlags::SEAL);
 
 /// The target of `/proc/PID/exe` for a process that runs a copy.
 const COPY_LINK: &str = "/memfd:orca-shim (deleted)";
@@ -61,14 +54,10 @@ impl SealedBinary {
             return Ok(Self::Memory(copy.into()));
         }
 
-        let Some(fd) = create_memfd()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
-        let mut copy = File::from(fd);
-        io::copy(&mut source, &mut copy).map_err(ShimError::io("copy", executable))?;
-
-        // A container that reaches the copy could clear its execute bits. Linux has a seal against that since 6.3.
-        let sealed = fcntl_add_seals(&copy, SEALS | SealFlags::EXEC).or_else(|_| fcntl_add_seals(&copy, SEALS));
-        sealed.map_err(ShimError::system("seal the executable's copy"))?;
-        Ok(Self::Memory(copy.into()))
+        match sys::sealed::copy(c"orca-shim", &mut source).map_err(ShimError::io("copy", executable))? {
+            Some(copy) => Ok(Self::Memory(copy)),
+            None => read_only_mount(executable).map(Self::ReadOnlyMount),
+        }
     }
 
     /// Returns a command that runs `orca shim --bundle BUNDLE`. Standard input and error are `/dev/null`. Standard
@@ -122,7 +111,7 @@ fn running_copies() -> impl Iterator<Item = File> {
     let mut seen = BTreeSet::new();
     shims
         .filter_map(|process| File::open(process.join("exe")).ok())
-        .filter(|copy| fcntl_get_seals(copy).is_ok_and(|seals| seals.contains(SEALS)))
+        .filter(|copy| fcntl_get_seals(copy).is_ok_and(|seals| seals.contains(sys::sealed::SEALS)))
         .filter(move |copy| {
             copy.metadata()
                 .is_ok_and(|file| file.uid() == 0 && file.mode() & 0o7777 == 0o777 && seen.insert(file.ino()))
@@ -156,29 +145,6 @@ fn read_only_mount(executable: &Path) -> Result<OwnedFd> {
     set_attributes(&mount, 0, libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, ..UNCHANGED })
         .map_err(ShimError::io("create a read-only mount of", executable))?;
     Ok(mount)
-}
-
-/// Creates an executable, sealable memfd. Returns `None` if the host forbids executable memfds.
-fn create_memfd() -> Result<Option<OwnedFd>> {
-    let name = CString::from(c"orca-shim");
-    let base = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
-    for flags in [base | MFD_EXEC, base] {
-        // SAFETY: memfd_create(2) reads a valid C string and returns a new descriptor or -1.
-        let fd = unsafe { libc::memfd_create(name.as_ptr(), flags) };
-        if fd >= 0 {
-            // SAFETY: the descriptor was just created and has no other owner.
-            return Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) }));
-        }
-
-        match io::Error::last_os_error() {
-            // The host has set vm.memfd_noexec=2.
-            error if error.raw_os_error() == Some(libc::EACCES) => return Ok(None),
-            // Kernels that do not support MFD_EXEC create executable memfds by default.
-            error if error.raw_os_error() == Some(libc::EINVAL) && flags != base => {}
-            error => return Err(ShimError::system("create a memfd")(error)),
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

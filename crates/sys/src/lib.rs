@@ -1,5 +1,5 @@
-//! File system, socket, git and TLS helpers that several crates share. All but `allocator`, `crash`, `descriptors` and
-//! `extents` work on any Unix.
+//! File system, socket, git and TLS helpers that several crates share. Modules without a `cfg` attribute work on any
+//! Unix.
 
 #[cfg(target_os = "linux")]
 pub mod allocator;
@@ -14,6 +14,8 @@ pub mod git;
 pub mod overlay;
 pub mod path;
 pub mod redact;
+#[cfg(target_os = "linux")]
+pub mod sealed;
 pub mod tls;
 pub mod userns;
 pub mod watchdog;
