@@ -65,7 +65,7 @@ fn main_process(id: &str) -> Option<Process> {
         if !is_in_container(&read("cgroup")?, id) {
             return None;
         }
-        start_time(&read("stat")?)
+        sys::process::Process::read(pid).map(|process| process.started)
     };
     let entries = std::fs::read_dir("/proc").ok()?;
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
@@ -80,10 +80,6 @@ fn is_in_container(cgroups: &str, id: &str) -> bool {
     id.len() == 64 && cgroups.split(['/', '\n']).any(|name| name == id)
 }
 
-fn start_time(stat: &str) -> Option<u64> {
-    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,10 +90,5 @@ mod tests {
         assert!(is_in_container(&format!("0::/orca.slice/n.scope/{id}\n"), &id));
         assert!(!is_in_container("0::/orca.slice/n-aaaaaaaaaaaa-7.scope\n", &id));
         assert!(!is_in_container("0::/orca.slice\n", "orca.slice"));
-    }
-
-    #[test]
-    fn start_time_is_found_after_any_command_name() {
-        assert_eq!(start_time("1 (a) b) S 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23"), Some(22));
     }
 }

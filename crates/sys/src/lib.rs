@@ -13,6 +13,8 @@ pub mod fs;
 pub mod git;
 pub mod overlay;
 pub mod path;
+#[cfg(target_os = "linux")]
+pub mod process;
 pub mod redact;
 #[cfg(target_os = "linux")]
 pub mod sealed;

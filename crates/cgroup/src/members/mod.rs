@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use sys::process::Process;
 
-use self::table::Process;
 pub use self::table::ProcessTable;
 use crate::Cgroup;
 use crate::error::{Error, Result};

@@ -10,7 +10,6 @@ use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
 
@@ -41,19 +40,15 @@ impl Process {
     }
 
     fn kill(self) {
-        let pidfd = Pid::from_raw(self.pid.cast_signed()).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
-        if let Some(pidfd) = pidfd.filter(|_| self.is_running()) {
-            let _ = pidfd_send_signal(&pidfd, Signal::KILL);
+        if let Some(process) = sys::process::Process::find((self.pid.cast_signed(), self.start_ticks)) {
+            process.kill();
         }
     }
 }
 
-/// Returns when a process started (proc_pid_stat(5)), or `None` if it has exited.
+/// Returns when a process started, or `None` if it has exited.
 fn start_ticks(pid: u32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.next().filter(|state| *state != "Z")?;
-    fields.nth(18)?.parse().ok()
+    sys::process::Process::read(pid.cast_signed()).map(|process| process.started)
 }
 
 /// The supervisor of a node's pasta. Its methods block, and must be called in the host's namespace.
