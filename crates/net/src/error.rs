@@ -201,16 +201,9 @@ pub enum Error {
         "the nftables rules exceed the host's limit for socket buffers: run `sudo sysctl -w net.core.wmem_max={bytes}`"
     )]
     RulesTooLarge { bytes: usize },
-    /// pasta is not installed.
-    #[error(
-        "rootless networking needs pasta, which is not in the daemon's PATH: run `sudo apt install passt` or `sudo dnf install passt`"
-    )]
-    NoPasta,
-    /// The user cannot create TAP devices.
-    #[error(
-        "rootless networking cannot open /dev/net/tun: {source}; run `sudo modprobe tun; sudo chmod 666 /dev/net/tun`, or pass the device to the container in which Orca runs"
-    )]
-    NoTun { source: io::Error },
+    /// The host lacks pasta or its device.
+    #[error("cannot set up rootless networking: {reason}; {remedy}")]
+    PastaRequirement { reason: String, remedy: &'static str },
     /// pasta failed to start.
     #[error(
         "cannot start pasta for rootless networking: {reason}; if `journalctl -k` shows that AppArmor or SELinux denied it, update the package passt or allow pasta to read {}", netns.display()

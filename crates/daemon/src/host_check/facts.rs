@@ -143,18 +143,9 @@ pub fn gather(settings: &Settings) -> Facts {
 
 fn rootless_problems(settings: &Settings) -> Vec<Problem> {
     let Some(user) = settings.rootless else { return Vec::new() };
-    let mut problems = Vec::from_iter(rootless::check(user, &settings.data_dir).err());
-
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if !std::env::split_paths(&path).any(|dir| dir.join("pasta").exists()) {
-        let remedy = "run: sudo apt-get install passt".into();
-        problems.push(Problem { reason: "pasta is not installed".into(), remedy });
-    }
-    if let Err(error) = File::options().read(true).write(true).open("/dev/net/tun") {
-        let remedy = "run: sudo modprobe tun; sudo chmod 666 /dev/net/tun".into();
-        problems.push(Problem { reason: format!("cannot open /dev/net/tun: {error}"), remedy });
-    }
-    problems
+    let network = net::netd::missing_for_pasta().into_iter();
+    let network = network.map(|it| Problem { reason: it.reason, remedy: it.remedy.into() });
+    rootless::check(user, &settings.data_dir).err().into_iter().chain(network).collect()
 }
 
 fn is_root() -> bool {

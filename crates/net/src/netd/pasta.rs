@@ -3,13 +3,20 @@
 //! pasta holds the state of every outgoing connection, so it outlives netd. The next netd finds it through a file.
 
 use std::collections::VecDeque;
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{CWD, Mode, OFlags, mkdir, open};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount, mount_change, move_mount, open_tree,
+};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
 
@@ -20,6 +27,8 @@ use crate::plan::uplink::{DEVICE, ROUTER_MAC, address, router};
 
 /// The name of the file with the [`Process`], in the run directory.
 const FILE: &str = "pasta.json";
+/// Where pasta sees the namespace. Both old and new AppArmor profiles let it read `/run/user/*/netns`.
+const VISIBLE_NETNS: &str = "/run/user/0/netns/orca";
 /// How long pasta may take to create its device. This is shorter than the agent's timeout for a request.
 const START_TIMEOUT: Duration = Duration::from_secs(12);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -107,13 +116,14 @@ impl Pasta {
         self.stop();
         // The device may belong to a pasta that is still exiting, or that was never recorded.
         netns::within(&self.netns, || netlink::remove_device(DEVICE))?;
-        File::options().read(true).write(true).open("/dev/net/tun").map_err(|source| Error::NoTun { source })?;
+        if let Some(missing) = missing_for_pasta().into_iter().next() {
+            return Err(Error::PastaRequirement { reason: missing.reason, remedy: missing.remedy });
+        }
 
         let interface = netlink::uplink::ipv6_interface()?;
-        let child = command(&self.netns, interface.as_deref()).spawn().map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Error::NoPasta,
-            _ => self.failed(error.to_string()),
-        })?;
+        let mut command = command(interface.as_deref());
+        let spawned = expose_netns(&mut command, &self.netns).and_then(|()| command.spawn());
+        let child = spawned.map_err(|error| failed(error.to_string()))?;
 
         let pid = child.id();
         let process = Process { pid, start_ticks: start_ticks(pid).unwrap_or_default(), has_ipv6: interface.is_some() };
@@ -122,7 +132,7 @@ impl Pasta {
         }
 
         let exit = std::thread::Builder::new().name("pasta".into()).spawn(move || wait_for_exit(child));
-        let started = exit.map_err(|error| self.failed(error.to_string())).and_then(|exit| self.wait_for_device(exit));
+        let started = exit.map_err(|error| failed(error.to_string())).and_then(|exit| self.wait_for_device(exit));
         started.inspect_err(|_| process.kill())?;
         Ok(process)
     }
@@ -131,29 +141,77 @@ impl Pasta {
         let started = Instant::now();
         while !self.has_device()? {
             if exit.is_finished() {
-                return Err(self.failed(exit.join().unwrap_or_default()));
+                return Err(failed(exit.join().unwrap_or_default()));
             }
             if started.elapsed() > START_TIMEOUT {
-                return Err(self.failed(format!("it did not start within {START_TIMEOUT:?}")));
+                return Err(failed(format!("it did not start within {START_TIMEOUT:?}")));
             }
             std::thread::sleep(START_POLL_INTERVAL);
         }
         Ok(())
     }
+}
 
-    fn failed(&self, reason: String) -> Error {
-        Error::Pasta { reason, netns: self.netns.clone() }
+fn failed(reason: String) -> Error {
+    Error::Pasta { reason, netns: VISIBLE_NETNS.into() }
+}
+
+/// Something that pasta needs and the host lacks.
+#[derive(Debug)]
+pub struct MissingRequirement {
+    pub reason: String,
+    pub remedy: &'static str,
+}
+
+/// Returns what prevents this process from running pasta.
+pub fn missing_for_pasta() -> Vec<MissingRequirement> {
+    let mut missing = Vec::new();
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    if !std::env::split_paths(&path).any(|dir| dir.join("pasta").exists()) {
+        let remedy = "run `sudo apt-get install passt` or `sudo dnf install passt`";
+        missing.push(MissingRequirement { reason: "pasta is not in the PATH".into(), remedy });
     }
+
+    if let Err(error) = File::options().read(true).write(true).open("/dev/net/tun") {
+        let remedy = "run `sudo modprobe tun; sudo chmod 666 /dev/net/tun`, or pass the device to Orca's container";
+        missing.push(MissingRequirement { reason: format!("cannot open /dev/net/tun: {error}"), remedy });
+    }
+    missing
+}
+
+/// Gives `command` its own mount namespace, with `netns` at [`VISIBLE_NETNS`]. The host's `/run/user/UID` may be
+/// missing, and is deleted at logout.
+fn expose_netns(command: &mut Command, netns: &Path) -> io::Result<()> {
+    let source = CString::new(netns.as_os_str().as_encoded_bytes())?;
+    let target = CString::new(VISIBLE_NETNS)?;
+    let dirs = [c"/run", c"/run/user", c"/run/user/0", c"/run/user/0/netns"];
+    let covered = usize::from(Path::new("/run/user").is_dir());
+
+    let expose = move || -> io::Result<()> {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+        // The tmpfs may hide the source.
+        let tree =
+            open_tree(CWD, source.as_c_str(), OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
+
+        mount(c"tmpfs", dirs[covered], c"tmpfs", MountFlags::empty(), c"mode=755")?;
+        dirs[covered + 1..].iter().try_for_each(|dir| mkdir(*dir, Mode::from_raw_mode(0o755)))?;
+        open(target.as_c_str(), OFlags::CREATE | OFlags::CLOEXEC, Mode::RUSR)?;
+        Ok(move_mount(&tree, c"", CWD, target.as_c_str(), MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+    };
+    // SAFETY: the closure only makes system calls, and neither allocates nor locks.
+    unsafe { command.pre_exec(expose) };
+    Ok(())
 }
 
 /// Builds the command line, with only options that version 2023-03 knows.
 ///
 /// With all addresses given, pasta needs no default route, and its sockets follow the host's routes as they change. It
 /// only reads the interface, where old versions want to find a link-local address before they enable IPv6.
-fn command(netns: &Path, ipv6_interface: Option<&str>) -> Command {
+fn command(ipv6_interface: Option<&str>) -> Command {
     let mut command = Command::new("pasta");
     command.args(["--foreground", "--quiet", "--no-netns-quit", "--no-dhcp", "--no-dhcpv6", "--no-ra"]);
-    command.arg("--netns").arg(netns).args(["--ns-ifname", DEVICE]);
+    command.args(["--netns", VISIBLE_NETNS, "--ns-ifname", DEVICE]);
     command.arg("--mac-addr").arg(ROUTER_MAC.map(|byte| format!("{byte:02x}")).join(":"));
     command.args(["--interface", ipv6_interface.unwrap_or("lo")]);
 

@@ -1,6 +1,5 @@
 //! The network namespace that holds a node's bridges, routes and nftables rules (ADR 127).
 
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +8,6 @@ use nix::sched::{CloneFlags, setns};
 
 use super::{netns, uplink};
 use crate::Error;
-use crate::hash::stable_hash;
 
 /// The namespace of a node's bridges: the host's, or a private one if the daemon may not change the host's.
 #[derive(Debug, Clone, Default)]
@@ -29,8 +27,6 @@ impl NodeNetns {
     pub fn private(run_dir: &Path) -> Result<Self, Error> {
         let path = mount_point(run_dir);
         if !Self::find(run_dir).is_private() {
-            let dir = path.parent().unwrap_or(run_dir);
-            std::fs::create_dir_all(dir).map_err(|source| netns::failed("create", &path, source))?;
             // The file outlives the mount namespace of an earlier daemon.
             netns::remove(&path)?;
             netns::create(&path)?;
@@ -88,24 +84,13 @@ impl NodeNetns {
     }
 }
 
-/// Prefers `/run/user/UID/netns`, the only directory that both old and new AppArmor profiles let pasta read.
 fn mount_point(run_dir: &Path) -> PathBuf {
-    match run_dir.ancestors().find(|dir| dir.parent() == Some(Path::new("/run/user"))) {
-        Some(dir) => dir.join(format!("netns/orca-{:016x}", stable_hash(&[run_dir.as_os_str().as_bytes()]))),
-        None => run_dir.join("node-netns"),
-    }
+    run_dir.join("node-netns")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_daemon_has_its_own_file_where_apparmor_lets_pasta_read() {
-        let [one, other] = ["/run/user/7/orca", "/run/user/7/test/orca"].map(|dir| mount_point(Path::new(dir)));
-        assert_eq!(one.parent(), Some(Path::new("/run/user/7/netns")));
-        assert_ne!(one, other);
-    }
 
     #[test]
     fn private_namespace_replaces_a_stale_file_and_is_then_reused() {
