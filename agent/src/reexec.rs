@@ -18,9 +18,9 @@ pub trait Reexec: Send + Sync {
     fn netd(&self, run_dir: &std::path::Path) -> std::process::Command;
 }
 
-/// Moves netd or a proxy to its own systemd scope, if the daemon uses scopes. Works in the background, so that traffic
+/// Moves a helper to its own systemd scope, if the daemon uses scopes. Works in the background, so that traffic
 /// never waits for systemd.
-pub(crate) fn move_to_scope(role: &'static str, pid: u32) {
+pub fn move_to_scope(role: &'static str, pid: u32) {
     let Some(helper) = cgroup::scope::Helper::open(role, pid) else { return };
     let spawned = std::thread::Builder::new().spawn(move || {
         while let Err(error) = helper.move_to_scope() {

@@ -250,7 +250,7 @@ impl RuntimeScope {
     }
 }
 
-/// A running netd or proxy.
+/// A running netd, proxy, pasta or keeper.
 pub struct Helper {
     role: &'static str,
     pid: u32,

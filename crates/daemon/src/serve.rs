@@ -189,6 +189,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         }
     }
 
+    crate::rootless::protect_keeper(&run_dir);
+
     let reset = Arc::new(Notify::new());
     let socket = run_dir.join("orca.sock");
     // In a user namespace, the number of the group `orca` would stand for a group of the containers.

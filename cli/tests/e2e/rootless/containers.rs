@@ -4,18 +4,9 @@ use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{GID, UID, start};
+use super::{GID, UID, shell, start, words};
 use crate::leak_check::processes;
 use crate::support::Node;
-
-fn words(line: &str) -> Vec<&str> {
-    line.split_whitespace().collect()
-}
-
-/// Runs the Orca command `line` with a shell script as the container's command.
-fn shell(node: &Node, line: &str, script: &str) -> String {
-    node.ok(&[words(line), vec!["sh", "-ec", script]].concat()).trim().to_owned()
-}
 
 #[test]
 fn options_for_root_work_or_name_a_remedy() {

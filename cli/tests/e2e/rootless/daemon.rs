@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::stdout_of;
 
-use super::{SUBORDINATE, UID};
+use super::{SUBORDINATE, UID, words};
 use crate::support::Node;
 
 /// Runs `script` as the user, with no daemon selected. Asserts its exit code, and returns both output streams.
-fn shell(node: &Node, code: i32, script: &str) -> String {
+fn as_user(node: &Node, code: i32, script: &str) -> String {
     let script = format!("exec 2>&1; orca() {{ {} \"$@\"; }}; {script}", node.account().binary());
     let output = node.user_command("sh").args(["-ec", &script]).env("ORCA_NO_DEMO_IMAGE", "true").output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -37,25 +37,25 @@ fn wait_until_no_process_is_left(node: &Node) {
 #[test]
 fn first_command_starts_a_daemon_that_every_session_finds() {
     let node = super::prepare(&[]);
-    let first = shell(&node, 0, "orca volume create one & orca volume create two; wait $!");
+    let first = as_user(&node, 0, "orca volume create one & orca volume create two; wait $!");
     assert_eq!(first.matches("running rootless").count(), 1, "{first}");
-    assert!(shell(&node, 1, "orca swarm init").contains("clusters need root"));
+    assert!(as_user(&node, 1, "orca swarm init").contains("clusters need root"));
 
     let logged_out = "rm -rf \"$XDG_RUNTIME_DIR\"/*; unset XDG_RUNTIME_DIR HOME; orca volume ls -q";
-    assert_eq!(shell(&node, 0, logged_out), "one\ntwo\n");
-    let info = shell(&node, 0, "curl -sS --unix-socket ~/.local/share/orca/run/orca.sock http://orca/info");
+    assert_eq!(as_user(&node, 0, logged_out), "one\ntwo\n");
+    let info = as_user(&node, 0, "curl -sS --unix-socket ~/.local/share/orca/run/orca.sock http://orca/info");
     assert!(info.contains("name=rootless"), "{info}");
 
     // Access to the system's daemon does not take the user's data away.
-    shell(&node, 0, "orca system stop");
+    as_user(&node, 0, "orca system stop");
     set_database(&node, "group", "orca:x:998:tester\n");
-    let again = shell(&node, 0, "orca volume create three; orca volume inspect one");
+    let again = as_user(&node, 0, "orca volume create three; orca volume inspect one");
     assert!(!again.contains("running rootless"), "{again}");
 
     // After a reset, a member of the group gets no rootless daemon just because the system's is stopped.
-    shell(&node, 0, "orca system reset --force");
+    as_user(&node, 0, "orca system reset --force");
     wait_until_no_process_is_left(&node);
-    assert!(shell(&node, 1, "orca volume create four").contains("the system's daemon is not running"));
+    assert!(as_user(&node, 1, "orca volume create four").contains("the system's daemon is not running"));
 }
 
 #[test]
@@ -82,17 +82,43 @@ fn namespaces_outlive_the_daemon_and_the_keeper() {
 }
 
 #[test]
+fn containers_restart_if_only_their_shims_survive() {
+    let mut node = super::start().with_busybox();
+    node.ok(&words("run -d --init --name box --restart unless-stopped --user 1000 busybox sleep 1000"));
+    let pid = |node: &Node| node.ok(&words("inspect -f {{.State.Pid}} box")).trim().parse::<i32>().unwrap();
+    let first = pid(&node);
+
+    let [_, mounts] = namespaces(&node);
+    let mounts_of = |pid: i32| std::fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+    node.kill_daemon();
+    node.wait_for("the mount namespace has ended", || {
+        let mut holders = node.account().processes();
+        holders.retain(|pid| mounts_of(pid.as_raw_nonzero().get()).as_ref() == Some(&mounts));
+        for pid in &holders {
+            let _ = kill_process(*pid, Signal::KILL);
+        }
+        holders.is_empty()
+    });
+
+    node.start_daemon();
+    node.wait_for("the container has restarted", || ![0, first].contains(&pid(&node)));
+    assert_eq!(mounts_of(first), None);
+    let address = node.ok(&words("inspect -f {{.NetworkSettings.Networks.bridge.IPAddress}} box"));
+    node.ok(&words(&format!("run --rm busybox ping -c 1 -W 30 {address}")));
+}
+
+#[test]
 fn changed_ranges_never_change_the_owners_of_files() {
     let node = super::prepare(&[]);
-    shell(&node, 0, "orca volume create one; orca system stop");
+    as_user(&node, 0, "orca volume create one; orca system stop");
     wait_until_no_process_is_left(&node);
 
     set_database(&node, "subuid", "tester:200000:65536\n");
-    let refused = shell(&node, 1, "orca volume create two");
+    let refused = as_user(&node, 1, "orca volume create two");
     assert!(refused.contains("sudo usermod --add-subuids 500000-565535 tester"), "{refused}");
 
     set_database(&node, "subuid", &format!("tester:200000:65536\n{UID}:{SUBORDINATE}:65536\n"));
-    shell(&node, 0, "orca volume create two");
+    as_user(&node, 0, "orca volume create two");
     node.wait_for("the keeper runs", || !keepers(&node).is_empty());
     let map = std::fs::read_to_string(format!("/proc/{}/uid_map", keepers(&node)[0].as_raw_nonzero())).unwrap();
     let ranges = sys::userns::parse(&map);
@@ -104,7 +130,7 @@ fn changed_ranges_never_change_the_owners_of_files() {
 fn each_missing_requirement_gets_one_error_with_its_remedy() {
     let node = super::prepare(&[]);
     let expect = |script: &str, remedy: &str| {
-        let error = shell(&node, 1, script);
+        let error = as_user(&node, 1, script);
         assert_eq!(error.matches("orca: ").count(), 1, "{error}");
         assert!(error.contains(remedy), "{error}");
     };
@@ -115,5 +141,5 @@ fn each_missing_requirement_gets_one_error_with_its_remedy() {
     set_database(&node, "subgid", "");
     let remedy = "sudo usermod --add-subuids 165536-231071 --add-subgids 100000-165535 tester";
     expect("orca volume create one", remedy);
-    assert!(shell(&node, 1, "orca system check").contains("--add-subuids"));
+    assert!(as_user(&node, 1, "orca system check").contains("--add-subuids"));
 }

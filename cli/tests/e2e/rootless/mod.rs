@@ -37,6 +37,15 @@ pub fn prepare(args: &[&str]) -> Node {
     node
 }
 
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// Runs the Orca command `line` with a shell script as the container's command.
+fn shell(node: &Node, line: &str, script: &str) -> String {
+    node.ok(&[words(line), vec!["sh", "-ec", script]].concat()).trim().to_owned()
+}
+
 /// Creates the user in the node's directory, and then waits for its input to close. The binary is linked or copied,
 /// because the user may be unable to reach the build directory.
 const SET_UP: &str = r#"

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::words;
 use crate::support::Node;
 
 const HOST: &str = "198.51.100.1";
@@ -23,10 +24,6 @@ services:
     ports: ['8000:80', '127.0.0.1:8001:81', '8002:82/udp']
     x-orca-routes: [{host: web.localhost, target: 80, tls: off}]
 ";
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 fn on_host<T: Send>(node: &Node, work: impl FnOnce() -> T + Send) -> T {
     net::netlink::netns::within(&node.netns_path(), || Ok(work())).unwrap()

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use image_io::archive::{Entry, Kind, TarWriter};
 use testkit::stdout_of;
 
-use super::{SUBORDINATE, start};
+use super::{SUBORDINATE, shell, start, words};
 use crate::support::Node;
 
 const DOCKERFILE: &str = "\
@@ -22,10 +22,6 @@ COPY --from=base /special /copied
 COPY --from=base /old /copied
 ";
 
-fn words(command: &str) -> Vec<&str> {
-    command.split(' ').collect()
-}
-
 fn ok(node: &Node, command: &str) -> String {
     node.ok(&words(command))
 }
@@ -35,11 +31,6 @@ fn fails(node: &Node, command: &str, expected: &str) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{command}");
     assert!(error.contains(expected), "{command}: {error}");
-}
-
-/// Runs `script` in a new container. `args` ends with the image.
-fn shell(node: &Node, args: &str, script: &str) -> String {
-    node.ok(&[words("run --network none"), words(args), vec!["sh", "-ec", script]].concat())
 }
 
 fn entry(path: &str, kind: Kind) -> Entry {
@@ -79,7 +70,10 @@ fn built_image_equals_that_of_root() {
     assert_eq!(build(&node), build(&Node::start().with_busybox()));
 
     let script = "test ! -e /gone; ls /old; ls /image/old; stat -c %u:%g /kept/note";
-    assert_eq!(shell(&node, "--mount type=image,src=built,dst=/image built", script), "new\nnew\n7:8\n");
+    assert_eq!(
+        shell(&node, "run --network none --mount type=image,src=built,dst=/image built", script),
+        "new\nnew\n7:8"
+    );
 
     node.file("large/Dockerfile", "FROM busybox\nCOPY --chown=70000 Dockerfile /\nRUN true\n");
     fails(&node, "build --network none large", "/etc/subuid");
@@ -89,11 +83,11 @@ fn built_image_equals_that_of_root() {
 fn files_are_copied_compared_and_committed() {
     let node = start().with_busybox();
     node.file("note", "note\n");
-    shell(&node, "--name first busybox", "mkdir -p /old/inner");
+    shell(&node, "run --network none --name first busybox", "mkdir -p /old/inner");
     ok(&node, "cp note first:/stopped");
     ok(&node, "commit first base");
 
-    shell(&node, "-d --name second base", "exec sleep 600");
+    shell(&node, "run --network none -d --name second base", "exec sleep 600");
     ok(&node, "exec second rm -r /old");
     ok(&node, "exec second mkdir /old");
     ok(&node, "cp note second:/old/running");
@@ -103,7 +97,11 @@ fn files_are_copied_compared_and_committed() {
     ok(&node, "import all.tar exported");
     ok(&node, "commit --pause=false second committed");
     for image in ["exported", "committed"] {
-        assert_eq!(shell(&node, image, "stat -c %n:%u /stopped /old/*"), "/stopped:0\n/old/running:0\n", "{image}");
+        assert_eq!(
+            shell(&node, &format!("run --network none {image}"), "stat -c %n:%u /stopped /old/*"),
+            "/stopped:0\n/old/running:0",
+            "{image}"
+        );
     }
 }
 
@@ -119,8 +117,12 @@ fn volumes_work_with_locked_flags_or_name_a_remedy() {
     ok(&node, "volume create -o type=tmpfs -o o=size=1m,uid=7 memory");
     let script = "stat -c %u /memory; touch /locked/new || echo refused";
     assert_eq!(
-        shell(&node, "--name user -v locked:/locked -v memory:/memory -v /run/disk:/host:ro busybox", script),
-        "7\nrefused\n"
+        shell(
+            &node,
+            "run --network none --name user -v locked:/locked -v memory:/memory -v /run/disk:/host:ro busybox",
+            script
+        ),
+        "7\nrefused"
     );
 
     ok(&node, "cp user:/host/note copy");
@@ -133,7 +135,11 @@ fn volumes_work_with_locked_flags_or_name_a_remedy() {
 #[test]
 fn backup_restores_subordinate_owners() {
     let node = start().with_busybox();
-    shell(&node, "--rm -v data:/data busybox", "echo note >/data/note; chmod 600 /data/note; chown 7 /data/note");
+    shell(
+        &node,
+        "run --network none --rm -v data:/data busybox",
+        "echo note >/data/note; chmod 600 /data/note; chown 7 /data/note",
+    );
 
     ok(&node, &format!("backup target create disk {}", node.files().join("disk").display()));
     ok(&node, "backup create data --target disk");

@@ -62,14 +62,11 @@ pub fn enter(user: Rootless, data_dir: &Path, run_dir: &Path) -> Result<Infallib
     let lock = File::create(&lock_path).map_err(Problem::file("create", &lock_path))?;
     lock.lock().map_err(Problem::file("lock", &lock_path))?;
 
-    namespaces::enter(&run_dir, || {
+    namespaces::enter(&run_dir, &Paths::new(data_dir, &run_dir).recovered_marker(), || {
         let ids = Subordinates::choose(user, data_dir)?;
         let namespace = namespaces::create_user(user, &ids)?;
         create_dir(data_dir)?;
         ids.save(data_dir)?;
-
-        // New namespaces count as a boot, which does not empty this run directory.
-        let _ = fs::remove_file(Paths::new(data_dir, &run_dir).recovered_marker());
         Ok(namespace)
     })?;
 
@@ -98,6 +95,13 @@ pub(crate) fn drop_unneeded_profile() {
         && let Err(error) = fs::write(LABEL, "changeprofile unconfined")
     {
         tracing::warn!(%error, "failed to leave the AppArmor profile; containers' profiles may block signals");
+    }
+}
+
+/// Gives the keeper its own systemd scope, so that it survives if the daemon's whole unit is killed.
+pub(crate) fn protect_keeper(run_dir: &Path) {
+    if user().is_some() {
+        namespaces::keepers(run_dir).for_each(|pid| agent::move_to_scope("keeper", pid.cast_unsigned()));
     }
 }
 

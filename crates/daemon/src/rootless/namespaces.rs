@@ -11,14 +11,20 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
+use std::time::{Duration, Instant};
 
 use model::Rootless;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{UnshareFlags, move_into_link_name_space, unshare_unsafe};
+use sys::process::Process;
 
 use super::error::Problem;
 use super::ids::Subordinates;
+
+/// How long to wait for killed processes. One that hangs on a disk must not prevent the daemon's start.
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the hidden `orca keeper` command, which waits for the end of its input.
 pub fn keeper_main() -> ExitCode {
@@ -62,7 +68,8 @@ fn read_sysctl(name: &str) -> Option<u64> {
 }
 
 /// Enters the namespaces of the node at the absolute path `run_dir`. Calls `create` if it has no user namespace.
-pub fn enter(run_dir: &Path, create: impl FnOnce() -> Result<File, Problem>) -> Result<(), Problem> {
+/// A new mount namespace counts as a boot, so the file `recovered` is then removed.
+pub fn enter(run_dir: &Path, recovered: &Path, create: impl FnOnce() -> Result<File, Problem>) -> Result<(), Problem> {
     let found = members(run_dir).find(|member| member.mounts.is_some()).or_else(|| members(run_dir).next());
     let (users, mounts) = match found {
         Some(member) => (member.users, member.mounts),
@@ -74,13 +81,40 @@ pub fn enter(run_dir: &Path, create: impl FnOnce() -> Result<File, Problem>) -> 
         Some(mounts) => {
             move_into_link_name_space(mounts.as_fd(), None).map_err(Problem::io("enter the mount namespace"))?;
         }
-        None => create_mounts(run_dir).map_err(Problem::io("create a mount namespace"))?,
+        None => {
+            let _ = fs::remove_file(recovered);
+            kill_survivors().map_err(Problem::io("end the processes of the previous daemon"))?;
+            create_mounts(run_dir).map_err(Problem::io("create a mount namespace"))?;
+        }
     }
 
-    if members(run_dir).any(|member| member.is_keeper()) {
+    if keepers(run_dir).next().is_some() {
         return Ok(());
     }
     start_keeper().map_err(Problem::io("start `orca keeper`"))
+}
+
+/// Kills all other processes in this user namespace, because their networks and secrets were in the lost mount
+/// namespace. The agent then cleans up after the shims, which also ends containers in nested user namespaces.
+fn kill_survivors() -> io::Result<()> {
+    let own = fs::read_link("/proc/self/ns/user")?;
+    let is_survivor = |process: &Process| {
+        process.pid != std::process::id().cast_signed()
+            && fs::read_link(format!("/proc/{}/ns/user", process.pid)).is_ok_and(|users| users == own)
+    };
+
+    let started = Instant::now();
+    loop {
+        let mut survivors = Vec::from_iter(Process::all().filter(is_survivor));
+        if survivors.is_empty() || started.elapsed() > KILL_TIMEOUT {
+            return Ok(());
+        }
+
+        // A shim goes before its container, so that it records no exit, as in a power loss.
+        survivors.sort_by_key(|process| process.started);
+        survivors.iter().for_each(Process::kill);
+        std::thread::sleep(KILL_POLL_INTERVAL);
+    }
 }
 
 fn create_mounts(run_dir: &Path) -> io::Result<()> {
@@ -109,9 +143,14 @@ fn start_keeper() -> io::Result<()> {
     keeper().stdin(reader).stdout(writer).process_group(0).spawn().map(drop)
 }
 
+/// Returns the PIDs of the keepers of the node at `run_dir`.
+pub fn keepers(run_dir: &Path) -> impl Iterator<Item = i32> {
+    members(run_dir).filter(Member::is_keeper).map(|member| member.pid)
+}
+
 /// Ends the keeper of the node at `run_dir`.
 pub fn stop_keeper(run_dir: &Path) {
-    for pid in members(run_dir).filter(Member::is_keeper).filter_map(|member| Pid::from_raw(member.pid)) {
+    for pid in keepers(run_dir).filter_map(Pid::from_raw) {
         let _ = kill_process(pid, Signal::KILL);
     }
 }
