@@ -46,10 +46,8 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
 pub fn ids_exist(uid: u32, mut gids: impl Iterator<Item = u32>, host: &HostInfo) -> Result<()> {
     let Some(daemon) = &host.unprivileged else { return Ok(()) };
     let missing = |key: Setting, id: u32, file: &str| {
-        let reason = format!(
-            "the daemon's user namespace has no such ID; use a lower one, or give the daemon's user at least {id} IDs \
-             in {file}, then stop all containers and restart the daemon"
-        );
+        let remedy = sys::userns::more_ids_remedy(id.into(), file);
+        let reason = format!("the daemon's user namespace has no such ID; use a lower one, or {remedy}");
         Err(invalid_spec(key, id, reason))
     };
 

@@ -31,7 +31,8 @@ impl Process {
     pub async fn start(command: Command, socket_dir: &Path, log_dir: &Path) -> io::Result<Self> {
         if !sys::userns::maps_uid(PROXY_UID) || !sys::userns::maps_gid(PROXY_UID) {
             return Err(io::Error::other(format!(
-                "the proxy runs as user and group {PROXY_UID}; give the daemon's user 65536 IDs in /etc/subuid and /etc/subgid"
+                "the proxy runs as user and group {PROXY_UID}; {}",
+                sys::userns::more_ids_remedy(PROXY_UID.into(), "/etc/subuid and /etc/subgid")
             )));
         }
 

@@ -53,8 +53,8 @@ fn check(kind: &str, id: u32, ranges: &[Range], file: &str) -> io::Result<()> {
     let count: u64 = ranges.iter().map(|range| u64::from(range.count)).sum();
     let missing = u64::from(id).saturating_sub(count) + 1;
     Err(io::Error::other(format!(
-        "{kind} ID {id} is beyond the {count} IDs of the user namespace; use a lower ID, or append a range of at least \
-         {missing} unused IDs for the namespace's user to the host's {file} and reboot"
+        "{kind} ID {id} is beyond the {count} IDs of the user namespace; use a lower ID, or {}",
+        userns::more_ids_remedy(missing, file)
     )))
 }
 
@@ -94,7 +94,7 @@ mod tests {
         check("user", 65_536, &ranges, "/etc/subuid").unwrap();
 
         let error = check("user", 65_546, &ranges, "/etc/subuid").unwrap_err().to_string();
-        assert!(error.contains("at least 10 unused IDs"), "{error}");
+        assert!(error.contains("of 10 unused IDs"), "{error}");
     }
 
     #[test]

@@ -67,6 +67,14 @@ pub fn outside(ranges: &[Range], id: u32) -> Option<u32> {
     })
 }
 
+/// Explains how the namespace gets `missing` more IDs. `files` names `/etc/subuid`, `/etc/subgid` or both.
+pub fn more_ids_remedy(missing: u64, files: &str) -> String {
+    format!(
+        "append a range of {missing} unused IDs for the daemon's user to the host's {files}, run \
+         `orca system stop`, and start the daemon again"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
