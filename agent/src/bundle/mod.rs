@@ -255,9 +255,9 @@ pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
     // Do not set a hostname in the host's UTS namespace.
     if input.spec.uts == NamespaceMode::Private {
         builder = builder.hostname(input.hostname);
-    }
-    if let Some(domain) = &input.spec.domainname {
-        builder = builder.domainname(domain.clone());
+        if let Some(domain) = &input.spec.domainname {
+            builder = builder.domainname(domain.clone());
+        }
     }
 
     if !input.spec.annotations.is_empty() {
@@ -404,10 +404,7 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
         .readonly_paths(spec.security.read_only_paths.clone().unwrap_or(read_only));
 
     if input.mounts.iter().any(mounts::needs_propagation) {
-        // The built-in runtime applies the OCI mode `slave` recursively. Other runtimes need mount(8)'s name `rslave`
-        // for the same effect.
-        let built_in = spec.runtime.is_none();
-        builder = builder.rootfs_propagation(if built_in { "slave" } else { "rslave" });
+        builder = builder.rootfs_propagation("rslave");
     }
 
     if !spec.sysctls.is_empty() {

@@ -1,7 +1,5 @@
 //! The rules for a container spec that hold on every host. Managers and agents both apply them.
 
-use std::path::Path;
-
 use crate::{
     ContainerSpec, DeviceCgroupRule, Healthcheck, IpcMode, Limits, LogError, MountSource, NamespaceMode, NetworkMode,
     Resources, SeccompProfile, Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port,
@@ -50,9 +48,6 @@ const REPLACEABLE_PROC_FILES: [&str; 11] = [
     "/proc/sys/kernel/ns_last_pid",
     "/proc/uptime",
 ];
-
-/// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
-pub const MOUNT_STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
 
 impl ContainerSpec {
     /// Checks the settings whose validity does not depend on the host. Empty strings count as unset.
@@ -326,7 +321,7 @@ fn mount_target(setting: Setting, target: &str, source: Option<&MountSource>) ->
 }
 
 /// Returns the rule that a mount on the clean path `target` would violate, if any. The predicates describe the mount's
-/// source. The shim calls this again after it has resolved the symlinks in the target.
+/// source. The runtime calls this again after it has resolved the symlinks in the target.
 pub fn mount_target_violation(
     target: &str,
     is_procfs: impl FnOnce() -> bool,
@@ -339,7 +334,7 @@ pub fn mount_target_violation(
         _ if target.starts_with("/proc/") => (REPLACEABLE_PROC_FILES.contains(&target), "it is inside /proc"),
         // CVE-2025-31133: paths are masked by mounting /dev/null on them.
         "/dev/null" => (is_null_device(), "only the null device can be mounted there"),
-        _ => (!Path::new(target).starts_with(MOUNT_STAGING_DIRECTORY), "the runtime reserves this path"),
+        _ => return None,
     };
     (!allowed).then_some(rule)
 }
@@ -381,7 +376,7 @@ mod tests {
             rejected(|spec| spec.mounts.push(Mount { source, ..tmpfs(target) }))
         };
 
-        for target in ["/proc/", "/dev/null", "/dev/.orca-mounts/0"] {
+        for target in ["/proc/", "/dev/null"] {
             assert_eq!(rejected(|spec| spec.mounts.push(tmpfs(target))), Some(Setting::TmpfsTarget), "{target}");
         }
         for target in ["/proc", "/proc/meminfo", "/process", "/dev/null"] {

@@ -123,7 +123,7 @@ pub use certificate::*;
 pub use cluster::*;
 pub use condition::*;
 pub use container::*;
-pub use container_validation::{MOUNT_STAGING_DIRECTORY, ULIMITS, mount_target_violation};
+pub use container_validation::{ULIMITS, mount_target_violation};
 pub use device::*;
 pub use diff::*;
 pub use dns::*;

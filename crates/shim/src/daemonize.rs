@@ -29,17 +29,10 @@ pub fn blocked_signals() -> SigSet {
     .collect()
 }
 
-/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Without the reset, the container
-/// would inherit ignored signals across exec: Rust ignores SIGPIPE, and the daemon may ignore others.
+/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Without the reset, external runtimes
+/// would inherit ignored signals: Rust ignores SIGPIPE, and the daemon may ignore others.
 pub fn reset_signals() -> Result<()> {
-    // An all-zero kernel `struct sigaction` means SIG_DFL. The raw system call is needed because glibc's sigaction(3)
-    // rejects the two real-time signals that it reserves, which the parent may still have ignored.
-    let default = [0u64; 4];
-    for signal in 1..=64 {
-        // SAFETY: the struct is valid for reads, and SIG_DFL installs no handler. The call fails harmlessly for SIGKILL
-        // and SIGSTOP.
-        unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null::<u64>(), 8usize) };
-    }
+    runtime::reset_signal_dispositions();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&blocked_signals()), None).map_err(ShimError::system("block signals"))
 }
 
@@ -124,17 +117,10 @@ fn trim_stack() {
     unsafe { libc::madvise((end - BYTES) as *mut libc::c_void, BYTES, libc::MADV_DONTNEED) };
 }
 
-/// Returns the shim's `oom_score_adj`. libcontainer writes the container's value to the shim process, so the shim must
-/// restore the original afterwards.
+/// Returns the shim's `oom_score_adj`.
 #[must_use]
 pub fn oom_score_adj() -> i64 {
     fs::read_to_string("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
-}
-
-/// Sets the `oom_score_adj` of the calling process.
-pub fn set_oom_score_adj(value: i64) {
-    // A failure only makes the shim a more likely target for the OOM killer.
-    let _ = fs::write("/proc/self/oom_score_adj", value.to_string());
 }
 
 /// Returns whether the shim has `CAP_SYS_RESOURCE`.

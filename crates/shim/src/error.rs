@@ -60,9 +60,9 @@ pub enum ShimError {
     /// Another shim holds the bundle's lock.
     #[error("bundle {} is in use by a running shim; stop the container instead", .0.display())]
     Locked(PathBuf),
-    /// The cgroup path is empty or could refer to a cgroup other than the container's.
-    #[error("invalid cgroup path {}: it must be absolute, must not contain \"..\" and must not be the root cgroup", .0.display())]
-    CgroupPath(PathBuf),
+    /// `config.json` lacks a required section.
+    #[error("{0} is missing from config.json")]
+    ConfigIncomplete(&'static str),
     /// `shim.json` and `config.json` disagree.
     #[error("{key} is {spec} in shim.json but {config} in config.json")]
     ConfigMismatch {
@@ -137,13 +137,6 @@ pub enum ShimError {
     /// A user or group is missing from the container's `/etc/passwd` or `/etc/group`, or an ID is out of range.
     #[error(transparent)]
     User(#[from] model::user::UserError),
-    /// A mount target that cannot be resolved or is not allowed.
-    #[error("cannot mount on {target:?}: {reason}")]
-    MountTarget {
-        /// The path in the container.
-        target: String,
-        reason: String,
-    },
     /// The container's working directory cannot be created or entered.
     #[error("cannot enter working directory {path}: {source}")]
     WorkingDirectory {
@@ -204,9 +197,9 @@ pub enum ShimError {
     /// An unknown capability name.
     #[error("unknown capability {0:?}: expected a name such as CAP_NET_ADMIN")]
     Capability(String),
-    /// An invalid device rule.
-    #[error("invalid device rule in config.json: {0}")]
-    DeviceRule(String),
+    /// An error of the built-in runtime, or of a check that it shares with the shim.
+    #[error(transparent)]
+    BuiltIn(#[from] runtime::Error),
     /// An operation on the container's cgroup failed.
     #[error(transparent)]
     Cgroup(#[from] cgroup::Error),
@@ -218,6 +211,7 @@ impl ShimError {
     pub fn class(&self) -> ErrorClass {
         match self {
             Self::Process { class, .. } => *class,
+            Self::BuiltIn(error) => error.class(),
             Self::User(_) => ErrorClass::UnknownUser,
             Self::WorkingDirectory { .. } => ErrorClass::BadWorkingDirectory,
             Self::WrongState { .. } | Self::NoLease => ErrorClass::WrongState,
@@ -229,15 +223,14 @@ impl ShimError {
             Self::Json { .. }
             | Self::SpecVersion { .. }
             | Self::Locked(_)
-            | Self::CgroupPath(_)
+            | Self::Cgroup(cgroup::Error::Path(_))
+            | Self::ConfigIncomplete(_)
             | Self::ConfigMismatch { .. }
             | Self::CgroupMount(_)
             | Self::OomScore { .. }
             | Self::LayerCount(_)
-            | Self::MountTarget { .. }
             | Self::NoRootUser
             | Self::Capability(_)
-            | Self::DeviceRule(_)
             | Self::Usage => ErrorClass::InvalidBundle,
             Self::Io { .. }
             | Self::System { .. }

@@ -1,29 +1,25 @@
 //! `orca shim`: one small process per container that outlives the daemon.
 //!
-//! The shim is single-threaded, because libcontainer forks and the child of a multi-threaded process must not allocate.
+//! The shim is single-threaded, because the runtime forks and the child of a multi-threaded process must not allocate.
 //! It must therefore start before any async runtime exists. The daemon executes the shim from a [`sealed`] copy of the
 //! binary and talks to it using the plain data types in [`model::shim`]. The daemon needs nothing else from this crate.
 //!
 //! Modules, from the outside in:
 //! - [`main`] parses the arguments, [`run`] drives the shim's lifecycle, and [`cleanup`] cleans up after a killed shim
 //! - [`bundle`]: the directory shared with the agent
-//! - [`config`]: validates and adjusts `config.json`
+//! - [`config`]: validates `config.json`
 //! - [`daemonize`]: detaches the shim from the daemon
 //! - [`namespaces`]: the namespaces that the container joins
 //! - [`overlay`]: mounts the snapshot
 //! - [`userns`]: user namespaces and idmapped mounts
-//! - [`binds`]: bind mounts that runtimes cannot set up correctly
-//! - [`rootfs`], [`user_database`], [`file_kind`]: safe access to the container's files
-//! - [`mount_targets`]: validates mount destinations
-//! - [`runtime`]: the interface to libcontainer and to external runtimes
-//! - [`error_pipe`]: the pipe on which a process reports a failed exec
+//! - [`binds`]: bind mounts with shared propagation
+//! - [`runtime`]: the interface to the built-in runtime and to external runtimes
 //! - [`serve`]: the event loop for exit, output, the control socket and execs
 //! - [`log`]: container logs
 //! - [`terminal`]: handles pseudo-terminals
 //! - [`init`]: PID 1 for containers created with `--init`
 //! - [`env_exec`]: runs a command with environment variables read from files
-//! - [`selinux`]: SELinux labels that mount options cannot set
-//! - [`cgroup`]: applies the limits and the device filter
+//! - [`cgroup`]: removes the container's cgroup
 //! - [`time`]: produces timestamps
 //! - [`error`]: the error type
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -37,23 +33,17 @@ pub mod config;
 mod daemonize;
 mod env_exec;
 pub mod error;
-mod error_pipe;
-mod file_kind;
 mod init;
 mod log;
-mod mount_targets;
 mod namespaces;
 mod overlay;
-mod rootfs;
 mod run;
 mod runtime;
 pub mod sealed;
-mod selinux;
 mod serve;
 mod shared_namespaces;
 mod terminal;
 mod time;
-mod user_database;
 mod userns;
 
 use std::ffi::OsString;

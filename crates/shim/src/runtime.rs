@@ -1,28 +1,28 @@
 //! The container runtime interface. The shim's event loop uses only the [`Runtime`] trait. [`embedded`] implements it
-//! with libcontainer, and [`external`] with a separate binary such as runc.
+//! with the `runtime` crate, and [`external`] with a separate binary such as runc.
 
-mod command;
-mod confine;
-mod descriptors;
-mod devices;
 pub mod embedded;
-mod exec;
 pub mod external;
-pub mod init_process;
-mod keyring;
-mod nested_mounts;
 pub mod process;
-pub mod rootfs_setup;
-mod seccomp;
-mod sysctls;
-mod systemd_cgroups;
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
 
-use model::shim::ExecRequest;
+use model::shim::{ExecRequest, ShimSpec};
+use runtime::{BindSources, ErrorPipe};
 
-use crate::error::Result;
-use crate::error_pipe;
+use crate::config::Config;
+use crate::error::{Result, ShimError};
+
+/// What a runtime needs to create a container.
+pub struct NewContainer<'a> {
+    pub spec: &'a ShimSpec,
+    pub config: &'a Config,
+    pub bundle: &'a Path,
+    /// The sources of the shared bind mounts.
+    pub sources: BindSources,
+    pub io: ProcessIo,
+}
 
 /// The standard input, output and error of a container process.
 pub enum ProcessIo {
@@ -37,7 +37,7 @@ impl ProcessIo {
     /// `/dev/stdout`.
     pub fn chown(&self, uid: Option<u32>) -> Result<()> {
         let (Self::Streams { stdin, stdout, stderr }, Some(uid)) = (self, uid) else { return Ok(()) };
-        crate::userns::chown_pipes([stdin, stdout, stderr], uid)
+        Ok(runtime::chown_pipes([stdin.as_fd(), stdout.as_fd(), stderr.as_fd()], uid)?)
     }
 }
 
@@ -48,7 +48,7 @@ pub struct Launched {
     /// The pseudo-terminal master, if the process has a terminal.
     pub terminal: Option<OwnedFd>,
     /// The error pipe, which reaches end of file once the command has been executed.
-    pub error_pipe: error_pipe::Reader,
+    pub error_pipe: ErrorPipe,
 }
 
 /// Creates, starts, runs commands in and deletes one container. Every process that it creates is a child of the calling
@@ -59,7 +59,7 @@ pub trait Runtime {
     /// # Errors
     /// Returns an error whose class determines the exit code. After a failure, the caller must remove the cgroup;
     /// nothing else is left behind.
-    fn create(&mut self, io: ProcessIo) -> Result<Launched>;
+    fn create(&mut self, container: NewContainer<'_>) -> Result<Launched>;
 
     /// Lets the init process execute its command.
     ///
@@ -75,4 +75,11 @@ pub trait Runtime {
 
     /// Removes the runtime's state for the container. The caller is responsible for processes and cgroups.
     fn delete(&mut self) -> Result<()>;
+}
+
+fn remove_state_dir(path: &Path) -> Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(ShimError::io("remove", path)(error)),
+        _ => Ok(()),
+    }
 }

@@ -15,11 +15,11 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use runtime::mount::tree::{UNCHANGED, set_attributes};
 use rustix::fs::{CWD, fcntl_get_seals};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use crate::error::{Result, ShimError};
-use crate::userns::{UNCHANGED, set_attributes};
 
 /// The target of `/proc/PID/exe` for a process that runs a copy.
 const COPY_LINK: &str = "/memfd:orca-shim (deleted)";

@@ -35,7 +35,6 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use crate::bundle::Bundle;
 use crate::daemonize;
 use crate::error::{Result, ShimError};
-use crate::error_pipe;
 use crate::log::Log;
 use crate::runtime::{Launched, Runtime};
 
@@ -76,7 +75,7 @@ pub struct Supervisor {
     api_socket: Option<UnixListener>,
     signals: SignalFd,
     pid: i32,
-    error_pipe: Option<error_pipe::Reader>,
+    error_pipe: Option<runtime::ErrorPipe>,
     phase: Phase,
     paused: bool,
     holds: holds::Holds,
@@ -196,12 +195,12 @@ impl Supervisor {
     fn poll_start(&mut self) {
         let Some(reader) = &mut self.error_pipe else { return };
         match reader.poll() {
-            error_pipe::LaunchStatus::Pending => {}
-            error_pipe::LaunchStatus::Failed(class, message) => {
+            runtime::LaunchStatus::Pending => {}
+            runtime::LaunchStatus::Failed(class, message) => {
                 self.error_pipe = None;
                 self.fail_start(ShimError::Process { class, message });
             }
-            error_pipe::LaunchStatus::Executed => {
+            runtime::LaunchStatus::Executed => {
                 self.error_pipe = None;
                 if matches!(self.phase, Phase::Starting) && self.failure.is_none() {
                     self.on_started();

@@ -29,13 +29,6 @@ impl ConsoleListener {
         Ok(Self { listener, path })
     }
 
-    /// Returns the socket's path. It may be too long for a socket address, so connect through a symlink, as
-    /// libcontainer does.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// Accepts a connection, removes the socket and receives the terminal master.
     ///
     /// # Errors
@@ -53,7 +46,7 @@ impl ConsoleListener {
 ///
 /// # Errors
 /// Fails if the peer closes the socket or nothing arrives within `timeout`.
-pub fn receive_master(socket: impl AsFd, timeout: Duration) -> Result<OwnedFd> {
+fn receive_master(socket: impl AsFd, timeout: Duration) -> Result<OwnedFd> {
     wait_readable(socket.as_fd(), timeout)?;
     let mut name = [0; 64];
     let received = descriptors::receive(socket, &mut name, 1).map_err(ShimError::system("receive the terminal"))?;

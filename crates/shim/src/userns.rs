@@ -1,38 +1,18 @@
 //! Support for containers in a user namespace: idmapped mounts (mount_setattr(2)), and a staging directory. The init
 //! process is unprivileged on the host, so the files that it needs are mounted in the staging directory.
 
-use std::ffi::CStr;
 use std::fs::File;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
 use model::shim::{IdMap, StagedBind, UsernsConfig};
 use model::user::{UserDatabase, UserError};
 use nix::mount::{MsFlags, mount};
+use runtime::mount::tree::{UNCHANGED, set_attributes};
 use rustix::fs::FileType;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::error::{Result, ShimError};
-
-/// Mount attributes that change nothing.
-pub const UNCHANGED: libc::mount_attr = libc::mount_attr { attr_set: 0, attr_clr: 0, propagation: 0, userns_fd: 0 };
-
-/// Sets the attributes of a mount, recursively if `flags` contains `AT_RECURSIVE` (mount_setattr(2)).
-pub fn set_attributes(tree: &OwnedFd, flags: i32, attr: libc::mount_attr) -> std::io::Result<()> {
-    const EMPTY_PATH: &CStr = c"";
-    // SAFETY: the path is NUL-terminated and `attr` has the size that is passed. Both outlive the call.
-    let result = unsafe {
-        libc::syscall(
-            libc::SYS_mount_setattr,
-            tree.as_raw_fd(),
-            EMPTY_PATH.as_ptr(),
-            libc::AT_EMPTY_PATH | flags,
-            &raw const attr,
-            size_of::<libc::mount_attr>(),
-        )
-    };
-    if result < 0 { Err(std::io::Error::last_os_error()) } else { Ok(()) }
-}
 
 /// Attaches the detached mount `tree` at `target`, creating the mount point if necessary.
 fn attach(tree: &OwnedFd, target: &Path) -> Result<()> {
@@ -190,17 +170,4 @@ fn clone_and_chown(bind: &StagedBind, namespace: &UserNamespace<'_>) -> Result<O
         let _ = rustix::fs::chownat(&tree, "", Some(uid), Some(gid), rustix::fs::AtFlags::EMPTY_PATH);
     }
     Ok(tree)
-}
-
-/// Changes the owner of the pipes in `streams` to `uid`, so that the process can reopen them through paths such as
-/// `/dev/stdout`.
-pub fn chown_pipes(streams: [&OwnedFd; 3], uid: u32) -> Result<()> {
-    for stream in streams {
-        let to_error = ShimError::system("change the owner of a pipe to the container's user");
-        let status = rustix::fs::fstat(stream).map_err(ShimError::system("inspect a pipe"))?;
-        if FileType::from_raw_mode(status.st_mode) == FileType::Fifo && status.st_uid != uid {
-            std::os::unix::fs::fchown(stream.as_fd(), Some(uid), None).map_err(to_error)?;
-        }
-    }
-    Ok(())
 }

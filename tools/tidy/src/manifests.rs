@@ -5,7 +5,7 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net`. The shim is the parent of every container and depends only on `model`, `cgroup` and `sys`.
+/// agent drives `net`. The shim is the parent of every container and depends only on `runtime` and its dependencies.
 /// `daemon` assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
@@ -47,7 +47,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("image-io", &["oci", "sys"]),
     ("oci", &[]),
     ("cgroup", &["model", "sys"]),
-    ("shim", &["model", "cgroup", "sys"]),
+    ("runtime", &["model", "cgroup", "sys"]),
+    ("shim", &["model", "cgroup", "runtime", "sys"]),
     ("sys", &[]),
     ("template", &[]),
     ("testkit", &[]),

@@ -68,7 +68,7 @@ const IMPURE_CRATES: &[&str] = &[
     "rtnetlink",
     "hickory_resolver",
     "tempfile",
-    "libcontainer",
+    "pathrs",
     "hyper_util",
     "tokio_stream",
 ];

@@ -30,7 +30,7 @@ fn working_directory_and_command_cannot_reach_the_host() {
     load(&node, "links:1", &json!({}), &entries);
     node.ok(&["run", "-d", "--name", "box", "links:1", "sleep", "1000"]);
 
-    // Only the shim's error pipe and libcontainer's sockets are open, and they are not directories.
+    // Only the runtime's pipes and its socket are open, and they are not directories.
     let not_a_directory = |args: &[&str]| {
         let output = node.orca(args);
         let error = String::from_utf8_lossy(&output.stderr).to_lowercase();

@@ -1,258 +1,131 @@
-//! The built-in [`Runtime`], implemented with libcontainer.
+//! The built-in [`Runtime`], which calls the `runtime` crate in the shim's own process.
 
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
-use std::rc::Rc;
-use std::time::Duration;
 
 use cgroup::Cgroup;
-use libcontainer::config::YoukiConfig;
-use libcontainer::container::builder::ContainerBuilder;
-use libcontainer::container::{Container, ContainerStatus, State};
-use libcontainer::error::LibcontainerError;
-use libcontainer::hooks::run_hooks;
-use libcontainer::syscall::syscall::SyscallType;
-use model::shim::{ExecRequest, ShimSpec};
-use nix::sched::CloneFlags;
-use oci_spec::runtime::{Hook, LinuxNamespaceType};
+use model::shim::ExecRequest;
+use oci_spec::runtime::{BoxBuilder, ContainerState, Hook, LinuxPersonality, State};
+use runtime::hooks::{self, Stage};
+use runtime::{CreateOptions, Filter, Gate, Keyring, ProcessOptions, Starter, Stdio, Target, keyring};
 
-use super::descriptors::ShimDescriptors;
-use super::exec::ExecLauncher;
-use super::init_process::{InitExecutor, InitProcess};
-use super::process::{ExecPlan, ExecTemplate, Isolation};
-use super::seccomp::Filter;
-use super::{Launched, ProcessIo, Runtime, keyring};
-use crate::daemonize::{oom_score_adj, set_oom_score_adj};
+use super::process::ExecTemplate;
+use super::{Launched, NewContainer, ProcessIo, Runtime, remove_state_dir};
 use crate::error::{Result, ShimError};
-use crate::error_pipe;
-use crate::terminal;
 
-const CONSOLE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A container managed by libcontainer.
+/// A container of the built-in runtime.
 pub struct Embedded {
-    id: String,
-    /// The directory that contains the adjusted `config.json` for libcontainer.
-    config_dir: PathBuf,
     state_dir: PathBuf,
     cgroup: Cgroup,
-    /// Consumed when the container is created.
-    init_process: Option<InitProcess>,
     template: ExecTemplate,
-    seccomp_cache: Option<PathBuf>,
-    /// Set when the container is created.
-    filter: Option<Rc<Filter>>,
-    container: Option<Container>,
-    /// The OCI hooks that the shim runs instead of libcontainer.
+    filter: Option<Filter>,
+    created: Option<Created>,
+}
+
+/// The little that the shim keeps of a created container.
+struct Created {
+    pid: i32,
+    pidfd: OwnedFd,
+    /// Consumed by the start.
+    starter: Option<Starter>,
+    personality: Option<LinuxPersonality>,
+    state: State,
     poststart: Vec<Hook>,
     poststop: Vec<Hook>,
 }
 
 impl Embedded {
-    /// Creates a runtime for the container in `spec`. `config_dir` contains the adjusted `config.json`, and
-    /// `init_process` holds the settings that were moved out of that file. `state_dir` is libcontainer's state
-    /// directory.
+    /// Creates a runtime for a container whose processes run in `cgroup`.
     #[must_use]
-    pub fn new(
-        spec: &ShimSpec,
-        config_dir: PathBuf,
-        state_dir: PathBuf,
-        cgroup: Cgroup,
-        init_process: InitProcess,
-        template: ExecTemplate,
-    ) -> Self {
-        Self {
-            id: spec.container_id.clone(),
-            config_dir,
-            state_dir,
-            cgroup,
-            init_process: Some(init_process),
-            template,
-            seccomp_cache: spec.seccomp_cache.clone(),
-            filter: None,
-            container: None,
-            poststart: Vec::new(),
-            poststop: Vec::new(),
-        }
+    pub fn new(state_dir: PathBuf, cgroup: Cgroup, template: ExecTemplate) -> Self {
+        Self { state_dir, cgroup, template, filter: None, created: None }
     }
 
-    fn init_pid(&self) -> Result<i32> {
-        let pid = self.container.as_ref().and_then(Container::pid);
-        pid.map(|pid| pid.as_raw()).ok_or(ShimError::WrongState { action: "exec", state: "stopped" })
-    }
-
-    /// Runs the `poststop` hooks of a container that has exited. A failing hook has no effect on the result.
-    fn run_poststop(&mut self) {
-        let Some(mut container) = self.container.take() else { return };
-        container.set_status(ContainerStatus::Stopped);
-        run_hooks_best_effort(std::mem::take(&mut self.poststop), &container.state);
-    }
-
-    /// Takes the `poststart` and `poststop` hooks from libcontainer's saved configuration, so that the shim runs them.
-    /// libcontainer would skip the remaining hooks after one fails.
-    fn take_hooks(&mut self, container: &Container) -> std::result::Result<(), LibcontainerError> {
-        let mut config = YoukiConfig::load(&container.root)?;
-        if let Some(hooks) = &mut config.hooks {
-            self.poststart = hooks.poststart().clone().unwrap_or_default();
-            self.poststop = hooks.poststop().clone().unwrap_or_default();
-            hooks.set_poststart(None);
+    fn process_options(&self, io: ProcessIo) -> ProcessOptions<'_> {
+        ProcessOptions {
+            cgroup: &self.cgroup,
+            stdio: match io {
+                ProcessIo::Streams { stdin, stdout, stderr } => Stdio::Streams([stdin, stdout, stderr]),
+                ProcessIo::Terminal => Stdio::Inherit,
+            },
+            filter: self.filter.as_ref(),
+            keyring: Keyring::Inherit,
+            preserved_fds: 0,
         }
-        if !self.poststart.is_empty() {
-            config.save(&container.root)?;
-        }
-        Ok(())
-    }
-
-    fn build(&mut self, io: ProcessIo, report: &OwnedFd) -> Result<Option<terminal::ConsoleListener>> {
-        let to_error = |error: LibcontainerError| ShimError::Runtime { action: "create", message: error.to_string() };
-        let mut console = None;
-        let mut builder = ContainerBuilder::new(self.id.clone(), SyscallType::Linux)
-            .with_root_path(&self.state_dir)
-            .map_err(to_error)?;
-        builder = match io {
-            ProcessIo::Streams { stdin, stdout, stderr } => {
-                builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr)
-            }
-            ProcessIo::Terminal => {
-                let listener = terminal::ConsoleListener::bind(&self.state_dir)?;
-                let path = listener.path().to_owned();
-                console = Some(listener);
-                builder.with_console_socket(Some(path))
-            }
-        };
-
-        let init_process =
-            self.init_process.take().ok_or(ShimError::WrongState { action: "create", state: "created" })?;
-        if let Some(profile) = &init_process.seccomp {
-            self.filter = Some(Rc::new(Filter::new(profile, self.seccomp_cache.as_deref())?));
-        }
-
-        keyring::join_new(init_process.process.selinux_label().as_deref())?;
-
-        let inherited = Rc::new(ShimDescriptors::list()?);
-        let container = builder
-            .with_executor(InitExecutor {
-                init_process: Rc::new(init_process),
-                filter: self.filter.clone(),
-                inherited,
-                error_pipe: report.as_raw_fd(),
-            })
-            .validate_id()
-            .map_err(to_error)?
-            .as_init(&self.config_dir)
-            .with_systemd(false)
-            .with_detach(true)
-            .build()
-            .map_err(to_error)?;
-
-        self.take_hooks(&container).map_err(to_error)?;
-        self.container = Some(container);
-        Ok(console)
     }
 }
 
 impl Runtime for Embedded {
-    fn create(&mut self, io: ProcessIo) -> Result<Launched> {
-        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
-        let (mut error_pipe, write) = error_pipe::channel()?;
-        error_pipe::capture_causes(write.as_raw_fd());
-        let own_score = oom_score_adj();
-        let built = self.build(io, &write);
-
-        // libcontainer writes the container's oom_score_adj to the calling process, so restore the shim's value.
-        if oom_score_adj() != own_score {
-            set_oom_score_adj(own_score);
+    fn create(&mut self, container: NewContainer<'_>) -> Result<Launched> {
+        let NewContainer { spec, config, bundle, sources, io } = container;
+        let linux = config.oci.linux().as_ref();
+        if let Some(profile) = linux.and_then(|linux| linux.seccomp().as_ref()) {
+            self.filter = Some(Filter::new(profile, spec.seccomp_cache.as_deref())?);
         }
+        keyring::join_new(config.process()?.selinux_label().as_deref())?;
 
-        error_pipe::capture_causes(-1);
-        drop(write);
-        match built {
-            Ok(console) => {
-                let terminal = console.map(|listener| listener.accept(CONSOLE_TIMEOUT)).transpose()?;
-                Ok(Launched { pid: self.init_pid()?, terminal, error_pipe })
-            }
-            Err(error) => {
-                // libcontainer's own error only lists the stages that failed, so prefer the cause from the pipe.
-                // The failed process may still hold the pipe open, but it has already written its error.
-                error_pipe.poll();
-                Err(match error_pipe.failure() {
-                    Some((class, message)) => ShimError::Process { class, message },
-                    None => error,
-                })
-            }
-        }
+        let (gate, starter) = Gate::pipe()?;
+        let options = CreateOptions {
+            id: &spec.container_id,
+            bundle,
+            gate,
+            no_pivot: false,
+            create_cwd: spec.create_cwd,
+            sources,
+            process: self.process_options(io),
+        };
+        let child = runtime::create(&config.oci, options)?;
+
+        self.created = Some(Created {
+            pid: child.pid,
+            pidfd: child.pidfd,
+            starter: Some(starter),
+            personality: linux.and_then(|linux| linux.personality().clone()),
+            state: hooks::state(&config.oci, &spec.container_id, bundle, ContainerState::Created, Some(child.pid)),
+            poststart: Stage::Poststart.hooks(&config.oci).to_vec(),
+            poststop: Stage::Poststop.hooks(&config.oci).to_vec(),
+        });
+        Ok(Launched { pid: child.pid, terminal: child.terminal, error_pipe: child.error_pipe })
     }
 
     fn start(&mut self) -> Result<()> {
-        let container =
-            self.container.as_mut().ok_or(ShimError::WrongState { action: "start", state: "not created" })?;
-        let to_error = |error: LibcontainerError| ShimError::Runtime { action: "start", message: error.to_string() };
-        container.start().map_err(to_error)?;
-        run_hooks_best_effort(std::mem::take(&mut self.poststart), &container.state);
+        let created = self.created.as_mut().ok_or(ShimError::WrongState { action: "start", state: "not created" })?;
+        let starter = created.starter.take().ok_or(ShimError::WrongState { action: "start", state: "running" })?;
+        starter.start()?;
+
+        if !created.poststart.is_empty() {
+            starter.wait()?;
+            run_all(&created.poststart, created.state.set_status(ContainerState::Running));
+        }
         Ok(())
     }
 
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
-        let init_pid = self.init_pid()?;
-        let ExecPlan { isolation, process, .. } = self.template.plan(init_pid, request)?;
-        io.chown(isolation.host_uid(process.user().uid()))?;
-        let wants_terminal = matches!(io, ProcessIo::Terminal);
-        let (error_pipe, write) = error_pipe::channel()?;
-        let join = ExecLauncher {
-            init_pid,
-            namespaces: namespace_flags(isolation),
-            join_files: self.cgroup.join_files().collect(),
-            process: &process,
-            seccomp: self.filter.as_deref(),
-            terminal_size: request.terminal_size,
-            error_pipe: write.as_raw_fd(),
-        };
+        let created = self.created.as_ref().ok_or(ShimError::WrongState { action: "exec", state: "stopped" })?;
+        let mut process = self.template.plan(created.pid, request)?.process;
+        process.set_console_size(
+            request
+                .terminal_size
+                .and_then(|size| BoxBuilder::default().height(size.rows).width(size.cols).build().ok()),
+        );
 
-        let (pid, console) = join.spawn(io)?;
-        drop(write);
-        let terminal = match console {
-            // The terminal master never arrives if the process failed before sending it. The error pipe reports why.
-            Some(socket) if wants_terminal => terminal::receive_master(&socket, CONSOLE_TIMEOUT).ok(),
-            _ => None,
-        };
-        Ok(Launched { pid, terminal, error_pipe })
+        let target =
+            Target { init_pid: created.pid, init: created.pidfd.as_fd(), personality: created.personality.as_ref() };
+        let child = runtime::exec(target, &process, self.process_options(io))?;
+        Ok(Launched { pid: child.pid, terminal: child.terminal, error_pipe: child.error_pipe })
     }
 
     fn delete(&mut self) -> Result<()> {
-        self.run_poststop();
-        match std::fs::remove_dir_all(&self.state_dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(ShimError::io("remove", &self.state_dir)(error))
-            }
-            _ => Ok(()),
+        if let Some(mut created) = self.created.take() {
+            run_all(&created.poststop, created.state.set_status(ContainerState::Stopped));
         }
+        remove_state_dir(&self.state_dir)
     }
 }
 
-/// Runs each hook in turn. A failure is logged and does not stop the remaining hooks.
-fn run_hooks_best_effort(hooks: Vec<Hook>, state: &State) {
-    for hook in hooks {
-        let path = hook.path().clone();
-        if let Err(error) = run_hooks(Some(&vec![hook]), Some(state), None, None, None) {
-            tracing::warn!(hook = %path.display(), %error, "failed to run hook");
-        }
-    }
-}
-
-fn namespace_flags(isolation: &Isolation) -> CloneFlags {
-    isolation.namespaces.iter().flatten().map(|namespace| clone_flag(namespace.typ())).collect()
-}
-
-fn clone_flag(kind: LinuxNamespaceType) -> CloneFlags {
-    match kind {
-        LinuxNamespaceType::Mount => CloneFlags::CLONE_NEWNS,
-        LinuxNamespaceType::Cgroup => CloneFlags::CLONE_NEWCGROUP,
-        LinuxNamespaceType::Uts => CloneFlags::CLONE_NEWUTS,
-        LinuxNamespaceType::Ipc => CloneFlags::CLONE_NEWIPC,
-        LinuxNamespaceType::User => CloneFlags::CLONE_NEWUSER,
-        LinuxNamespaceType::Pid => CloneFlags::CLONE_NEWPID,
-        LinuxNamespaceType::Network => CloneFlags::CLONE_NEWNET,
-        // CLONE_NEWTIME from linux/sched.h, which nix does not define.
-        LinuxNamespaceType::Time => CloneFlags::from_bits_retain(0x80),
+/// Runs hooks whose failure affects neither the container nor the remaining hooks.
+fn run_all(list: &[Hook], state: &State) {
+    for hook in list {
+        let _ = hooks::run(hook, state);
     }
 }

@@ -6,22 +6,26 @@
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use model::shim::{ErrorClass, ExecRequest};
+use model::shim::{CONFIG_FILE, ErrorClass, ExecRequest};
 use model::user::UserError;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
+use oci_spec::runtime::Spec;
+use runtime::hooks::wait_with_timeout;
+use runtime::mount::Mount;
+use runtime::rootfs::{Rootfs, is_within};
+use runtime::{error_pipe, user_database};
 
 use super::process::{ExecPlan, ExecTemplate};
-use super::{Launched, ProcessIo, Runtime};
+use super::{Launched, NewContainer, ProcessIo, Runtime, remove_state_dir};
+use crate::binds;
 use crate::error::{Result, ShimError};
-use crate::error_pipe;
-use crate::rootfs::{Rootfs, is_within};
 use crate::terminal::ConsoleListener;
 
 const CONSOLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,6 +83,16 @@ impl External {
         command
     }
 
+    fn write_config(&self, config: &Spec) -> Result<()> {
+        let dir = &self.config_dir;
+        // The environment may hold secrets.
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(ShimError::io("create", dir))?;
+
+        let path = dir.join(CONFIG_FILE);
+        let bytes = serde_json::to_vec(config).map_err(|source| ShimError::Json { path: path.clone(), source })?;
+        std::fs::write(&path, bytes).map_err(ShimError::io("write", &path))
+    }
+
     fn run(&self, action: &'static str, mut command: Command) -> Result<()> {
         let log = self.state_dir.join("runtime.log");
         // Remove the old log, so that an error from the previous command is not attributed to this one.
@@ -86,7 +100,8 @@ impl External {
 
         // Use a new process group, so that the runtime can be killed together with its children.
         let mut child = command.process_group(0).spawn().map_err(ShimError::io("run", &self.program))?;
-        let Some(status) = wait_with_timeout(&mut child, self.timeout)? else {
+        let status = wait_with_timeout(&mut child, self.timeout).map_err(ShimError::system("wait for the runtime"))?;
+        let Some(status) = status else {
             let message = format!(
                 "{} {action} timed out after {} s and was killed; run it manually to investigate, or use another runtime",
                 self.program.display(),
@@ -140,28 +155,6 @@ impl External {
     }
 }
 
-/// Waits for `child` to exit. On timeout, kills its process group and returns `None`.
-fn wait_with_timeout(child: &mut Child, timeout: Duration) -> Result<Option<ExitStatus>> {
-    let pid = rustix::process::Pid::from_child(child);
-    let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
-    let process = process.map_err(ShimError::system("watch the runtime"))?;
-    let deadline = Instant::now() + timeout;
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let wait = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
-        match poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], wait) {
-            Err(nix::errno::Errno::EINTR) => {}
-            Ok(0) if left.is_zero() => {
-                let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
-                return child.wait().map(|_| None).map_err(ShimError::system("wait for the runtime"));
-            }
-            Ok(0) => {}
-            Ok(_) => return child.wait().map(Some).map_err(ShimError::system("wait for the runtime")),
-            Err(errno) => return Err(ShimError::system("watch the runtime")(errno)),
-        }
-    }
-}
-
 fn read_log_tail(log: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
@@ -172,14 +165,20 @@ fn read_log_tail(log: &Path) -> std::io::Result<Vec<u8>> {
 }
 
 impl Runtime for External {
-    fn create(&mut self, io: ProcessIo) -> Result<Launched> {
-        std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
+    fn create(&mut self, container: NewContainer<'_>) -> Result<Launched> {
+        let NewContainer { spec, config, bundle, sources, io } = container;
+        let uid = config.process()?.user().uid();
+        io.chown(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
+        self.write_config(&config.oci)?;
+
         let (error_pipe, write) = error_pipe::channel()?;
         let mut command = self.command();
         command.arg("create").arg("--bundle").arg(&self.config_dir);
         let (pid, terminal) = self.launch("create", command, io)?;
         self.init_pid = Some(pid);
         self.error_pipe = Some(write);
+
+        binds::replace(&Mount::parse_all(&config.oci, bundle), &sources, pid)?;
         Ok(Launched { pid, terminal, error_pipe })
     }
 
@@ -223,13 +222,25 @@ impl Runtime for External {
             let _ = self.run("delete", command);
         }
 
-        match std::fs::remove_dir_all(&self.state_dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(ShimError::io("remove", &self.state_dir)(error))
-            }
-            _ => Ok(()),
-        }
+        remove_state_dir(&self.state_dir)
     }
+}
+
+/// Gives `config` the absolute path of `rootfs`, a `HOME` and a resolved working directory.
+///
+/// # Errors
+/// Fails like [`check_process`].
+pub fn adapt_config(config: &mut Spec, root_path: PathBuf, rootfs: &Rootfs) -> Result<()> {
+    if let Some(root) = config.root_mut() {
+        root.set_path(root_path);
+    }
+
+    let Some(process) = config.process_mut() else { return Ok(()) };
+    let gids = process.user().additional_gids().as_deref().unwrap_or_default();
+    let cwd = check_process(rootfs, &process.cwd().to_string_lossy(), gids)?;
+    let env = user_database::environment(process, rootfs);
+    process.set_cwd(cwd.into()).set_env(Some(env));
+    Ok(())
 }
 
 /// Validates the paths that an external runtime reads in the container with full privileges, and returns the resolved
@@ -241,8 +252,8 @@ impl Runtime for External {
 /// - The group file would make the runtime replace one of the supplementary groups `gids` with another GID.
 /// - `cwd` resolves into the `/proc` entry of a process, where it could refer to one of the runtime's file descriptors.
 ///   The shim cannot close those descriptors (CVE-2024-21626).
-pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
-    let database = crate::user_database::read(root)?;
+fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
+    let database = user_database::read(root)?;
     // runc also looks up a numeric supplementary group by name.
     let names: HashSet<String> = gids.iter().map(u32::to_string).collect();
     for mut fields in database.group.lines().map(|line| line.trim().split(':')) {

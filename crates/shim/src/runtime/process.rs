@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use model::shim::{ExecRequest, IdMap, IdRange};
 use model::user::ExecUser;
-use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, LinuxIdMapping, LinuxNamespace, Process};
+use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, LinuxIdMapping, Process};
+use runtime::rootfs::Rootfs;
+use runtime::user_database;
 use serde::Deserialize;
 
 use crate::error::{Result, ShimError};
-use crate::rootfs::Rootfs;
-use crate::user_database;
 
 /// The base settings for every exec in a container.
 #[derive(Default)]
@@ -34,11 +34,10 @@ pub struct ExecConfig {
     linux: Isolation,
 }
 
-/// The namespaces of a container, and the user IDs in its user namespace.
+/// The user IDs in a container's user namespace.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Isolation {
-    pub namespaces: Option<Vec<LinuxNamespace>>,
     pub uid_mappings: Option<Vec<LinuxIdMapping>>,
 }
 
@@ -164,32 +163,15 @@ fn exec_process(
 
 fn requested_capabilities(request: &ExecRequest) -> Result<Option<Capabilities>> {
     if request.privileged {
-        return Ok(Some(all_capabilities()));
+        return Ok(Some(runtime::permitted_capabilities()));
     }
     let Some(names) = &request.capabilities else { return Ok(None) };
     let parse = |name: &String| capability(name).ok_or_else(|| ShimError::Capability(name.clone()));
     names.iter().map(parse).collect::<Result<Capabilities>>().map(Some)
 }
 
-/// Capability names in numeric order (`linux/capability.h`).
-const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
-    NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT \
-    SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG MKNOD LEASE AUDIT_WRITE AUDIT_CONTROL SETFCAP \
-    MAC_OVERRIDE MAC_ADMIN SYSLOG WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMON BPF CHECKPOINT_RESTORE";
-
 fn capability(name: &str) -> Option<Capability> {
     serde_json::from_value(serde_json::Value::String(name.to_owned())).ok()
-}
-
-/// Returns all capabilities in the shim's permitted set, which is the most that it can grant.
-fn all_capabilities() -> Capabilities {
-    let own = rustix::thread::capabilities(None).map_or(0, |sets| sets.permitted.bits());
-    CAPABILITIES
-        .split_ascii_whitespace()
-        .enumerate()
-        .filter(|(number, _)| own & (1 << number) != 0)
-        .filter_map(|(_, name)| capability(&format!("CAP_{name}")))
-        .collect()
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use model::shim::frame::Kind;
 use model::shim::{ExecRequest, Reply, StdinMode};
 use nix::unistd::{Pid, getsid};
+use runtime::{ErrorPipe, LaunchStatus};
 
 use super::clients::Role;
 use super::splice::{Splicer, unread_bytes};
 use super::streams::{ReadOutcome, StdinSink, connect, create_stdio, read};
 use super::{Phase, READ_CHUNK, Supervisor};
 use crate::error::{Result, ShimError};
-use crate::error_pipe::{LaunchStatus, Reader};
 use crate::log::Stream;
 use crate::runtime::ProcessIo;
 use crate::terminal;
@@ -37,7 +37,7 @@ pub struct Exec {
     /// The ID of the client that requested the exec. `None` once it has disconnected.
     pub client: Option<u64>,
     /// The error pipe. `None` once the command has been executed or has failed.
-    pub error_pipe: Option<Reader>,
+    pub error_pipe: Option<ErrorPipe>,
     pub stdin: Option<StdinSink>,
     /// Standard output, or the terminal master.
     pub stdout: Option<OwnedFd>,

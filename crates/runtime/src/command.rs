@@ -1,0 +1,117 @@
+//! Looks up and executes a command inside the container. Distinguishes "not found" from "not executable", as Docker
+//! does.
+
+use std::ffi::CString;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use oci_spec::runtime::Process;
+
+use crate::error::{Error, Result};
+use crate::fork;
+
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// The arguments of execve(2).
+pub struct Command {
+    path: CString,
+    args: Vec<CString>,
+    env: Vec<CString>,
+}
+
+impl Command {
+    /// Finds the command of `process`, searching the `PATH` in `env` if necessary.
+    pub fn find(process: &Process, env: &[String]) -> Result<Self> {
+        let args = process.args().as_deref().unwrap_or_default();
+        let Some(name) = args.first().filter(|name| !name.is_empty()) else {
+            return Err(not_found(Path::new(""), "no command specified: process.args in config.json is empty"));
+        };
+
+        let path = if name.contains('/') { check_executable(name.into())? } else { search(name, env)? };
+        let variables = environment(env).into_iter().map(|(name, value)| format!("{name}={value}"));
+        Ok(Self {
+            path: c_string(path.into_os_string().into_vec())?,
+            args: args.iter().map(String::as_str).map(c_string).collect::<Result<_>>()?,
+            env: variables.map(c_string).collect::<Result<_>>()?,
+        })
+    }
+
+    /// Replaces the process with the command.
+    ///
+    /// As with runc, a command that the kernel rejects counts as started: the reason goes to its standard error, and it
+    /// exits with 1.
+    pub fn execute(&self) -> ! {
+        let Err(errno) = nix::unistd::execve(&self.path, &self.args, &self.env);
+
+        let line = format!("exec {}: {}\n", self.path.to_string_lossy(), errno.desc().to_lowercase());
+        let _ = rustix::io::write(std::io::stderr(), line.as_bytes());
+        fork::exit(1)
+    }
+}
+
+/// As in Go's `exec.LookPath`, a file that is not executable does not count as found.
+fn search(name: &str, env: &[String]) -> Result<PathBuf> {
+    let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
+    path.split(':')
+        .filter(|directory| !directory.is_empty())
+        .find_map(|directory| check_executable(Path::new(directory).join(name)).ok())
+        .ok_or_else(|| not_found(Path::new(name), "executable file not found in $PATH"))
+}
+
+fn check_executable(path: PathBuf) -> Result<PathBuf> {
+    // dockerd derives exit codes from these texts, and expects them in lower case.
+    let describe = |error: std::io::Error| error.to_string().to_lowercase();
+    let reason = match std::fs::metadata(&path) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => {
+            return Err(not_found(&path, &describe(error)));
+        }
+        Err(error) => describe(error),
+        Ok(file) if file.is_dir() => "is a directory".to_owned(),
+        Ok(file) if file.permissions().mode() & 0o111 == 0 => "permission denied".to_owned(),
+        Ok(_) => return Ok(path),
+    };
+    Err(Error::CommandNotExecutable { name: path, reason })
+}
+
+fn not_found(name: &Path, reason: &str) -> Error {
+    Error::CommandNotFound { name: name.to_owned(), reason: reason.to_owned() }
+}
+
+fn c_string(text: impl Into<Vec<u8>>) -> Result<CString> {
+    CString::new(text).map_err(|_| Error::invalid("process.args", "an argument contains a NUL byte"))
+}
+
+/// Parses the `NAME=value` pairs in `entries`, preserving their order. A later value overrides an earlier one. Adds
+/// `HOME=/` if `HOME` is unset or empty.
+fn environment(entries: &[String]) -> Vec<(&str, &str)> {
+    let mut variables: Vec<(&str, &str)> = Vec::with_capacity(entries.len() + 1);
+    let usable = |(name, value): &(&str, &str)| !name.is_empty() && !name.contains('\0') && !value.contains('\0');
+    for (name, value) in entries.iter().filter_map(|entry| entry.split_once('=')).filter(usable) {
+        match variables.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, old)) => *old = value,
+            None => variables.push((name, value)),
+        }
+    }
+
+    variables.retain(|(name, value)| *name != "HOME" || !value.is_empty());
+    if !variables.iter().any(|(name, _)| *name == "HOME") {
+        variables.push(("HOME", "/"));
+    }
+    variables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn environment_preserves_order_and_adds_home() {
+        let entries = ["PATH=/bin", "B=1", "no equals", "A=", "=x", "B=2=3"].map(str::to_owned);
+        assert_eq!(environment(&entries), [("PATH", "/bin"), ("B", "2=3"), ("A", ""), ("HOME", "/")]);
+        let entries = ["HOME=", "C=1"].map(str::to_owned);
+        assert_eq!(environment(&entries), [("C", "1"), ("HOME", "/")]);
+        let entries = ["HOME=/h", "C=1"].map(str::to_owned);
+        assert_eq!(environment(&entries), [("HOME", "/h"), ("C", "1")]);
+    }
+}
