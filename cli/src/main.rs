@@ -71,7 +71,12 @@ fn main() -> ExitCode {
 #[cfg(feature = "daemon")]
 fn run_helper() -> Option<ExitCode> {
     let mut args = std::env::args_os();
-    let is_init = args.next().is_some_and(|program| program.as_encoded_bytes().ends_with(b"docker-init"));
+    let program = args.next().unwrap_or_default();
+    if std::path::Path::new(&program).ends_with(runtime_cli::PROGRAM) {
+        return Some(runtime_cli::main(args));
+    }
+
+    let is_init = program.as_encoded_bytes().ends_with(b"docker-init");
     let subcommand = args.next();
     let subcommand = subcommand.as_deref().and_then(|word| word.to_str());
     if let Some(name) = process_name(subcommand) {
@@ -82,6 +87,7 @@ fn run_helper() -> Option<ExitCode> {
     // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.
     Some(match subcommand {
         Some("shim") => shim::main(args),
+        Some("runtime") => runtime_cli::main(args),
         Some("init") => shim::init_main(args),
         Some("--") if is_init => shim::init_main(args),
         Some("env") => shim::env_main(args),

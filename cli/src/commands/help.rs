@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 6] = [
          update wait",
     ),
     ("Image Commands", "image builder buildx history import load login logout manifest registry rmi save search tag"),
-    ("System Commands", "system completion context daemon events info inspect migrate version"),
+    ("System Commands", "system completion context daemon events info inspect migrate runtime version"),
 ];
 
 /// Makes the help of `root` list its commands in groups.

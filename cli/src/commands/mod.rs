@@ -247,6 +247,13 @@ enum Command {
     #[cfg(feature = "daemon")]
     #[command(subcommand)]
     Migrate(migrate::Command),
+    /// Run OCI bundles with runc's command line
+    #[cfg(feature = "daemon")]
+    Runtime {
+        /// A command with its options, as listed by `orca runtime --help`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<OsString>,
+    },
     /// Run the daemon, or install it as a service
     #[cfg(feature = "daemon")]
     Daemon(Box<daemon::DaemonArgs>),
@@ -389,6 +396,10 @@ pub fn main() -> ExitCode {
         }
         Command::Completion(args) => return report_and_exit_code(completion::completion(&args), 1),
         Command::Man { directory } => return report_and_exit_code(completion::write_man_pages(&directory), 1),
+        #[cfg(feature = "daemon")]
+        Command::Runtime { args } if choice.host.is_none() && choice.context.is_none() => {
+            return runtime_cli::main(args.into_iter());
+        }
         command => command,
     };
 
@@ -555,6 +566,11 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
         #[cfg(feature = "daemon")]
         Command::Migrate(subcommand) => migrate::run(host, subcommand).await,
+        #[cfg(feature = "daemon")]
+        Command::Runtime { .. } => Err(Error::Unsupported {
+            what: "selecting a daemon for `runtime`".into(),
+            instead: "run it on the host that has the bundle".into(),
+        }),
         #[cfg(feature = "daemon")]
         Command::Registry(subcommand) => registry::run_registry(subcommand).await,
         Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,

@@ -160,7 +160,8 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
 }
 
 /// The commands that the client-only build lacks.
-const HOST_ONLY: [&str; 6] = ["daemon", "migrate", "registry", "system check", "system reset", "system stop"];
+const HOST_ONLY: [&str; 7] =
+    ["daemon", "migrate", "registry", "runtime", "system check", "system reset", "system stop"];
 
 /// Explains an unknown command if it is one of [`HOST_ONLY`].
 fn host_only_command(position: &CommandPosition<'_>) -> Option<String> {

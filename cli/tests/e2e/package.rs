@@ -17,6 +17,7 @@ const INSTALL: &str = r#"
     sha256sum --check SHA256SUMS
     tar -xzf orca-*.tar.gz
     orca-*/bin/orca --version
+    orca-*/bin/orca-runtime --version | grep '^spec: '
     grep -q '^ExecStart=/usr/local/bin/orca daemon' orca-*/lib/systemd/system/orca.service
     # The tests may run on a debug build.
     lintian --allow-root --fail-on error,warning --suppress-tags unstripped-binary-or-object orca-engine_*.deb >&2
@@ -37,6 +38,7 @@ const INSTALL: &str = r#"
 
     dpkg --install orca-engine_*.deb
     /usr/bin/orca --version
+    /usr/bin/orca-runtime --version | grep '^spec: '
     grep -q '^ExecStart=/usr/bin/orca daemon' /usr/lib/systemd/system/orca.service
     grep -q ^orca: /etc/group
     test "$(readlink /usr/bin/docker)" = orca

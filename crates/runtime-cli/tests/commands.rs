@@ -1,0 +1,294 @@
+//! Calls the runtime as container engines do. These tests need root.
+#![allow(clippy::unwrap_used)]
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use cgroup::Cgroup;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use testkit::{Wait, stdout_of};
+
+const WAIT: Wait = Wait::every_millis(5);
+const SLEEP: &str = "exec sleep 1000";
+
+/// A busybox bundle for the container `c`, and the working directory of all commands.
+struct Bundle(tempfile::TempDir);
+
+impl Bundle {
+    fn new(script: &str) -> Self {
+        let bundle = Self(tempfile::Builder::new().prefix("orca-runtime-test").tempdir().unwrap());
+        let archive = testkit::busybox(bundle.0.path());
+        fs::create_dir(bundle.path("rootfs")).unwrap();
+        stdout_of(
+            Command::new("tar").arg("--no-overwrite-dir").arg("-xf").arg(archive).current_dir(bundle.path("rootfs")),
+        );
+
+        bundle.ok("spec");
+        bundle.edit(|config| {
+            config["process"]["args"] = json!(["sh", "-c", script]);
+            config["process"]["terminal"] = json!(false);
+            config["linux"]["cgroupsPath"] = json!(bundle.cgroup().path());
+        });
+        bundle
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    fn cgroup(&self) -> Cgroup {
+        Cgroup::new(Path::new(self.0.path().file_name().unwrap()))
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut Value)) {
+        let mut config: Value = serde_json::from_str(&self.read("config.json")).unwrap();
+        change(&mut config);
+        fs::write(self.path("config.json"), config.to_string()).unwrap();
+    }
+
+    fn add_hook(&self, kind: &str, script: &str) {
+        let script = format!("cd {}; {script}", self.0.path().display());
+        self.edit(|config| config["hooks"][kind] = json!([{"path": "/bin/sh", "args": ["sh", "-c", script]}]));
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_orca-runtime"));
+        command.args(["--root", "state"]).args(line.split(' ')).current_dir(self.0.path()).stdin(Stdio::null());
+        command
+    }
+
+    /// Writes to the file `output`, because the container would keep a pipe open.
+    fn spawn(&self, line: &str) -> Child {
+        let output = File::create(self.path("output")).unwrap();
+        self.command(line).stderr(output.try_clone().unwrap()).stdout(output).spawn().unwrap()
+    }
+
+    fn launch(&self, line: &str) {
+        assert!(self.spawn(line).wait().unwrap().success(), "{line}: {}", self.read("output"));
+    }
+
+    fn ok(&self, line: &str) -> String {
+        stdout_of(&mut self.command(line))
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(line)).unwrap()
+    }
+
+    fn status(&self) -> Value {
+        self.json("state c")["status"].take()
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, code: i32, phrase: &str) {
+        let output = self.command(line).output().unwrap();
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{message}");
+        assert!(message.contains(phrase), "{message}");
+    }
+
+    #[track_caller]
+    fn assert_deleted(&self) {
+        assert!(!self.path("state/c").exists());
+        assert!(!self.cgroup().directory("pids").unwrap().exists());
+    }
+}
+
+impl Drop for Bundle {
+    fn drop(&mut self) {
+        let _ = self.command("delete --force c").status();
+    }
+}
+
+#[test]
+fn container_passes_through_each_status() {
+    let bundle = Bundle::new(SLEEP);
+    bundle.add_hook("poststart", "cat >started");
+    bundle.add_hook("poststop", "cat >stopped");
+
+    bundle.launch("create --pid-file pid c");
+    let pid: i32 = bundle.read("pid").parse().unwrap();
+    assert_eq!(bundle.status(), "created");
+    assert_eq!(bundle.json("list --format json")[0]["pid"], pid);
+    bundle.fails("create c", 1, "already exists");
+    bundle.fails("create d", 1, "has processes");
+
+    // Later commands must not depend on this file.
+    fs::remove_file(bundle.path("config.json")).unwrap();
+    bundle.ok("start c");
+    assert_eq!(bundle.status(), "running");
+    assert!(bundle.read("started").contains("\"running\""));
+    assert_eq!(bundle.json("ps --format json c"), json!([pid]));
+    bundle.fails("start c", 1, "cannot start a running container");
+    bundle.fails("delete c", 1, "cannot delete a running container");
+
+    bundle.ok("pause c");
+    assert_eq!(bundle.status(), "paused");
+    bundle.fails("exec c true", 255, "paused");
+    bundle.ok("resume c");
+    bundle.ok("exec c true");
+
+    bundle.ok("pause c");
+    bundle.ok("kill c 9");
+    WAIT.until("the container stops", || bundle.status() == "stopped");
+    bundle.fails("kill c", 1, "container not running");
+    bundle.ok("kill --all c 9");
+
+    bundle.ok("delete c");
+    bundle.assert_deleted();
+    assert!(bundle.read("stopped").contains("\"stopped\""));
+    bundle.fails("state c", 1, "container does not exist");
+    bundle.ok("delete --force c");
+}
+
+#[test]
+fn failed_create_logs_the_cause_and_leaves_nothing() {
+    let bundle = Bundle::new(SLEEP);
+    bundle.fails("create --pid-file missing/pid c", 1, "missing/pid");
+    bundle.assert_deleted();
+    bundle.fails("create --preserve-fds 100 c", 1, "preserve file descriptor");
+
+    for (program, phrase) in [
+        ("nope", "executable file not found in"),
+        ("/nope", "no such file or directory"),
+        ("/etc/passwd", "permission denied"),
+    ] {
+        bundle.edit(|config| config["process"]["args"] = json!([program]));
+        bundle.fails("--log log --log-format json create c", 1, phrase);
+        bundle.assert_deleted();
+
+        let entry: Value = serde_json::from_str(bundle.read("log").lines().last().unwrap()).unwrap();
+        assert_eq!(entry["level"], "error");
+        assert!(entry["msg"].as_str().unwrap().contains(phrase));
+    }
+}
+
+#[test]
+fn killed_create_can_be_deleted() {
+    let bundle = Bundle::new(SLEEP);
+    bundle.add_hook("createRuntime", "touch waiting; while [ -e waiting ]; do sleep 0.05; done");
+    let mut create = bundle.spawn("create c");
+    WAIT.until("the hook runs", || bundle.path("waiting").exists());
+    assert_eq!(bundle.status(), "creating");
+
+    create.kill().unwrap();
+    create.wait().unwrap();
+    WAIT.until("the container stops", || bundle.status() == "stopped");
+    bundle.ok("delete c");
+    bundle.assert_deleted();
+}
+
+#[test]
+fn run_forwards_signals_and_the_exit_code() {
+    let bundle = Bundle::new("trap 'exit 42' TERM; echo ready; while :; do sleep 0.05; done");
+    let mut run = bundle.spawn("run c");
+    WAIT.until("the trap is set", || bundle.read("output") == "ready\n");
+
+    kill_process(Pid::from_child(&run), Signal::TERM).unwrap();
+    assert_eq!(run.wait().unwrap().code(), Some(42));
+    bundle.assert_deleted();
+}
+
+#[test]
+fn terminal_is_relayed_or_sent_to_the_console_socket() {
+    let bundle = Bundle::new("read count; seq $count; tty");
+    bundle.edit(|config| config["process"]["terminal"] = json!(true));
+
+    fs::write(bundle.path("input"), "20000\n").unwrap();
+    let output = bundle.command("run c").stdin(File::open(bundle.path("input")).unwrap()).output().unwrap();
+    assert!(
+        output.stdout.ends_with(b"19999\r\n20000\r\n/dev/pts/0\r\n"),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+
+    bundle.fails("create c", 1, "--console-socket");
+    let listener = UnixListener::bind(bundle.path("console")).unwrap();
+    // `ok` returns only if the container keeps none of the caller's streams.
+    bundle.ok("create --console-socket console c");
+    let mut received = sys::descriptors::receive(listener.accept().unwrap().0, &mut [0; 64], 1).unwrap();
+    let mut master = File::from(received.descriptors.remove(0));
+
+    bundle.ok("start c");
+    master.write_all(b"1\n").unwrap();
+    assert!(BufReader::new(master).lines().any(|line| line.unwrap() == "/dev/pts/0"));
+}
+
+#[test]
+fn exec_applies_its_options_and_keeps_the_confinement() {
+    let bundle = Bundle::new(SLEEP);
+    let rule = json!({"names": ["sync"], "action": "SCMP_ACT_KILL_PROCESS"});
+    bundle.edit(|config| config["linux"]["seccomp"] = json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}));
+    bundle.launch("run --detach c");
+
+    let mut exec = bundle.command("exec -u 1:2 -e TERM=x --cwd /tmp c sh -c");
+    assert_eq!(stdout_of(exec.arg("echo $(id -u) $(id -g) $TERM $PWD")), "1 2 x /tmp\n");
+    bundle.fails("exec c sync", 128 + libc::SIGSYS, "");
+    bundle.fails("exec --detach c nope", 255, "executable file not found");
+
+    let status = bundle.ok("exec --cap CAP_CHOWN c cat /proc/self/status");
+    assert!(status.contains("CapEff:\t0000000020000421"), "{status}");
+    assert!(status.contains("CapInh:\t0000000000000000"), "{status}");
+    assert!(status.contains("SigBlk:\t0000000000000000"), "{status}");
+
+    let process = json!({"user": {}, "cwd": "/", "args": ["/bin/grep", "CapBnd", "/proc/self/status"]});
+    fs::write(bundle.path("process.json"), process.to_string()).unwrap();
+    assert_eq!(bundle.ok("exec --process process.json c"), "CapBnd:\t0000000020000420\n");
+}
+
+#[test]
+fn update_changes_only_the_given_limits() {
+    let bundle = Bundle::new(SLEEP);
+    bundle.launch("run --detach c");
+    bundle.ok("update --memory 64m --pids-limit 20 c");
+
+    // dockerd sends 0 for what it does not change.
+    fs::write(bundle.path("limits"), r#"{"memory": {"limit": 0}, "pids": {"limit": 30}}"#).unwrap();
+    bundle.ok("update --resources limits c");
+
+    let event = bundle.json("events --stats c");
+    assert_eq!(event["data"]["memory"]["usage"]["limit"], 64 << 20);
+    assert_eq!(event["data"]["pids"]["limit"], 30);
+}
+
+/// CVE-2019-5736.
+#[test]
+fn executable_in_the_container_is_read_only_and_not_a_copy() {
+    let bundle = Bundle::new(SLEEP);
+    bundle.launch("create --pid-file pid c");
+    let executable = File::open(format!("/proc/{}/exe", bundle.read("pid"))).unwrap();
+    bundle.ok("delete c");
+
+    let error = File::options().write(true).open(format!("/proc/self/fd/{}", executable.as_raw_fd())).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem);
+}
+
+#[test]
+fn executable_is_a_sealed_copy_if_an_overlay_is_impossible() {
+    let bundle = Bundle::new(SLEEP);
+    // The kernel rejects layers that contain each other.
+    stdout_of(Command::new("cp").arg(env!("CARGO_BIN_EXE_orca-runtime")).arg(bundle.path("copy")));
+    let script = "./copy --root state create --pid-file pid c >output 2>&1";
+    stdout_of(Command::new("sh").args(["-c", script]).current_dir(bundle.0.path()));
+
+    let executable = File::open(format!("/proc/{}/exe", bundle.read("pid"))).unwrap();
+    assert!(rustix::fs::fcntl_get_seals(executable).unwrap().contains(sys::sealed::SEALS));
+}
+
+#[test]
+fn engines_can_probe_the_runtime() {
+    let bundle = Bundle(tempfile::tempdir().unwrap());
+    assert!(bundle.ok("--version").starts_with("orca-runtime version "));
+    assert!(bundle.json("features")["mountOptions"].as_array().unwrap().contains(&json!("rro")));
+    assert_eq!(bundle.ok("list"), "ID   PID   STATUS   BUNDLE   CREATED   OWNER\n");
+    bundle.fails("checkpoint --help", 1, "not supported");
+}
