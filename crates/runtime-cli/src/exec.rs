@@ -42,6 +42,7 @@ fn spawn(store: &Store, container: &Container, args: &ExecArgs) -> Result<Child>
     let target = Target {
         init_pid: container.pid(),
         init: init.as_fd(),
+        namespaces: spec.linux().as_ref().and_then(|linux| linux.namespaces().as_deref()).unwrap_or_default(),
         personality: spec.linux().as_ref().and_then(|linux| linux.personality().as_ref()),
     };
 

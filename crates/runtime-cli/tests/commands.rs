@@ -292,3 +292,12 @@ fn engines_can_probe_the_runtime() {
     assert_eq!(bundle.ok("list"), "ID   PID   STATUS   BUNDLE   CREATED   OWNER\n");
     bundle.fails("checkpoint --help", 1, "not supported");
 }
+
+#[test]
+fn exec_stays_out_of_a_user_namespace_that_the_container_created() {
+    let bundle = Bundle::new("exec busybox unshare -U sh -c 'echo ready; exec sleep 1000'");
+    bundle.launch("run --detach c");
+    WAIT.until("the namespace exists", || bundle.read("output") == "ready\n");
+
+    assert_eq!(bundle.ok("exec c cat /proc/self/uid_map"), fs::read_to_string("/proc/self/uid_map").unwrap());
+}

@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use oci_spec::runtime::{LinuxPersonality, Process};
+use oci_spec::runtime::{LinuxNamespace, LinuxPersonality, Process};
 
 use crate::command::Command;
 use crate::confine::confine;
@@ -27,6 +27,8 @@ pub struct Target<'a> {
     pub init_pid: i32,
     /// A pidfd of the init process.
     pub init: BorrowedFd<'a>,
+    /// The container's `linux.namespaces`.
+    pub namespaces: &'a [LinuxNamespace],
     /// The container's `linux.personality`.
     pub personality: Option<&'a LinuxPersonality>,
 }
@@ -40,7 +42,7 @@ pub fn exec(target: Target<'_>, process: &Process, options: ProcessOptions<'_>) 
     config::check_process(process)?;
     descriptors::check_preserved(options.preserved_fds)?;
 
-    let namespaces = Namespaces::of_process(target.init_pid)?;
+    let namespaces = Namespaces::of_process(target.init_pid, target.namespaces)?;
     let root = Rootfs::open(Path::new(&format!("/proc/{}/root", target.init_pid)))?;
     // If the process still lives, its PID was not reused while these were opened.
     if fork::exits_within(target.init, Duration::ZERO).map_err(Error::system("watch the container"))? {

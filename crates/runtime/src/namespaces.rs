@@ -18,9 +18,6 @@ pub const CLONE_NEWTIME: CloneFlags = CloneFlags::from_bits_retain(libc::CLONE_N
 /// The namespaces in which a process can no longer reach the cgroup that it has to join.
 const AFTER_CGROUP: CloneFlags = CloneFlags::CLONE_NEWNS.union(CloneFlags::CLONE_NEWCGROUP);
 
-const KINDS: [Kind; 8] =
-    [Kind::User, Kind::Pid, Kind::Network, Kind::Ipc, Kind::Uts, Kind::Time, Kind::Cgroup, Kind::Mount];
-
 /// The namespaces in which a process differs from the caller.
 pub struct Namespaces {
     /// The kinds that the configuration names, even if their path leads to the caller's namespace.
@@ -72,16 +69,13 @@ impl Namespaces {
         Ok(namespaces)
     }
 
-    /// Opens the namespaces of the process `pid`.
-    pub fn of_process(pid: i32) -> Result<Self> {
+    /// Opens those namespaces of the process `pid` whose kinds are `configured`. The container may have created others,
+    /// such as a user namespace in which it chooses what each ID means.
+    pub fn of_process(pid: i32, configured: &[LinuxNamespace]) -> Result<Self> {
         let mut existing = Vec::new();
-        for kind in KINDS {
+        for kind in configured.iter().map(LinuxNamespace::typ) {
             let path = PathBuf::from(format!("/proc/{pid}/ns/{kind}"));
-            match Existing::open(kind, &path) {
-                // The kernel was built without this kind.
-                Err(_) if kind != Kind::Mount && matches!(fs::exists(own_path(kind)), Ok(false)) => {}
-                opened => existing.extend(opened.map_err(Error::io("open namespace", &path))?),
-            }
+            existing.extend(Existing::open(kind, &path).map_err(Error::io("open namespace", &path))?);
         }
         Ok(Self { listed: CloneFlags::empty(), new: CloneFlags::empty(), existing })
     }
@@ -226,6 +220,9 @@ fn own_path(kind: Kind) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const KINDS: [Kind; 8] =
+        [Kind::User, Kind::Pid, Kind::Network, Kind::Ipc, Kind::Uts, Kind::Time, Kind::Cgroup, Kind::Mount];
 
     #[test]
     fn kinds_have_the_names_and_flags_of_the_kernel() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cgroup::Cgroup;
 use model::shim::ExecRequest;
-use oci_spec::runtime::{BoxBuilder, ContainerState, Hook, LinuxPersonality, State};
+use oci_spec::runtime::{BoxBuilder, ContainerState, Hook, LinuxNamespace, LinuxPersonality, State};
 use runtime::hooks::{self, Stage};
 use runtime::{CreateOptions, Filter, Gate, Keyring, ProcessOptions, Starter, Stdio, Target, keyring};
 
@@ -28,6 +28,7 @@ struct Created {
     pidfd: OwnedFd,
     /// Consumed by the start.
     starter: Option<Starter>,
+    namespaces: Vec<LinuxNamespace>,
     personality: Option<LinuxPersonality>,
     state: State,
     poststart: Vec<Hook>,
@@ -80,6 +81,7 @@ impl Runtime for Embedded {
             pid: child.pid,
             pidfd: child.pidfd,
             starter: Some(starter),
+            namespaces: linux.and_then(|linux| linux.namespaces().clone()).unwrap_or_default(),
             personality: linux.and_then(|linux| linux.personality().clone()),
             state: hooks::state(&config.oci, &spec.container_id, bundle, ContainerState::Created, Some(child.pid)),
             poststart: Stage::Poststart.hooks(&config.oci).to_vec(),
@@ -109,8 +111,12 @@ impl Runtime for Embedded {
                 .and_then(|size| BoxBuilder::default().height(size.rows).width(size.cols).build().ok()),
         );
 
-        let target =
-            Target { init_pid: created.pid, init: created.pidfd.as_fd(), personality: created.personality.as_ref() };
+        let target = Target {
+            init_pid: created.pid,
+            init: created.pidfd.as_fd(),
+            namespaces: &created.namespaces,
+            personality: created.personality.as_ref(),
+        };
         let child = runtime::exec(target, &process, self.process_options(io))?;
         Ok(Launched { pid: child.pid, terminal: child.terminal, error_pipe: child.error_pipe })
     }
