@@ -4,6 +4,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -53,6 +54,17 @@ impl Bundle {
         let mut config: Value = serde_json::from_str(&self.read("config.json")).unwrap();
         change(&mut config);
         fs::write(self.path("config.json"), config.to_string()).unwrap();
+    }
+
+    fn remove_dev_mounts(&self) {
+        let is_kept = |mount: &Value| !mount["destination"].as_str().unwrap().starts_with("/dev");
+        self.edit(|config| config["mounts"].as_array_mut().unwrap().retain(is_kept));
+        let _ = fs::remove_dir_all(self.path("rootfs/dev"));
+        fs::create_dir(self.path("rootfs/dev")).unwrap();
+    }
+
+    fn add_mount(&self, mount: Value) {
+        self.edit(|config| config["mounts"].as_array_mut().unwrap().push(mount));
     }
 
     fn add_hook(&self, kind: &str, script: &str) {
@@ -300,4 +312,37 @@ fn exec_stays_out_of_a_user_namespace_that_the_container_created() {
     WAIT.until("the namespace exists", || bundle.read("output") == "ready\n");
 
     assert_eq!(bundle.ok("exec c cat /proc/self/uid_map"), fs::read_to_string("/proc/self/uid_map").unwrap());
+}
+
+#[test]
+fn empty_file_in_the_image_gives_no_control_over_a_device_of_the_host() {
+    let bundle = Bundle::new("echo >/dev/zero || exit 2; chmod 666 /dev/zero");
+    bundle.remove_dev_mounts();
+    fs::write(bundle.path("rootfs/dev/zero"), "").unwrap();
+    bundle.fails("run c", 1, "chmod: /dev/zero: Read-only file system");
+}
+
+/// CVE-2026-88264.
+#[test]
+fn console_symlink_creates_no_file_on_the_host() {
+    let bundle = Bundle::new("true");
+    bundle.remove_dev_mounts();
+    bundle.add_mount(json!({"destination": "/dev/pts", "type": "devpts"}));
+    bundle.edit(|config| config["process"]["terminal"] = json!(true));
+    symlink(bundle.path("canary"), bundle.path("rootfs/dev/console")).unwrap();
+
+    bundle.fails("run c", 1, "cannot mount /dev/console");
+    assert!(!bundle.path("canary").exists());
+}
+
+/// CVE-2025-31133, CVE-2026-88265.
+#[test]
+fn null_symlink_becomes_neither_a_mask_nor_a_stream() {
+    let bundle = Bundle::new("cat - /masked && echo end");
+    bundle.remove_dev_mounts();
+    bundle.edit(|config| config["linux"]["maskedPaths"] = json!(["/masked"]));
+    fs::write(bundle.path("rootfs/masked"), "secret").unwrap();
+    symlink("../etc/passwd", bundle.path("rootfs/dev/null")).unwrap();
+
+    assert_eq!(bundle.ok("run c"), "end\n");
 }

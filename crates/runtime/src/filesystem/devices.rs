@@ -103,12 +103,14 @@ impl Node<'_> {
             Ok(()) => Ok(chownat(parent, name, self.uid, self.gid, AtFlags::SYMLINK_NOFOLLOW)?),
             Err(Errno::EXIST) if !is_old_mount_point(parent, name) => Ok(()),
             // A user namespace cannot create devices.
-            Err(Errno::PERM | Errno::EXIST) => self.bind_from_host(root),
+            Err(Errno::PERM) => self.bind_from_host(root).map(drop),
+            // An image can contain such a file too. Its root user must not change the mode of the host's node.
+            Err(Errno::EXIST) => self.bind_from_host(root).and_then(tree::make_read_only),
             Err(errno) => Err(errno.into()),
         }
     }
 
-    fn bind_from_host(&self, root: &Rootfs) -> io::Result<()> {
+    fn bind_from_host(&self, root: &Rootfs) -> io::Result<OwnedFd> {
         let class = if self.kind == FileType::BlockDevice { "block" } else { "char" };
         let by_number = format!("/dev/{class}/{}:{}", major(self.numbers), minor(self.numbers));
         let source = [PathBuf::from(self.path), PathBuf::from(by_number)]
@@ -119,7 +121,8 @@ impl Node<'_> {
                 io::Error::other("it cannot be created here, and the host has no such device at this path")
             })?;
 
-        tree::attach(&source, &root.create(self.path, false)?)
+        tree::attach(&source, &root.create(self.path, false)?)?;
+        Ok(source)
     }
 }
 
