@@ -346,3 +346,11 @@ fn null_symlink_becomes_neither_a_mask_nor_a_stream() {
 
     assert_eq!(bundle.ok("run c"), "end\n");
 }
+
+/// CVE-2019-19921. The hook acts as another container with the same root directory.
+#[test]
+fn renamed_proc_does_not_evade_the_masks() {
+    let bundle = Bundle::new("true");
+    bundle.add_hook("createRuntime", "mv rootfs/proc rootfs/moved && mkdir -p rootfs/proc/sys");
+    bundle.fails("run c", 1, "has moved the mount point");
+}

@@ -198,8 +198,8 @@ impl<'a> Filesystem<'a> {
     /// Applies the read-only and masked paths, and makes the root and tmpfs mounts read-only as configured.
     pub fn protect(&self) -> Result<()> {
         let linux = self.config.linux;
-        masks::make_read_only(&self.root, linux.readonly_paths().as_deref().unwrap_or_default())?;
-        masks::hide(&self.root, linux.masked_paths().as_deref().unwrap_or_default(), self.context_option())?;
+        masks::make_read_only(self, linux.readonly_paths().as_deref().unwrap_or_default())?;
+        masks::hide(self, linux.masked_paths().as_deref().unwrap_or_default(), self.context_option())?;
 
         for tmpfs in &self.read_only_later {
             tree::make_read_only(tmpfs).map_err(Error::system("make a tmpfs read-only"))?;
