@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 use super::filter::{Instruction, compile};
 use super::rule::Policy;
 use crate::error::{Error, Result};
@@ -26,7 +28,7 @@ pub fn apply(dir: &Path, policy: &Policy) -> Result<()> {
         // A privileged container also runs on a kernel without cgroup BPF.
         attached(&group).unwrap_or_default()
     } else {
-        let filter = load(&compile(policy)).map_err(Error::DeviceFilter)?;
+        let filter = load_beyond_limit(&compile(policy)).map_err(Error::DeviceFilter)?;
         let old = attached(&group).map_err(Error::io("list the device filters of", dir))?;
         change(BPF_PROG_ATTACH, &group, &filter, BPF_F_ALLOW_MULTI)
             .map_err(Error::io("attach a device filter to", dir))?;
@@ -72,6 +74,21 @@ struct ProgQueryAttr {
     count: u32,
     /// Some kernels write to later fields, whatever size the caller states.
     rest: [u32; 9],
+}
+
+/// Linux 5.10 counts all programs of a user against `RLIMIT_MEMLOCK`, whose default has room for only a few.
+fn load_beyond_limit(code: &[Instruction]) -> io::Result<OwnedFd> {
+    match load(code) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) => {}
+        loaded => return loaded,
+    }
+
+    let before = getrlimit(Resource::Memlock);
+    setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None })?;
+    let loaded = load(code);
+    // An exec would inherit the raised limit.
+    setrlimit(Resource::Memlock, before)?;
+    loaded
 }
 
 fn load(code: &[Instruction]) -> io::Result<OwnedFd> {
