@@ -25,6 +25,11 @@ pub fn current() -> &'static Access {
     &ACCESS
 }
 
+/// Returns whether `pid` is the init process, or the user's systemd manager under which this process runs.
+pub fn is_service_manager(pid: u32) -> bool {
+    pid == 1 || fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|text| current().has_manager_in(&text))
+}
+
 fn detect() -> Access {
     // Real root never does without cgroups, because its containers could then open the host's devices.
     let is_real_root = rustix::process::geteuid().is_root() && sys::userns::is_initial();
@@ -76,6 +81,11 @@ impl Access {
         top.file_name()?.to_str()?.strip_prefix("user@")?.strip_suffix(".service")?.parse().ok()
     }
 
+    /// Returns whether the `/proc/PID/cgroup` text `cgroups` is that of the subtree's systemd manager.
+    fn has_manager_in(&self, cgroups: &str) -> bool {
+        matches!(self, Self::Subtree(top) if unified_path(cgroups) == Some(top.join("init.scope").as_path()))
+    }
+
     /// Explains how the user gets missing controllers. Returns `None` if delegation is not the obstacle.
     pub fn remedy(&self, is_unified: bool) -> Option<&'static str> {
         Some(match self {
@@ -108,6 +118,13 @@ mod tests {
         assert_eq!(inside.resolve(Path::new("/a")), Path::new(MANAGER).join("a"));
 
         assert!(access("/user.slice/session-1.scope", MANAGER).top().is_none());
+    }
+
+    #[test]
+    fn systemd_in_a_container_is_not_the_manager() {
+        let access = Access::Subtree(MANAGER.into());
+        assert!(access.has_manager_in(&format!("0::{MANAGER}/init.scope\n")));
+        assert!(!access.has_manager_in(&format!("0::{MANAGER}/orca.slice/a.scope/init.scope\n")));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
+use cgroup::access::is_service_manager;
 use model::shim::frame::Kind;
 
 use super::splice::Splicer;
@@ -180,8 +181,8 @@ impl Supervisor {
             match (i32::try_from(info.ssi_signo), info.ssi_pid) {
                 (Ok(libc::SIGCHLD), _) => children = true,
                 // At the end of a shutdown, init signals all processes, including the container's.
-                (Ok(libc::SIGTERM), 1) => self.record_shutdown(),
-                (Ok(libc::SIGURG), 1) => self.stop_with_scope(),
+                (Ok(libc::SIGTERM), sender) if is_service_manager(sender) => self.record_shutdown(),
+                (Ok(libc::SIGURG), sender) if is_service_manager(sender) => self.stop_with_scope(),
                 _ => {}
             }
         }
