@@ -107,8 +107,16 @@ pub fn check_numeric_user(text: &str, users: Option<&UsernsConfig>) -> Result<()
         None => sys::userns::maps_uid(user.uid) && sys::userns::maps_gid(user.gid),
     };
 
-    let reason = "the container has no such ID; use a lower one, or extend the ranges in /etc/subuid and /etc/subgid";
-    if is_mapped { Ok(()) } else { Err(UserError { spec: text.into(), reason: reason.into() }.into()) }
+    if is_mapped {
+        return Ok(());
+    }
+
+    let remedy = match users {
+        Some(_) => "extend the ranges in /etc/subuid and /etc/subgid".to_owned(),
+        None => sys::userns::more_ids_remedy(user.uid.max(user.gid).into(), "/etc/subuid and /etc/subgid"),
+    };
+    let reason = format!("the container has no such ID; use a lower one, or {remedy}");
+    Err(UserError { spec: text.into(), reason }.into())
 }
 
 /// Mounts an empty tmpfs on the staging directory in the shim's mount namespace.
