@@ -151,7 +151,7 @@ impl Container {
     pub fn destroy(&self, lock: &Lock, log: &Log) -> Result<()> {
         if let Some(init) = self.init()? {
             self.kill(libc::SIGKILL, true)?;
-            if !process::exits_within(&init, KILL_TIMEOUT)? {
+            if !runtime::exits_within(&init, KILL_TIMEOUT)? {
                 return Err(Error::Survived(self.pid()));
             }
         }

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use crate::container::Container;
 use crate::error::{Error, Result};
 use crate::json::print;
-use crate::process;
 
 /// Prints new OOM kills and the resource usage after each `interval`, until the container stops.
 pub fn follow(container: &Container, interval: Duration) -> Result<()> {
@@ -20,7 +19,7 @@ pub fn follow(container: &Container, interval: Duration) -> Result<()> {
     let cgroup = container.record.cgroup.require("measure")?;
     let mut reported = cgroup.oom_kills();
     loop {
-        let has_exited = process::exits_within(&init, interval)?;
+        let has_exited = runtime::exits_within(&init, interval)?;
 
         let kills = cgroup.oom_kills();
         if kills > reported {

@@ -4,7 +4,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::Duration;
 use std::{fs, io};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use runtime::exits_within;
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Pid, PidfdFlags, WaitId, WaitIdOptions, pidfd_open, waitid};
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,8 @@ pub struct Identity {
 impl Identity {
     /// Identifies the process that has `pid` now.
     pub fn of(pid: i32) -> io::Result<Self> {
-        let stat = fs::read(format!("/proc/{pid}/stat"))?;
-        Ok(Self { pid, start_ticks: start_ticks(&stat).ok_or(io::ErrorKind::InvalidData)?, boot_id: boot_id()? })
+        let process = sys::process::Process::read(pid).ok_or(Errno::SRCH)?;
+        Ok(Self { pid, start_ticks: process.started, boot_id: boot_id()? })
     }
 
     /// Returns a pidfd, or `None` if the process has exited.
@@ -44,21 +44,9 @@ impl Identity {
     }
 }
 
-/// Returns field 22 of `/proc/PID/stat`. The process chooses field 2, its name, which may contain any bytes.
-fn start_ticks(stat: &[u8]) -> Option<u64> {
-    String::from_utf8_lossy(stat).rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.parse().ok()
-}
-
 /// Returns the random ID of the current boot.
 pub fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
-/// Waits at most `timeout`, and returns whether the process has exited.
-pub fn exits_within(pidfd: &OwnedFd, timeout: Duration) -> Result<bool> {
-    let timeout = Timespec::try_from(timeout).ok();
-    let ready = retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], timeout.as_ref()));
-    Ok(ready.map_err(Error::system("wait for the process"))? > 0)
 }
 
 /// Sends a signal, unless the process is gone. rustix accepts neither 0 nor real-time signals.
@@ -92,10 +80,5 @@ mod tests {
         assert!(own.open().unwrap().is_some());
         assert!(Identity { start_ticks: own.start_ticks + 1, ..own.clone() }.open().unwrap().is_none());
         assert!(Identity { boot_id: "earlier".into(), ..own }.open().unwrap().is_none());
-    }
-
-    #[test]
-    fn process_name_cannot_forge_the_start_time() {
-        assert_eq!(start_ticks(b"1 (\xff) S 1\n) S 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23"), Some(22));
     }
 }

@@ -45,7 +45,7 @@ pub fn exec(target: Target<'_>, process: &Process, options: ProcessOptions<'_>) 
     let namespaces = Namespaces::of_process(target.init_pid, target.namespaces)?;
     let root = Rootfs::open(Path::new(&format!("/proc/{}/root", target.init_pid)))?;
     // If the process still lives, its PID was not reused while these were opened.
-    if fork::exits_within(target.init, Duration::ZERO).map_err(Error::system("watch the container"))? {
+    if fork::exits_within(&target.init, Duration::ZERO)? {
         return Err(Error::Exited);
     }
 

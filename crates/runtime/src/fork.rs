@@ -4,13 +4,15 @@
 //! pass `pthread_self()` to a function. Allocating, changing IDs and spawning commands do not depend on that ID.
 
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::CloneFlags;
 use rustix::process::{Pid, WaitOptions, waitpid};
+
+use crate::error::{Error, Result};
 
 /// From `linux/sched.h`. The constant in the `libc` crate overflows its type.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
@@ -68,16 +70,19 @@ pub fn reap(pid: Pid) {
 }
 
 /// Returns whether the process of `pidfd` has exited or does so within `timeout`.
-pub fn exits_within(pidfd: BorrowedFd<'_>, timeout: Duration) -> io::Result<bool> {
+///
+/// # Errors
+/// Returns the error of poll(2).
+pub fn exits_within(pidfd: &impl AsFd, timeout: Duration) -> Result<bool> {
     let start = Instant::now();
     loop {
         let left = timeout.saturating_sub(start.elapsed());
         let wait = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
-        match poll(&mut [PollFd::new(pidfd, PollFlags::POLLIN)], wait) {
+        match poll(&mut [PollFd::new(pidfd.as_fd(), PollFlags::POLLIN)], wait) {
             Ok(0) if left.is_zero() => return Ok(false),
             Ok(0) | Err(Errno::EINTR) => {}
             Ok(_) => return Ok(true),
-            Err(errno) => return Err(errno.into()),
+            Err(errno) => return Err(Error::system("wait for the process")(errno)),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
-use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -116,7 +115,7 @@ fn command(hook: &Hook) -> Command {
 /// Fails if the process has too many open files.
 pub fn wait_with_timeout(child: &mut Child, timeout: Duration) -> io::Result<Option<ExitStatus>> {
     let pid = Pid::from_child(child);
-    if fork::exits_within(pidfd_open(pid, PidfdFlags::empty())?.as_fd(), timeout)? {
+    if fork::exits_within(&pidfd_open(pid, PidfdFlags::empty())?, timeout).map_err(io::Error::other)? {
         return child.wait().map(Some);
     }
 

@@ -48,6 +48,7 @@ pub use create::create;
 pub use error::{Error, Result};
 pub use error_pipe::{ErrorPipe, LaunchStatus};
 pub use exec::{Target, exec};
+pub use fork::exits_within;
 pub use gate::{Gate, Starter};
 pub use keyring::Keyring;
 pub use mount::{BindSources, mount_options};

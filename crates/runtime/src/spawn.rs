@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl Child {
     /// Kills and reaps the process. Returns the error that it has reported, or else `error`.
     pub(crate) fn abort(mut self, error: Error) -> Error {
         let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
-        if fork::exits_within(self.pidfd.as_fd(), KILL_TIMEOUT).unwrap_or(false)
+        if fork::exits_within(&self.pidfd, KILL_TIMEOUT).unwrap_or(false)
             && let Some(pid) = Pid::from_raw(self.pid)
         {
             fork::reap(pid);
