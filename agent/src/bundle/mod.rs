@@ -57,7 +57,6 @@ pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment, has_implicit_term, working_dir};
 pub use keep_id::{KeepId, user};
 pub use mounts::{MountPoint, RECURSIVE_READ_ONLY};
-pub use resources::parse_cpuset;
 pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
 
 /// The name of Orca's built-in OCI runtime.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use cgroup::parse_cpuset;
 use model::{ContainerSpec, Limits, Setting, format_cpus};
 use oci_spec::runtime::{
     LinuxCpuBuilder, LinuxDeviceCgroup, LinuxMemoryBuilder, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
@@ -122,30 +123,6 @@ fn checked_set(key: Setting, text: &str, online: &BTreeSet<u32>) -> Result<Strin
         return Err(Error::Spec { key, value: text.into(), reason });
     }
     Ok(text.to_owned())
-}
-
-/// Parses a list such as `0-2,4` (cpuset(7), "List format").
-pub fn parse_cpuset(text: &str) -> Option<BTreeSet<u32>> {
-    /// An upper bound above the CPU count of any real machine.
-    const MAX_ID: u32 = 8192;
-    let mut ranges = BTreeSet::new();
-    for part in text.trim().split(',') {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let first: u32 = first.trim().parse().ok()?;
-        let last: u32 = last.trim().parse().ok()?;
-        if first > last || last > MAX_ID {
-            return None;
-        }
-        ranges.insert((first, last));
-    }
-
-    // Insert each ID once, however many ranges contain it.
-    let mut set = BTreeSet::<u32>::new();
-    for (first, last) in ranges {
-        let next = set.last().map_or(0, |highest| highest + 1);
-        set.extend(first.max(next)..=last);
-    }
-    Some(set)
 }
 
 fn format_cpuset(set: &BTreeSet<u32>) -> String {

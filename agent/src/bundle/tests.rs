@@ -456,5 +456,5 @@ fn default_ulimits_apply_unless_the_container_sets_them() {
 
 #[test]
 fn cpuset_ranges_may_overlap_in_any_order() {
-    assert_eq!(parse_cpuset("7,2-4,0-3,1,0-3"), Some([0, 1, 2, 3, 4, 7].into()));
+    assert_eq!(::cgroup::parse_cpuset("7,2-4,0-3,1,0-3"), Some([0, 1, 2, 3, 4, 7].into()));
 }

@@ -10,7 +10,7 @@ use model::cgroup::V1_CONTROLLERS;
 use model::shim::{IdMap, IdRange};
 
 use super::apparmor;
-use crate::bundle::{CgroupAccess, HostInfo, Unprivileged, capabilities, parse_cpuset};
+use crate::bundle::{CgroupAccess, HostInfo, Unprivileged, capabilities};
 
 /// The field of `/proc/self/status` with the capabilities that this process can grant (proc_pid_status(5)).
 const BOUNDING_SET: &str = "CapBnd:";
@@ -104,7 +104,7 @@ fn unprivileged() -> Unprivileged {
 
 fn online(path: &str) -> BTreeSet<u32> {
     // A machine without NUMA has no such file, and counts as having only node 0.
-    fs::read_to_string(path).ok().and_then(|text| parse_cpuset(&text)).unwrap_or_else(|| BTreeSet::from([0]))
+    fs::read_to_string(path).ok().and_then(|text| cgroup::parse_cpuset(&text)).unwrap_or_else(|| BTreeSet::from([0]))
 }
 
 fn kernel_version(release: &str) -> (u32, u32) {

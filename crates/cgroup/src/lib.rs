@@ -2,6 +2,7 @@
 //! removal. The agent and the runtime share this crate, so a start and an update write the same values. Linux only.
 
 pub mod access;
+mod cpuset;
 mod creation;
 mod delegation;
 mod devices;
@@ -27,6 +28,7 @@ use std::{fs, io};
 
 use model::cgroup::{DELEGATED_CHILD, Hierarchy, ROOT};
 
+pub use crate::cpuset::parse_cpuset;
 pub use crate::creation::View;
 pub use crate::entry::Entry;
 pub use crate::error::Error;

@@ -57,7 +57,7 @@ impl<'a> Creation<'a> {
         let bundle = fs::canonicalize(&args.bundle).map_err(Error::io("open the bundle", &args.bundle))?;
         let path = bundle.join("config.json");
         let config = fs::read(&path).map_err(Error::io("read", &path))?;
-        let mut spec: Spec = json::parse(&config, &path)?;
+        let mut spec: Spec = json::parse_config(&config, &path, Some(&cli.log))?;
 
         let process = spec.process_mut().as_mut().ok_or(Error::Usage("config.json has no process"))?;
         launch::prepare(process, &args.launch, detach)?;

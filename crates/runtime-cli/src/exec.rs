@@ -9,11 +9,12 @@ use crate::args::ExecArgs;
 use crate::container::{Container, Status};
 use crate::error::{Error, Result};
 use crate::foreground::Foreground;
+use crate::log::Log;
 use crate::store::Store;
 use crate::{json, launch};
 
 /// Runs a process in a container. In the foreground, returns its exit code.
-pub fn exec(store: &Store, args: &ExecArgs) -> Result<u8> {
+pub fn exec(store: &Store, args: &ExecArgs, log: &Log) -> Result<u8> {
     let container = Container::open(store, args.operands.id())?;
     match container.status()? {
         Status::Created | Status::Running => {}
@@ -22,18 +23,18 @@ pub fn exec(store: &Store, args: &ExecArgs) -> Result<u8> {
     }
 
     let foreground = (!args.detach).then(Foreground::catch_signals).transpose()?;
-    let mut child = spawn(store, &container, args)?;
+    let mut child = spawn(store, &container, args, log)?;
 
     let started = child.error_pipe.wait().map_err(Error::from).and_then(|()| launch::publish(&child, &args.launch));
     let code = started.and_then(|()| foreground.map_or(Ok(0), |it| it.wait(&child.pidfd, child.terminal.take())));
     code.inspect_err(|_| launch::abandon(&child.pidfd))
 }
 
-fn spawn(store: &Store, container: &Container, args: &ExecArgs) -> Result<Child> {
+fn spawn(store: &Store, container: &Container, args: &ExecArgs, log: &Log) -> Result<Child> {
     let spec = container.entry.config()?;
     let main = spec.process().as_ref().ok_or(Error::Usage("config.json has no process"))?;
     let mut process = match &args.process {
-        Some(path) => with_confinement_of(main, json::read(path)?),
+        Some(path) => with_confinement_of(main, json::read_config(path, Some(log))?),
         None => with_flags(main.clone(), args)?,
     };
     launch::prepare(&mut process, &args.launch, args.detach)?;
@@ -68,6 +69,9 @@ fn with_confinement_of(main: &Process, mut process: Process) -> Process {
     }
     if process.selinux_label().as_ref().is_none_or(String::is_empty) {
         process.set_selinux_label(main.selinux_label().clone());
+    }
+    if process.exec_cpu_affinity().is_none() {
+        process.set_exec_cpu_affinity(main.exec_cpu_affinity().clone());
     }
     if process.rlimits().as_ref().is_none_or(Vec::is_empty) {
         process.set_rlimits(main.rlimits().clone());

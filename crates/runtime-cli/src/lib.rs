@@ -65,7 +65,7 @@ fn run(cli: &Cli, args: &[OsString]) -> Result<u8> {
     match &cli.command {
         Command::Create(args) => create::create(cli, &store, args)?,
         Command::Run(args) => return create::run(cli, &store, args),
-        Command::Exec(args) => return exec::exec(&store, args),
+        Command::Exec(args) => return exec::exec(&store, args, &cli.log),
         Command::Start { id } => open(id)?.start(&cli.log)?,
         Command::Kill { id, signal, all } => open(id)?.kill(*signal, *all)?,
         Command::Delete { id, force } => match store.entry(id).and_then(|it| container::delete(it, *force, &cli.log)) {

@@ -165,7 +165,7 @@ impl Entry {
 
     /// Reads the configuration with which the container was created.
     pub fn config(&self) -> Result<Spec> {
-        json::read(&self.path.join(CONFIG))
+        json::read_config(&self.path.join(CONFIG), None)
     }
 
     /// Stores the content of `config.json`.

@@ -354,3 +354,18 @@ fn renamed_proc_does_not_evade_the_masks() {
     bundle.add_hook("createRuntime", "mv rootfs/proc rootfs/moved && mkdir -p rootfs/proc/sys");
     bundle.fails("run c", 1, "has moved the mount point");
 }
+
+#[test]
+fn unknown_capability_is_a_warning_and_exec_gets_its_affinity() {
+    let bundle = Bundle::new(SLEEP);
+    let cpu = nix::sched::sched_getcpu().unwrap().to_string();
+    bundle.edit(|config| {
+        config["process"]["capabilities"]["bounding"].as_array_mut().unwrap().push(json!("CAP_FLY"));
+        config["process"]["execCPUAffinity"] = json!({"final": cpu});
+    });
+    bundle.launch("run --detach c");
+    assert!(bundle.read("output").contains("CAP_FLY"));
+
+    let status = bundle.ok("exec c cat /proc/self/status");
+    assert!(status.contains(&format!("Cpus_allowed_list:\t{cpu}\n")), "{status}");
+}

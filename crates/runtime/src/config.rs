@@ -115,9 +115,6 @@ pub fn check_process(process: &Process) -> Result<()> {
     if !process.cwd().is_absolute() {
         return Err(Error::invalid("process.cwd", "it must be an absolute path"));
     }
-    if process.exec_cpu_affinity().is_some() {
-        return Err(Error::Unsupported("process.execCPUAffinity"));
-    }
     Ok(())
 }
 

@@ -35,8 +35,12 @@ pub fn create(spec: &Spec, mut options: CreateOptions<'_>) -> Result<Child> {
     }
     options.sources.open_idmapped(&config.mounts)?;
 
-    let spawn =
-        Spawn { namespaces: &config.namespaces, cgroup: options.process.cgroup.entry()?, process: config.process };
+    let spawn = Spawn {
+        namespaces: &config.namespaces,
+        cgroup: options.process.cgroup.entry()?,
+        process: config.process,
+        initial_cpus: None,
+    };
     let (mut child, channel) = spawn.run(&|parent| run_init(&config, &options, parent))?;
 
     match assist_init(&config, &options, &mut child, &channel) {

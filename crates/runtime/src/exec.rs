@@ -52,7 +52,9 @@ pub fn exec(target: Target<'_>, process: &Process, options: ProcessOptions<'_>) 
     let env = user_database::environment(process, &root);
     options.stdio.give_to(process, &namespaces, target.init_pid)?;
 
+    let affinity = process.exec_cpu_affinity().as_ref();
     let run = |parent: &Parent| -> Result<Infallible> {
+        resources::set_affinity(affinity.and_then(|cpus| cpus.cpu_affinity_final().as_deref()))?;
         identity::become_root(&namespaces)?;
         if process.terminal() == Some(true) {
             Terminal::open(&Rootfs::open(Path::new("/"))?, process)?.attach(&parent.channel)?;
@@ -66,7 +68,12 @@ pub fn exec(target: Target<'_>, process: &Process, options: ProcessOptions<'_>) 
         pending_filter.load()?;
         command.execute()
     };
-    let spawn = Spawn { namespaces: &namespaces, cgroup: options.cgroup.entry_beside(target.init_pid)?, process };
+    let spawn = Spawn {
+        namespaces: &namespaces,
+        cgroup: options.cgroup.entry_beside(target.init_pid)?,
+        process,
+        initial_cpus: affinity.and_then(|cpus| cpus.initial().as_deref()),
+    };
     let (mut child, channel) = spawn.run(&run)?;
 
     if process.terminal() == Some(true) {

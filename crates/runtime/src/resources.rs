@@ -1,7 +1,9 @@
 //! The limits and priorities that belong to a process and not to its cgroup.
 
 use nix::errno::Errno;
+use nix::sched::{CpuSet, sched_setaffinity};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::unistd::Pid;
 use oci_spec::runtime::{
     IOPriorityClass, LinuxIOPriority, LinuxPersonality, LinuxPersonalityDomain, LinuxSchedulerFlag,
     LinuxSchedulerPolicy, PosixRlimit, PosixRlimitType, Process, Scheduler,
@@ -30,6 +32,18 @@ pub fn apply(process: &Process) -> Result<()> {
     }
     process.scheduler().as_ref().map_or(Ok(()), set_scheduler)?;
     process.io_priority().as_ref().map_or(Ok(()), set_io_priority)
+}
+
+/// Restricts the process to a `list` of CPUs such as `0-2,4`. An empty list changes nothing.
+pub fn set_affinity(list: Option<&str>) -> Result<()> {
+    let Some(list) = list.filter(|list| !list.is_empty()) else { return Ok(()) };
+    let invalid = || Error::invalid("process.execCPUAffinity", format!("{list:?} is not a list of CPUs"));
+
+    let mut set = CpuSet::new();
+    for cpu in cgroup::parse_cpuset(list).ok_or_else(invalid)? {
+        set.set(cpu as usize).map_err(|_| invalid())?;
+    }
+    sched_setaffinity(Pid::from_raw(0), &set).map_err(Error::io("set the CPU affinity to", list))
 }
 
 /// Sets the execution domain. The numbers are from `linux/personality.h`.

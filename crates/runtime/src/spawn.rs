@@ -70,6 +70,8 @@ pub struct Spawn<'a> {
     pub namespaces: &'a Namespaces,
     pub cgroup: cgroup::Entry,
     pub process: &'a Process,
+    /// The CPUs on which the process runs until it is in the cgroup.
+    pub initial_cpus: Option<&'a str>,
 }
 
 impl Spawn<'_> {
@@ -109,6 +111,7 @@ impl Spawn<'_> {
 
     /// Uses the caller's privileges for the last time, and joins the existing namespaces.
     fn leave_host(&self) -> Result<()> {
+        resources::set_affinity(self.initial_cpus)?;
         resources::reserve(self.process)?;
         namespaces::set_dumpable(false)?;
         self.namespaces.join()
@@ -118,7 +121,7 @@ impl Spawn<'_> {
     fn fork(&self, flags: CloneFlags) -> Result<Forked> {
         let flags = flags | self.namespaces.clone_flags();
 
-        if let Some(directory) = self.cgroup.clone_target() {
+        if let Some(directory) = self.cgroup.clone_target().filter(|_| self.initial_cpus.is_none()) {
             // SAFETY: the crate's caller has one thread, and the flags share nothing.
             let forked = unsafe { fork::fork_into(directory, flags) };
             // This fails if an outer seccomp filter denies clone3(2), or the cgroup has reached its PID limit.
