@@ -369,3 +369,43 @@ fn unknown_capability_is_a_warning_and_exec_gets_its_affinity() {
     let status = bundle.ok("exec c cat /proc/self/status");
     assert!(status.contains(&format!("Cpus_allowed_list:\t{cpu}\n")), "{status}");
 }
+
+/// CVE-2026-115521.
+#[test]
+fn forged_proc_cannot_keep_the_root_writable() {
+    let bundle = Bundle::new("touch /file");
+    bundle.edit(|config| {
+        config["root"]["readonly"] = json!(true);
+        config["mounts"].as_array_mut().unwrap().retain(|mount| mount["type"] != "proc");
+    });
+    fs::create_dir_all(bundle.path("rootfs/proc/self/fd")).unwrap();
+    for fd in 0..100 {
+        symlink("/dev/shm", bundle.path(&format!("rootfs/proc/self/fd/{fd}"))).unwrap();
+    }
+    bundle.fails("run c", 1, "/file: Read-only file system");
+
+    bundle.add_mount(json!({"destination": "/proc/1", "type": "tmpfs"}));
+    bundle.fails("run c", 1, "inside /proc");
+}
+
+/// CVE-2026-84042.
+#[test]
+fn hook_from_the_image_is_confined() {
+    let bundle = Bundle::new("cat /dev/status");
+    let hook = json!({"path": "/bin/sh", "args": ["sh", "-c", "cat /proc/self/status >/dev/status"]});
+    bundle.edit(|config| config["hooks"]["startContainer"] = json!([hook]));
+
+    let status = bundle.ok("run c");
+    assert!(status.contains("CapPrm:\t0000000020000420"), "{status}");
+}
+
+/// GHSA-g54h-m393-cpwq. No driver has this number, so an allowed access would fail with another error.
+#[test]
+fn devices_are_denied_without_a_deny_rule() {
+    let bundle = Bundle::new("cat /dev/probe");
+    bundle.edit(|config| {
+        config["linux"]["resources"]["devices"] = json!([]);
+        config["linux"]["devices"] = json!([{"path": "/dev/probe", "type": "c", "major": 1, "minor": 200}]);
+    });
+    bundle.fails("run c", 1, "/dev/probe': Operation not permitted");
+}
