@@ -45,13 +45,12 @@ pub fn create(path: &Path) -> Result<(), Error> {
     })
 }
 
-/// Turns an empty directory for namespace files into a private mount. Bind mounts in it then do not propagate to other
+/// Turns a directory for namespace files into a private mount. Bind mounts in it then do not propagate to other
 /// mount namespaces, and unmounting the directory removes them all. Does nothing if the directory is already a mount
-/// point or is not empty.
+/// point. A directory on disk may still contain the files of the previous boot.
 pub fn mount_private_dir(dir: &Path) -> Result<(), Error> {
     let mounted = is_mount_point(dir).map_err(|source| failed("inspect", dir, source))?;
-    let mut entries = std::fs::read_dir(dir).map_err(|source| failed("inspect", dir, source))?;
-    if mounted || entries.next().is_some() {
+    if mounted {
         return Ok(());
     }
     let bind = |source, flags| mount(source, dir, None::<&str>, flags, None::<&str>);
@@ -62,7 +61,6 @@ pub fn mount_private_dir(dir: &Path) -> Result<(), Error> {
 
 /// Undoes [`mount_private_dir`].
 pub fn unmount_private_dir(dir: &Path) {
-    // Ignore errors: `mount_private_dir` does not mount a directory that was not empty when the node started.
     let _ = umount2(dir, MntFlags::MNT_DETACH);
 }
 
