@@ -73,6 +73,13 @@ struct Config {
     current_context: String,
 }
 
+/// Returns the user's home directory from `/etc/passwd`. A static binary cannot safely call getpwuid(3).
+fn account_home() -> PathBuf {
+    let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let users = model::user::UserDatabase { passwd, group: String::new() };
+    users.home(rustix::process::geteuid().as_raw()).into()
+}
+
 /// The directory that holds all contexts.
 #[derive(Debug, Clone)]
 pub struct Store {
@@ -83,7 +90,7 @@ impl Store {
     /// Opens the store at `--config`, `ORCA_CONFIG` or `~/.orca`, in that order of precedence.
     pub fn open(config: Option<PathBuf>) -> Self {
         let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let home = || set("HOME").unwrap_or_else(|| "/root".into()).join(".orca");
+        let home = || set("HOME").unwrap_or_else(account_home).join(".orca");
         Self { directory: config.or_else(|| set("ORCA_CONFIG")).unwrap_or_else(home) }
     }
 
