@@ -6,6 +6,7 @@ use pathrs::error::ErrorKind;
 use pathrs::flags::OpenFlags;
 use pathrs::procfs::{ProcfsBase, ProcfsHandle};
 
+use crate::file_kind::{PROCFS, is_on_fs};
 use crate::rootfs::Rootfs;
 
 /// The verified root of a procfs (CVE-2019-16884).
@@ -14,7 +15,9 @@ pub struct Procfs(ProcfsHandle);
 impl Procfs {
     /// Opens `/proc` in `root`.
     pub fn open(root: &Rootfs) -> io::Result<Self> {
-        let handle = root.open_resolved("/proc").ok().and_then(|directory| ProcfsHandle::try_from_fd(directory).ok());
+        // pathrs checks this too, but it needs /proc to describe the error, and crashes without it.
+        let directory = root.open_resolved("/proc").ok().filter(|directory| is_on_fs(directory, PROCFS));
+        let handle = directory.and_then(|directory| ProcfsHandle::try_from_fd(directory).ok());
         handle.map(Self).ok_or_else(|| io::Error::other("/proc is not procfs"))
     }
 
