@@ -35,10 +35,17 @@ fn process_state(node: &Node, runtime: &str, run_flags: &[&str], exec_flags: &[&
 /// Asserts that a container and an exec in it start alike under both runtimes. `node` must have the runtime `runc`.
 pub fn assert_starts_as_under_runc(node: &Node, run_flags: &[&str], exec_flags: &[&str]) {
     let orca = process_state(node, "orca", run_flags, exec_flags);
-    let runc = process_state(node, "runc", run_flags, exec_flags);
+    let mut runc = process_state(node, "runc", run_flags, exec_flags);
 
     for process in ["init", "exec"] {
         assert!(runc.contains(&format!("{process} SigBlk:\t0000000000000000")), "{run_flags:?}: {runc:#?}");
+
+        // Only the built-in runtime is asked for a time namespace (docs/compatibility.md).
+        for kind in ["time", "time_for_children"] {
+            let fact = |is_hosts: &str| format!("{process} namespace {kind}: host's {is_hosts}, init's True");
+            assert!(runc.remove(&fact("True")), "{run_flags:?}: {runc:#?}");
+            runc.insert(fact("False"));
+        }
     }
     assert!(orca == runc, "{run_flags:?}\nonly Orca: {:#?}\nonly runc: {:#?}", &orca - &runc, &runc - &orca);
 }

@@ -16,7 +16,7 @@ fn options_for_root_work_or_name_a_remedy() {
         ("--network none --pid host --ipc host", "test $$ != 1; test -d /proc/$$"),
         ("--network none --privileged --init", "mount -t tmpfs none /tmp"),
         ("--network none --device /dev/zero:/dev/other", "head -c 1 /dev/other"),
-        ("--network none --oom-score-adj=-1000 --ulimit nofile=-1 --ulimit memlock=-1", "true"),
+        ("--network none --oom-score-adj=-1000 --ulimit nofile=1048576 --ulimit memlock=-1", "true"),
         ("--network none -v /var/run/docker.sock:/api", "test -S /api"),
     ] {
         shell(&node, &format!("run --rm {flags} busybox"), script);

@@ -52,7 +52,7 @@ fn ports_and_routes_keep_the_client_address_and_obey_the_firewall() {
     for (command, remedy) in [
         ("up -d", "--proxy-http-port 8080"),
         ("run --rm -p 81:80 busybox true", "ip_unprivileged_port_start=81"),
-        ("network create -d macvlan -o parent=lo lan", "runs as root"),
+        ("network create -d macvlan -o parent=eth0 lan", "runs as root"),
     ] {
         let error = String::from_utf8(node.orca(&words(command)).stderr).unwrap();
         assert!(error.contains(remedy), "{command}: {error}");

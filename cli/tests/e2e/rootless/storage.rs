@@ -99,7 +99,7 @@ fn files_are_copied_compared_and_committed() {
     for image in ["exported", "committed"] {
         assert_eq!(
             shell(&node, &format!("run --network none {image}"), "stat -c %n:%u /stopped /old/*"),
-            "/stopped:0\n/old/running:0",
+            format!("/stopped:{0}\n/old/running:{0}", super::UID),
             "{image}"
         );
     }
