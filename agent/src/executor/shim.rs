@@ -148,12 +148,16 @@ impl Executor {
     }
 
     async fn attach_and_start(&self, bundle: PathBuf, attach: Attach) -> Result<(i32, u64), StartFailure> {
-        if let Err(error) = attach(bundle.clone()).await {
-            // The attaching client has disconnected. The container must not run without it.
+        let started = match attach(bundle.clone()).await {
+            Ok(()) => shim_client::start(&bundle).await.map_err(Error::from),
+            Err(error) => Err(error),
+        };
+
+        if started.is_err() {
+            // The container must not run without its attaching client, or after its start has timed out.
             let _ = shim_client::kill(&bundle, crate::signal::KILL, true).await;
-            return Err(error.into());
         }
-        Ok(shim_client::start(&bundle).await.map_err(Error::from)?)
+        Ok(started?)
     }
 
     /// Waits for a run to exit. Cleans up after the shim if it died.

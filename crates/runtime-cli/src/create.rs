@@ -124,6 +124,7 @@ impl<'a> Creation<'a> {
             gate: Gate::fifo(&container.entry.gate())?,
             no_pivot: self.args.no_pivot,
             create_cwd: true,
+            step_timeout: None,
             sources: BindSources::default(),
             process: ProcessOptions {
                 cgroup: &cgroup,

@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use rustix::io::{read, retry_on_intr, write};
+use rustix::io::{Errno, read, retry_on_intr, write};
 
 use crate::error::{Error, Result};
 
@@ -18,6 +18,11 @@ impl Channel {
         Ok((Self(one), Self(other)))
     }
 
+    /// Limits each wait at this end.
+    pub fn set_timeout(&self, timeout: Option<Duration>) -> Result<()> {
+        self.0.set_read_timeout(timeout).map_err(Error::system("set a timeout"))
+    }
+
     /// Lets the other process continue.
     pub fn notify(&self) -> Result<()> {
         write(&self.0, &[0]).map(drop).map_err(|_| Error::Exited)
@@ -27,6 +32,7 @@ impl Channel {
     pub fn wait(&self) -> Result<()> {
         match retry_on_intr(|| read(&self.0, &mut [0u8; 1])) {
             Ok(1) => Ok(()),
+            Err(Errno::AGAIN) => Err(Error::system("wait for the container's process")(std::io::ErrorKind::TimedOut)),
             _ => Err(Error::Exited),
         }
     }
@@ -43,8 +49,7 @@ impl Channel {
     }
 
     /// Receives what the other process passes to [`send_descriptor`](Self::send_descriptor).
-    pub fn receive_descriptor(&self, timeout: Option<Duration>) -> Result<OwnedFd> {
-        self.0.set_read_timeout(timeout).map_err(Error::system("set a timeout"))?;
+    pub fn receive_descriptor(&self) -> Result<OwnedFd> {
         let received = retry_on_intr(|| sys::descriptors::receive(&self.0, &mut [0], 1));
         received.map_err(Error::system("receive the terminal"))?.descriptors.pop().ok_or(Error::Exited)
     }

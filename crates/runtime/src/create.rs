@@ -104,6 +104,8 @@ fn run_init(config: &Config<'_>, options: &CreateOptions<'_>, parent: &Parent) -
 
 /// Performs the steps that need the caller's privileges or namespaces. The numbers match those in [`run_init`].
 fn assist_init(config: &Config<'_>, options: &CreateOptions<'_>, child: &mut Child, channel: &Channel) -> Result<()> {
+    channel.set_timeout(options.step_timeout)?;
+
     // 1: The namespaces exist.
     channel.wait()?;
     if config.namespaces.creates_user() {
@@ -123,7 +125,7 @@ fn assist_init(config: &Config<'_>, options: &CreateOptions<'_>, child: &mut Chi
     channel.notify()?;
 
     if config.process.terminal() == Some(true) {
-        child.terminal = Some(channel.receive_descriptor(None)?);
+        child.terminal = Some(channel.receive_descriptor()?);
     }
 
     // 3: The process is confined and has found its command.

@@ -77,7 +77,7 @@ pub fn exec(target: Target<'_>, process: &Process, options: ProcessOptions<'_>) 
     let (mut child, channel) = spawn.run(&run)?;
 
     if process.terminal() == Some(true) {
-        match channel.receive_descriptor(Some(TERMINAL_TIMEOUT)) {
+        match channel.set_timeout(Some(TERMINAL_TIMEOUT)).and_then(|()| channel.receive_descriptor()) {
             Ok(master) => child.terminal = Some(master),
             // The error pipe has the reason.
             Err(Error::Exited) => {}

@@ -1,6 +1,7 @@
 //! What the caller decides in addition to the OCI configuration.
 
 use std::path::Path;
+use std::time::Duration;
 
 use cgroup::Cgroup;
 
@@ -35,6 +36,8 @@ pub struct CreateOptions<'a> {
     pub no_pivot: bool,
     /// Whether to create a missing working directory.
     pub create_cwd: bool,
+    /// How long to wait for each step of the process, which another process in its PID namespace can stop.
+    pub step_timeout: Option<Duration>,
     /// The sources that the caller has opened in another mount namespace. The runtime opens the rest.
     pub sources: BindSources,
     pub process: ProcessOptions<'a>,

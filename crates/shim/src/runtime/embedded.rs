@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cgroup::Cgroup;
 use model::shim::ExecRequest;
@@ -12,6 +13,9 @@ use runtime::{CreateOptions, Filter, Gate, Keyring, ProcessOptions, Starter, Std
 use super::process::ExecTemplate;
 use super::{Launched, NewContainer, ProcessIo, Runtime, remove_state_dir};
 use crate::error::{Result, ShimError};
+
+/// As long as a command of an external runtime may take.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A container of the built-in runtime.
 pub struct Embedded {
@@ -72,6 +76,7 @@ impl Runtime for Embedded {
             gate,
             no_pivot: false,
             create_cwd: spec.create_cwd,
+            step_timeout: Some(STEP_TIMEOUT),
             sources,
             process: self.process_options(io),
         };
