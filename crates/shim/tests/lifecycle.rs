@@ -334,6 +334,31 @@ fn container_is_killed_when_node_lease_expires() {
 }
 
 #[test]
+fn lease_is_enforced_while_an_exec_blocks_the_shim() {
+    let mut sandbox = Sandbox::new(&["sleep", "1000"]);
+    let file = sandbox.path().join("lease");
+    fs::write(&file, lease_text(boottime(Duration::from_secs(3600)))).unwrap();
+    sandbox.spec.lease = Some(Lease { file: file.clone(), grace: Duration::ZERO });
+    let pid = sandbox.start();
+
+    // The first exec reads the configuration.
+    let config = sandbox.path().join("config.json");
+    fs::remove_file(&config).unwrap();
+    create_fifo(&config);
+    let mut client = sandbox.connect();
+    client.send(&Request::Exec(crate::support::exec(&["true"])));
+    let writer = fs::File::create(&config).unwrap();
+
+    fs::remove_file(&file).unwrap();
+    let status = format!("/proc/{pid}/status");
+    WAIT.until("the container is killed", || fs::read_to_string(&status).unwrap().contains("zombie"));
+
+    drop(writer);
+    sandbox.wait();
+    assert_eq!(sandbox.exit_record().exit_code, 137);
+}
+
+#[test]
 fn cleanup_removes_container_of_killed_shim() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 1000 & sleep 1000"]);
     let pid = sandbox.start();

@@ -92,6 +92,9 @@ impl Supervisor {
             crate::userns::check_numeric_user(user, self.spec.users.as_ref())?;
         }
 
+        // The container can stall any runtime, for example by stopping the new process or through a FUSE mount.
+        let _guard = self.lease.as_ref().map(|lease| lease.guard(&self.members)).transpose()?;
+
         let pipes = self.client(id).and_then(|client| client.pipes.take()).filter(|_| !request.terminal);
         let (input, splicer) = pipes.and_then(|(input, output)| Some((input, Splicer::open(output).ok()?))).unzip();
         let stdin = if request.stdin && input.is_none() { StdinMode::Open } else { StdinMode::Null };

@@ -4,7 +4,11 @@
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
+use cgroup::members::Members;
 use model::shim::{Lease, parse_lease};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid, fork, getpid, getppid};
 use rustix::time::{
     ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime, timerfd_create,
     timerfd_settime,
@@ -63,6 +67,35 @@ impl LeaseWatch {
         let end = self.expiry();
         self.arm_timer(if end > now { end } else { now + RECHECK_INTERVAL });
         end <= now
+    }
+
+    /// Forks a process that kills `members` if the lease expires while the shim is blocked.
+    pub fn guard(&self, members: &Members) -> Result<LeaseGuard> {
+        let shim = getpid();
+        // SAFETY: the shim has one thread.
+        let forked = unsafe { fork() }.map_err(ShimError::system("fork"))?;
+        if let ForkResult::Parent { child } = forked {
+            return Ok(LeaseGuard(child));
+        }
+
+        while getppid() == shim {
+            if self.expiry() <= now() {
+                members.send_kill();
+            }
+            std::thread::sleep(RECHECK_INTERVAL);
+        }
+        // SAFETY: _exit(2) may be called at any time.
+        unsafe { libc::_exit(0) }
+    }
+}
+
+/// A child process that enforces the lease until this is dropped.
+pub struct LeaseGuard(Pid);
+
+impl Drop for LeaseGuard {
+    fn drop(&mut self) {
+        let _ = kill(self.0, Signal::SIGKILL);
+        let _ = waitpid(self.0, None);
     }
 }
 
