@@ -380,6 +380,20 @@ fn limits_without_delegation_give_one_warning_and_no_cgroup() {
 }
 
 #[test]
+fn invalid_limits_are_refused_without_delegation() {
+    let host = HostInfo { cgroup_access: CgroupAccess::None, controllers: BTreeSet::new(), ..host(true) };
+    for limits in [
+        Limits { memory: Some(1 << 20), ..Limits::default() },
+        Limits { memory_swap: Some(64 << 20), ..Limits::default() },
+        Limits { cpuset: Some("9999".into()), ..Limits::default() },
+    ] {
+        let spec =
+            ContainerSpec { resources: Resources { limits, ..Resources::default() }, ..ContainerSpec::default() };
+        assert!(check(&spec, &model::NetworkMode::None, &host).is_err(), "{:?}", spec.resources);
+    }
+}
+
+#[test]
 fn settings_that_the_host_cannot_apply_are_discarded() {
     let bare = HostInfo { controllers: ["cpu".to_owned()].into(), ..host(true) };
     let discarded = |host: &HostInfo, expected: &str, change: fn(&mut ContainerSpec)| {

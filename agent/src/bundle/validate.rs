@@ -16,6 +16,8 @@ pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into
 /// # Errors
 /// Returns an error that names the invalid option and its value.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
+    undelegated_limits(spec, network, host)?;
+
     let spec = &EffectiveSpec::new(spec, host).spec;
     spec.validate(network)?;
     capabilities::resolve(spec, &host.capabilities)?;
@@ -30,6 +32,25 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
         self::runtime(runtime, host)?;
     }
     Ok(())
+}
+
+/// Checks the limits as if their controllers were delegated. The container keeps them, so an invalid one would prevent
+/// its start as soon as they are.
+fn undelegated_limits(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
+    if host.cgroup_access == CgroupAccess::All {
+        return Ok(());
+    }
+
+    let delegated = HostInfo {
+        cgroup_access: CgroupAccess::All,
+        controllers: ["cpu", "cpuset", "io", "memory", "pids"].map(String::from).into(),
+        swap_accounting: true,
+        realtime_cpu: true,
+        ..host.clone()
+    };
+    let spec = &EffectiveSpec::new(spec, &delegated).spec;
+    spec.validate(network)?;
+    resources::resources(spec, &[], &delegated, &block_io::placeholder_numbers(spec)).map(drop)
 }
 
 /// Checks that `oom_score_adj` can be set. A value below the daemon's own requires `CAP_SYS_RESOURCE`.
