@@ -73,16 +73,17 @@ pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
         }
     }
 
+    for point in &own {
+        mounts.push(of(point)?);
+    }
+
+    // Like device nodes, these come last, so that a mount on a parent directory does not hide them.
     if input.binds_devices() {
         let options = || ["bind", "nosuid", "noexec"].map(String::from).to_vec();
         let is_standard = |it: &HostDevice| it.source == it.target && STANDARD_DEVICES.contains(&it.target.as_str());
-        for device in input.devices.iter().filter(|device| !is_standard(device)) {
+        for device in input.devices.iter().filter(|device| !is_standard(device) && !replaced(&device.target)) {
             mounts.push(mount(&device.target, "bind", device.source.clone().into(), options())?);
         }
-    }
-
-    for point in own {
-        mounts.push(of(point)?);
     }
     Ok(mounts)
 }
