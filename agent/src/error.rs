@@ -41,7 +41,7 @@ pub enum Error {
     #[error("container {name} is already paused")]
     AlreadyPaused { name: String },
     #[error(
-        "cannot pause container {name}: it has no cgroup; stop it instead, or use `orca daemon install --user` on a host with cgroup v2"
+        "container {name} has no cgroup, which pausing needs; stop it instead, or use `orca daemon install --user` on a host with cgroup v2"
     )]
     NoFreezer { name: String },
     #[error("container {name} is not paused")]

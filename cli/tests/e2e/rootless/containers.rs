@@ -53,7 +53,7 @@ fn orphans_in_a_shared_pid_namespace_end_with_their_container() {
     node.wait_for("the cleanup", || processes(&orphan).is_empty());
 
     assert_eq!(node.ok(&words("stats --no-stream --format {{.PIDs}} owner")).trim(), "1");
-    assert!(node.fails(1, &["pause", "owner"]).contains("it has no cgroup"));
+    assert!(node.fails(1, &["pause", "owner"]).contains("owner has no cgroup"));
     assert!(node.fails(1, &words("volume export data")).contains("stop its containers first"));
 }
 
