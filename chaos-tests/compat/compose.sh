@@ -51,8 +51,8 @@ until_shown() {
 
 # start_watch [ARG...]: runs `compose watch` in the background, and waits until it watches.
 start_watch() {
-  docker compose watch "$@" > >(tee "$HOST_DIR/app/watch.log" >&2) 2>&1 &
-  retry grep 'Watch enabled' "$HOST_DIR/app/watch.log"
+  docker compose watch "$@" > >(tee "$SCENARIO_DIR/watch.log" >&2) 2>&1 &
+  retry grep 'Watch enabled' "$SCENARIO_DIR/watch.log"
 }
 
 # eventually CONTAINER SCRIPT: waits until the script succeeds in the container, and prints it.

@@ -28,7 +28,7 @@ SSL_CERT_FILE=$PWD/file.pem SSL_CERT_DIR= start_daemon --insecure-registry r.cor
 trusting() {
   local dir=/etc/docker/certs.d/r.corp:$2
   mkdir -p "$dir" && cp "$1.pem" "$dir/ca.crt" && touch "$dir/empty.crt"
-  if [ -n "${4:-}" ]; then cp "$4.pem" "$dir/client.cert" && cp "$4.key" "$dir/client.key"; fi
+  if [ -n "${4:-}" ]; then cp "$4.pem" "$dir/client.cert" && install -m 644 "$4.key" "$dir/client.key"; fi
   reach "$3" "r.corp:$2"
 }
 reach untrusted r.corp:5001
