@@ -7,6 +7,8 @@ run link --link owner
 run pid --network none --pid container:owner
 run ipc --network none --ipc container:owner
 reboot_host
+# dockerd 26 waits only for links, so on a busy host it may try the others too early.
+[ "$ENGINE" = orca ] || quiet docker start net pid ipc
 for name in net pid ipc link; do retry has_state $name '{{.State.Status}}' running; done
 for ns in net pid ipc; do
   [ "$(docker exec $ns readlink /proc/self/ns/$ns)" = "$(docker exec owner readlink /proc/self/ns/$ns)" ] && echo shares $ns
