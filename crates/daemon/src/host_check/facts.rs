@@ -87,6 +87,8 @@ pub struct Port {
     pub protocol: Protocol,
     pub number: u16,
     pub owners: Vec<Owner>,
+    /// The cause and the remedy, if the daemon may not bind the port.
+    pub denial: Option<String>,
 }
 
 /// The owner of a socket.
@@ -262,7 +264,9 @@ fn ports(settings: &Settings, id: &Fact<Option<NodeId>>) -> Vec<Port> {
     let port = |(usage, protocol, number): (PortUse, Protocol, u16)| {
         let listening = sockets.iter().filter(|(other, address, _)| *other == protocol && address.port() == number);
         let owners = listening.map(|(_, _, inode)| socket_owner(*inode).unwrap_or_else(|| without_process(usage)));
-        Port { usage, protocol, number, owners: owners.collect() }
+        let refusal = io::Error::from_raw_os_error(libc::EACCES);
+        let denial = settings.rootless.and_then(|_| net::netd::privileged_port_remedy(number, &refusal));
+        Port { usage, protocol, number, owners: owners.collect(), denial }
     };
     wanted.into_iter().map(port).collect()
 }

@@ -379,6 +379,11 @@ fn port(port: &Port) -> Check {
         PortUse::Mesh => ("traffic between nodes", "orca swarm init --data-path-port PORT"),
     };
 
+    if let Some(denial) = &port.denial {
+        let remedy = format!("{denial}. To choose other ports, run `{command}`");
+        return topic.problem(Level::Warning, format!("reserved for root, and so not available for {user}"), remedy);
+    }
+
     match port.owners.iter().find(|owner| **owner != Owner::Orca) {
         Some(Owner::Other(program)) => topic.problem(
             Level::Warning,

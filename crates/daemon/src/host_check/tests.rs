@@ -43,7 +43,13 @@ fn healthy() -> Facts {
         is_clock_synchronized: Ok(true),
         device_prefix: None,
         firewall: Ok(ForwardPolicy::default()),
-        ports: vec![Port { usage: PortUse::Proxy, protocol: Protocol::Tcp, number: 80, owners: Vec::new() }],
+        ports: vec![Port {
+            usage: PortUse::Proxy,
+            protocol: Protocol::Tcp,
+            number: 80,
+            owners: Vec::new(),
+            denial: None,
+        }],
         subnets: Ok(subnets(&["192.168.1.0/24"])),
     }
 }
@@ -77,6 +83,7 @@ fn only_problems_that_stop_containers_are_errors() {
     assert_eq!(problems(|_, facts| facts.damage = Ok(Some("node.json is empty".into()))), [Error]);
     assert_eq!(problems(|_, facts| facts.conntrack = Some((999, 1000))), [Warning]);
     assert_eq!(problems(|_, facts| facts.is_clock_synchronized = Ok(false)), [Warning]);
+    assert_eq!(problems(|_, facts| facts.ports[0].denial = Some("only root".into())), [Warning]);
     assert_eq!(problems(|_, facts| facts.firewall = Err(Unknown::NeedsRoot)), [Skipped]);
     assert_eq!(problems(|settings, _| settings.daemon = DaemonState::Denied), [Skipped]);
 }
