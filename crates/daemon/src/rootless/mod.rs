@@ -2,11 +2,13 @@
 //!
 //! - `ids`: chooses the subordinate IDs, and maps them
 //! - `namespaces`: creates the namespaces, and finds those of an earlier daemon
+//! - `run_dir`: removes the files of an earlier boot
 //! - `error`: what a host may lack, each with its remedy
 
 mod error;
 mod ids;
 mod namespaces;
+mod run_dir;
 
 use std::convert::Infallible;
 use std::fs::{self, DirBuilder, File};
@@ -62,7 +64,7 @@ pub fn enter(user: Rootless, data_dir: &Path, run_dir: &Path) -> Result<Infallib
     let lock = File::create(&lock_path).map_err(Problem::file("create", &lock_path))?;
     lock.lock().map_err(Problem::file("lock", &lock_path))?;
 
-    namespaces::enter(&run_dir, &Paths::new(data_dir, &run_dir).recovered_marker(), || {
+    namespaces::enter(&Paths::new(data_dir, &run_dir), || {
         let ids = Subordinates::choose(user, data_dir)?;
         let namespace = namespaces::create_user(user, &ids)?;
         create_dir(data_dir)?;

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use agent::paths::Paths;
 use model::Rootless;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,6 +22,7 @@ use sys::process::Process;
 
 use super::error::Problem;
 use super::ids::Subordinates;
+use super::run_dir::remove_stale;
 
 /// How long to wait for killed processes. One that hangs on a disk must not prevent the daemon's start.
 const KILL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,9 +69,10 @@ fn read_sysctl(name: &str) -> Option<u64> {
     fs::read_to_string(Path::new("/proc/sys").join(name.replace('.', "/"))).ok()?.trim().parse().ok()
 }
 
-/// Enters the namespaces of the node at the absolute path `run_dir`. Calls `create` if it has no user namespace.
-/// A new mount namespace counts as a boot, so the file `recovered` is then removed.
-pub fn enter(run_dir: &Path, recovered: &Path, create: impl FnOnce() -> Result<File, Problem>) -> Result<(), Problem> {
+/// Enters the namespaces of a node, whose run directory must be absolute. Calls `create` if it has no user namespace.
+/// A new mount namespace counts as a boot.
+pub fn enter(paths: &Paths, create: impl FnOnce() -> Result<File, Problem>) -> Result<(), Problem> {
+    let run_dir = paths.run();
     let found = members(run_dir).find(|member| member.mounts.is_some()).or_else(|| members(run_dir).next());
     let (users, mounts) = match found {
         Some(member) => (member.users, member.mounts),
@@ -82,8 +85,8 @@ pub fn enter(run_dir: &Path, recovered: &Path, create: impl FnOnce() -> Result<F
             move_into_link_name_space(mounts.as_fd(), None).map_err(Problem::io("enter the mount namespace"))?;
         }
         None => {
-            let _ = fs::remove_file(recovered);
             kill_survivors().map_err(Problem::io("end the processes of the previous daemon"))?;
+            remove_stale(paths, &fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
             create_mounts(run_dir).map_err(Problem::io("create a mount namespace"))?;
         }
     }
