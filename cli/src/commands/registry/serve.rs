@@ -1,7 +1,7 @@
 //! `orca registry serve`: runs a standalone image registry.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -18,6 +18,7 @@ use tokio_rustls::rustls::ServerConfig;
 
 use crate::error::{Error, Result};
 use crate::opts::flags::duration;
+use crate::rootless::UserDaemon;
 
 /// Interval between garbage collections.
 const GC_INTERVAL: Duration = Duration::from_secs(3600);
@@ -32,9 +33,10 @@ pub enum RegistryCommand {
 /// Arguments of `orca registry serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Directory in which to store repositories
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/orca-registry")]
-    data_dir: PathBuf,
+    /// Directory in which to store repositories [default: /var/lib/orca-registry, or
+    /// ~/.local/share/orca-registry without root]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// Address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:5000")]
     listen: SocketAddr,
@@ -87,10 +89,14 @@ async fn serve(args: ServeArgs) -> Result<()> {
         .map(|users| Authenticator::new(users, args.public))
         .transpose()
         .map_err(start_error("generate a token signing key"))?;
-    let registry = Arc::new(Registry::open(&args.data_dir).map_err(start_error("open the registry's data directory"))?);
+
+    let parent = UserDaemon::current().map_or(Path::new("/var/lib"), |user| user.data_home.as_path());
+    let data_dir = args.data_dir.unwrap_or_else(|| parent.join("orca-registry"));
+    let registry = Registry::open(&data_dir).map_err(|error| format!("{error}; choose another with --data-dir"));
+    let registry = Arc::new(registry.map_err(start_error("open the registry's data directory"))?);
     let listener = TcpListener::bind(args.listen).await.map_err(start_error("listen"))?;
     let address = listener.local_addr().map_err(start_error("listen"))?;
-    eprintln!("Serving {} at {address}", args.data_dir.display());
+    eprintln!("Serving {} at {address}", data_dir.display());
 
     let mut terminate = signal(SignalKind::terminate()).map_err(start_error("install a signal handler"))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(start_error("install a signal handler"))?;
