@@ -91,6 +91,12 @@ pub fn applies_to(host: &DaemonTarget) -> bool {
     !host.dry_run && (!host.explicit || UserDaemon::at(&host.address).is_some())
 }
 
+/// Returns whether `host`, which is down, is the user's own daemon, has crashed, and has no service to restart it.
+pub fn needs_restart(host: &DaemonTarget) -> bool {
+    let own = UserDaemon::at(&host.address).filter(|own| !host.dry_run && !own.unit_file().exists());
+    own.is_some_and(|own| daemon::rootless::should_be_serving(&own.run_dir()))
+}
+
 /// Waits for `orca.service` if it exists, and otherwise starts a daemon. A daemon outside the unit would lack the
 /// unit's settings, and would keep the service from starting.
 ///
@@ -106,7 +112,7 @@ pub async fn ensure_running(host: &DaemonTarget) -> Result<()> {
     }
 
     let began = tokio::time::Instant::now();
-    while Client::connect(host).await.is_err_and(|error| is_daemon_down(&error)) {
+    while Client::connect_if_running(host).await.is_err_and(|error| is_daemon_down(&error)) {
         if let Some(reason) = state.reason_to_give_up(began.elapsed()) {
             return Err(Error::Local {
                 action: "connect to the daemon",
@@ -139,7 +145,7 @@ async fn start(host: &DaemonTarget, user: Option<&UserDaemon>) -> Result<()> {
     let file = file.map_err(|source| Error::File { action: "open", path: log.clone(), source })?;
 
     let _lock = lock(&log).await;
-    if Client::connect(host).await.is_ok() {
+    if Client::connect_if_running(host).await.is_ok() {
         return Ok(());
     }
 
@@ -151,7 +157,7 @@ async fn start(host: &DaemonTarget, user: Option<&UserDaemon>) -> Result<()> {
     }
 
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
-    while Client::connect(host).await.is_err() {
+    while Client::connect_if_running(host).await.is_err() {
         if let Ok(Some(status)) = child.try_wait() {
             return Err(logged_error(&log, offset).unwrap_or_else(|| failed(format!("it exited with {status}"))));
         }

@@ -136,8 +136,20 @@ impl DerefMut for Client {
 }
 
 impl Client {
-    /// Connects to a running daemon.
+    /// Connects to the daemon. First restarts the user's own daemon if that has crashed.
     pub async fn connect(host: &DaemonTarget) -> Result<Self> {
+        #[cfg(feature = "daemon")]
+        match Self::connect_if_running(host).await {
+            Err(error) if autostart::is_daemon_down(&error) && autostart::needs_restart(host) => {
+                Box::pin(autostart::ensure_running(host)).await?;
+            }
+            result => return result,
+        }
+        Self::connect_if_running(host).await
+    }
+
+    /// Connects to a running daemon, and never starts one.
+    pub async fn connect_if_running(host: &DaemonTarget) -> Result<Self> {
         let (address, channel) = failover::connect(host).await?;
         let client = Self { connection: Connection::new(channel, host.dry_run), address, target_node: None };
         Ok(if host.for_projects { client.for_projects() } else { client })

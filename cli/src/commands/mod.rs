@@ -439,7 +439,12 @@ pub fn main() -> ExitCode {
                     host.cluster = None;
                 }
                 tracing::debug!(address = host.address, context = host.context, "selected daemon");
-                run(&choice, &host, command).await
+                let result = run(&choice, &host, command).await;
+                #[cfg(feature = "daemon")]
+                if let Some(own) = crate::rootless::UserDaemon::at(&host.address) {
+                    return result.map_err(|error| own.adapt_advice(error));
+                }
+                result
             }
         }
     });

@@ -224,6 +224,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     if let Some(tcp) = tcp {
         servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));
     }
+    crate::rootless::set_serving(&run_dir, true);
     tracing::info!(run_dir = %run_dir.display(), "ready");
     let mut ending = Ending::Exit(0);
     tokio::select! {
@@ -249,6 +250,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         Err(reason) = announce_ready(&cluster, trial) => ending = Ending::NotRejoined(reason),
         error = servers.failure() => return Err(error),
     }
+    crate::rootless::set_serving(&run_dir, false);
+
     // Stop the agent first, which closes its session with the manager. The session's open streams would otherwise block
     // the server shutdown.
     if let Err(error) = agent.shutdown().await {

@@ -73,7 +73,7 @@ async fn wait_for_restart(host: &DaemonTarget, before: &GetDaemonResponse) -> Re
     let again = async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let Ok(mut client) = Client::connect(host).await else { continue };
+            let Ok(mut client) = Client::connect_if_running(host).await else { continue };
             let Ok(now) = client.daemon.get_daemon(GetDaemonRequest {}).await else { continue };
             let now = now.into_inner();
             if now.pid == before.pid && now.started_at != before.started_at {

@@ -86,7 +86,7 @@ pub async fn check(host: &DaemonTarget, args: CheckArgs) -> Result<()> {
 }
 
 async fn daemon_settings(host: &DaemonTarget) -> Result<Settings> {
-    let mut client = Client::connect(host).await?;
+    let mut client = Client::connect_if_running(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let id = node.local_id.parse().map_err(|_| Error::Protocol("the daemon reported an invalid node ID".into()))?;
 

@@ -40,6 +40,7 @@ fn first_command_starts_a_daemon_that_every_session_finds() {
     let first = as_user(&node, 0, "orca volume create one & orca volume create two; wait $!");
     assert_eq!(first.matches("running rootless").count(), 1, "{first}");
     assert!(as_user(&node, 1, "orca swarm init").contains("clusters need root"));
+    assert!(as_user(&node, 1, "orca swarm join-token worker").contains("clusters need root"));
 
     let logged_out = "rm -rf \"$XDG_RUNTIME_DIR\"/*; unset XDG_RUNTIME_DIR HOME; orca volume ls -q";
     assert_eq!(as_user(&node, 0, logged_out), "one\ntwo\n");
@@ -56,6 +57,22 @@ fn first_command_starts_a_daemon_that_every_session_finds() {
     as_user(&node, 0, "orca system reset --force");
     wait_until_no_process_is_left(&node);
     assert!(as_user(&node, 1, "orca volume create four").contains("the system's daemon is not running"));
+}
+
+#[test]
+fn any_command_restarts_a_crashed_daemon_but_not_a_stopped_one() {
+    let node = super::prepare(&[]);
+    as_user(&node, 0, "orca volume create one");
+    let marker = node.dir().join("home/.local/share/orca/run/serving");
+    node.wait_for("the daemon is ready", || marker.exists());
+    node.wait_for("all processes are killed", || {
+        node.account().processes().into_iter().filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count() == 0
+    });
+    let socket = marker.with_file_name("orca.sock");
+    node.wait_for("the socket is closed", || std::os::unix::net::UnixStream::connect(&socket).is_err());
+
+    as_user(&node, 0, "orca ps; orca system stop");
+    assert!(as_user(&node, 1, "orca ps").contains("orca daemon install --user"));
 }
 
 #[test]

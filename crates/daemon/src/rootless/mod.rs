@@ -29,6 +29,9 @@ pub use self::namespaces::keeper_main;
 /// Distinguishes the root that [`enter`] creates from that of the host or a container.
 const ENTERED_VAR: &str = "ORCA_IN_USER_NAMESPACE";
 
+/// The file in the run directory that a crashed daemon leaves behind.
+const SERVING_MARKER: &str = "serving";
+
 /// Returns the host's IDs of the user who runs this process, both before and after [`enter`]. `None` means root.
 pub fn user() -> Option<Rootless> {
     if !geteuid().is_root() {
@@ -105,6 +108,19 @@ pub(crate) fn protect_keeper(run_dir: &Path) {
     if user().is_some() {
         namespaces::keepers(run_dir).for_each(|pid| agent::move_to_scope("keeper", pid.cast_unsigned()));
     }
+}
+
+/// Records whether the daemon serves requests, for [`should_be_serving`].
+pub(crate) fn set_serving(run_dir: &Path, is_serving: bool) {
+    if user().is_some() {
+        let marker = run_dir.join(SERVING_MARKER);
+        let _ = if is_serving { fs::write(marker, "") } else { fs::remove_file(marker) };
+    }
+}
+
+/// Returns whether the daemon at `run_dir` has started, and has not begun to shut down or upgrade.
+pub fn should_be_serving(run_dir: &Path) -> bool {
+    run_dir.join(SERVING_MARKER).exists()
 }
 
 /// Lets the namespaces end with this process. Call this when no container runs.
