@@ -165,7 +165,7 @@ pub fn enter(container: &ContainerScope) -> Result<()> {
         slice: &container.slice,
         description: &container.description,
         properties: vec![
-            format!("Before={}", container.daemon_unit),
+            before_daemon(&container.daemon_unit),
             // Whatever the container's slice is, the default one orders it against netd and the proxy.
             format!("Wants={}", slice::DEFAULT),
             format!("After={}", slice::DEFAULT),
@@ -177,6 +177,13 @@ pub fn enter(container: &ContainerScope) -> Result<()> {
 
     let _placeholder = scope.start()?;
     scope.attach("shim", std::process::id())
+}
+
+/// Returns the property that makes a scope stop after the daemon in `unit`. The order of a running scope cannot change,
+/// so it includes the service that may take over from a user's background daemon.
+fn before_daemon(unit: &str) -> String {
+    let is_for_user = access::current().user_manager().is_some();
+    if is_for_user { format!("Before={unit} orca.service") } else { format!("Before={unit}") }
 }
 
 /// Removes the directories of a container's scope that systemd would leave behind.
@@ -277,7 +284,7 @@ impl Helper {
         }
 
         let description = format!("Orca {}", self.role);
-        let properties = vec![format!("Before={} {}", self.daemon_unit, slice::DEFAULT)];
+        let properties = vec![before_daemon(self.daemon_unit), format!("Before={}", slice::DEFAULT)];
         let scope = Scope { name: &name, slice: service_slice(), description: &description, properties };
 
         let _placeholder = scope.start()?;
