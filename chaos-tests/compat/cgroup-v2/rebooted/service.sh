@@ -1,7 +1,7 @@
 # The container of rootless/service has stopped cleanly, and returns with its limits before its user logs in.
 . "$COMPAT_DIR/scenarios/rootless/functions.bash"
 start_logind
-retry page && page
+wait_for_page
 limits
 
 quiet session orca daemon uninstall --user
