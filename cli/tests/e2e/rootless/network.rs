@@ -68,6 +68,7 @@ fn ports_and_routes_keep_the_client_address_and_obey_the_firewall() {
 
     let script = format!("ping -c1 -W60 web && wget -qO- http://{published}/cgi-bin/peer");
     node.ok(&["run", "--rm", "--network", "shop_default", "busybox", "sh", "-c", &script]);
+    check_congestion_control(&node);
     check_half_close(&node);
     check_datagrams(&node);
 
@@ -78,6 +79,11 @@ fn ports_and_routes_keep_the_client_address_and_obey_the_firewall() {
     node.wait_for("the port is closed", || peer(&published).is_none());
     node.wait_for("the route is closed", || !proxy_responds());
     node.wait_for("local clients are served", || peer("127.0.0.1:8000").is_some());
+}
+
+fn check_congestion_control(node: &Node) {
+    let algorithm = in_web(node, || std::fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control").unwrap());
+    assert!(!algorithm.starts_with("bbr"), "BBR stalls uploads through pasta");
 }
 
 fn check_half_close(node: &Node) {

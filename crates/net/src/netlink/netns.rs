@@ -102,6 +102,10 @@ pub(super) fn prepare() -> Result<(), Error> {
         sysctl_if_present(disable_ipv6, "1")?;
     }
 
+    if !sys::userns::is_initial() {
+        replace_bbr()?;
+    }
+
     let ping_groups = ping_group_range(sys::userns::gid_ranges());
     let parameters = [
         // The host forwards between addresses on the same interface, so its ICMP redirects must be ignored.
@@ -113,6 +117,16 @@ pub(super) fn prepare() -> Result<(), Error> {
 
     let mut remaining = parameters.into_iter().filter(|(name, value)| try_write(name, value).is_none());
     remaining.try_for_each(|(name, value)| sysctl(name, value))
+}
+
+/// Replaces BBR, if the namespace inherited it, with Reno, the only other algorithm that the kernel always allows.
+///
+/// pasta drops what it cannot buffer, and supports neither SACK nor timestamps. BBR does not slow down after a loss, so
+/// its retransmission timeout doubles until an upload stalls.
+fn replace_bbr() -> Result<(), Error> {
+    let name = "net/ipv4/tcp_congestion_control";
+    let is_bbr = std::fs::read_to_string(format!("/proc/sys/{name}")).is_ok_and(|it| it.starts_with("bbr"));
+    if is_bbr { sysctl(name, "reno") } else { Ok(()) }
 }
 
 /// Returns a range that includes all groups. Both ends must be mapped, and the kernel compares the host's IDs.
