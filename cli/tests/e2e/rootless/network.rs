@@ -116,6 +116,11 @@ fn check_datagrams(node: &Node) {
     // A new flow from a privileged port leaves through pasta.
     server.send_to(b"pasta", client.local_addr().unwrap()).unwrap();
     assert_eq!(client.recv(&mut [0; 8]).unwrap(), 5);
+
+    let sender = in_web(node, || UdpSocket::bind("0.0.0.0:8003").unwrap());
+    sender.send_to(b"free", client.local_addr().unwrap()).unwrap();
+    assert_eq!(client.recv(&mut [0; 8]).unwrap(), 4);
+    assert!(on_host(node, || UdpSocket::bind("0.0.0.0:8003")).is_ok(), "pasta holds the source port");
 }
 
 #[test]

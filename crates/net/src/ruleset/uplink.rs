@@ -13,8 +13,8 @@ use crate::plan::{Family, NodePlan};
 const HOST_SET: &str = "host_addresses";
 /// Maps each gateway to one address of the host.
 const HOST_MAP: &str = "gateway_hosts";
-/// The UDP ports that netd holds on the host.
-const HELD_SET: &str = "held_udp_ports";
+/// The first port above the kernel's default range of ephemeral ports.
+const FIRST_UDP_SOURCE_PORT: u16 = 61_000;
 
 /// Builds the sets and rules for the uplink.
 pub(super) struct UplinkRules<'a> {
@@ -29,19 +29,16 @@ impl<'a> UplinkRules<'a> {
         Some(Self { family, plan, host: plan.host_behind_uplink.as_ref()? })
     }
 
-    pub(super) fn sets(&self) -> [Set; 3] {
+    pub(super) fn sets(&self) -> [Set; 2] {
         let host = || self.host.iter().copied().filter(|it| Family::of(*it) == self.family);
         let sides = || self.plan.networks.iter().filter_map(|network| network.subnet(self.family));
         let target = host().find(|it| is_routable(*it) && sides().all(|side| !side.subnet.contains(*it)));
         let gateways =
             sides().filter_map(|side| Some((vec![Datum::Address(side.gateway)], vec![Datum::Address(target?)])));
 
-        let held = self.plan.ports.iter().filter(|port| port.protocol == Protocol::Udp);
-        let held = held.map(|port| vec![Datum::Protocol(port.protocol), Datum::Port(port.published)]);
         [
             set(HOST_SET, &[Type::Address], host().map(|it| vec![Datum::Address(it)])),
             map(HOST_MAP, &[Type::Address], &[Type::Address], gateways),
-            set(HELD_SET, &[Type::Protocol, Type::Port], held),
         ]
     }
 
@@ -50,7 +47,7 @@ impl<'a> UplinkRules<'a> {
         for chain in chains.iter_mut() {
             match chain.hook {
                 Some(Hook::NatPrerouting) => chain.rules.extend([Protocol::Tcp, Protocol::Udp].map(gateway_rule)),
-                Some(Hook::NatPostrouting) => drop(chain.rules.splice(..0, source_port_rules())),
+                Some(Hook::NatPostrouting) => chain.rules.insert(0, source_port_rule()),
                 _ => {}
             }
         }
@@ -93,15 +90,12 @@ fn gateway_rule(protocol: Protocol) -> Rule {
     rule("a gateway stands for the host", matches, action)
 }
 
-/// pasta binds a datagram's source port on the host, which fails for privileged ports and for those that netd holds.
-fn source_port_rules() -> [Rule; 2] {
-    let all =
+/// pasta binds a datagram's source port on the host. That fails if the port is privileged or in use, and otherwise
+/// keeps everyone else from binding it for minutes.
+fn source_port_rule() -> Rule {
+    let matches =
         vec![Match::ToDevice(DEVICE.into()), Match::ProtocolIs(Protocol::Udp), in_set(&[Field::Source], "outbound")];
-    let held = [all.clone(), vec![in_set(&[Field::Protocol, Field::SourcePort], HELD_SET)]].concat();
-    [
-        rule("avoid published and ephemeral source ports", held, Action::MasqueradeFromPort(61_000)),
-        rule("avoid privileged source ports", all, Action::MasqueradeFromPort(1024)),
-    ]
+    rule("avoid source ports that the host needs", matches, Action::MasqueradeFromPort(FIRST_UDP_SOURCE_PORT))
 }
 
 fn relay_requests() -> Chain {
