@@ -54,6 +54,7 @@ pub struct Facts {
     pub damage: Fact<Option<String>>,
     /// What the host lacks for a rootless daemon, if the settings are those of one.
     pub rootless_problems: Vec<Problem>,
+    pub is_pasta_outdated: bool,
     pub is_clock_synchronized: Fact<bool>,
     /// The name prefix of the node's interfaces. `None` until a daemon has started for the first time.
     pub device_prefix: Option<String>,
@@ -135,6 +136,7 @@ pub fn gather(settings: &Settings) -> Facts {
         file_system: file_system(&settings.data_dir).map_err(Unknown::from),
         damage: find_damage(settings, &stored_id),
         rootless_problems: rootless_problems(settings),
+        is_pasta_outdated: settings.rootless.is_some() && net::netd::is_pasta_outdated(),
         is_clock_synchronized: is_clock_synchronized(),
         firewall: id.clone().and_then(|id| firewall(&NodeKey::from_node_id(id), is_nftables_unloaded)),
         ports: ports(settings, &stored_id),

@@ -191,6 +191,11 @@ fn rootless(facts: &Facts) -> Vec<Check> {
     if all.is_empty() {
         all.push(topic.ok("user namespaces, subordinate IDs and pasta are available"));
     }
+    if facts.is_pasta_outdated {
+        let problem = "with this old pasta, connections to closed outside ports time out instead of being refused";
+        let remedy = "install passt 2025-05 or later: upgrade to Debian 13, or build it from https://passt.top";
+        all.push(topic.problem(Level::Warning, problem, remedy));
+    }
     all
 }
 

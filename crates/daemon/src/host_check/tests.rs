@@ -40,6 +40,7 @@ fn healthy() -> Facts {
         }),
         damage: Ok(None),
         rootless_problems: Vec::new(),
+        is_pasta_outdated: false,
         is_clock_synchronized: Ok(true),
         device_prefix: None,
         firewall: Ok(ForwardPolicy::default()),

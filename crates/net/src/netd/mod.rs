@@ -40,7 +40,7 @@ use crate::peers::{MIN_MTU, PathMtu, PeerState};
 use crate::{Error, NodeNetns, dns};
 pub use client::Client;
 use pasta::Pasta;
-pub use pasta::{MissingRequirement, missing_for_pasta};
+pub use pasta::{MissingRequirement, is_pasta_outdated, missing_for_pasta};
 pub use ports::{ServerSocket, can_bind, can_reserve, host_servers, privileged_port_remedy};
 pub use protocol::{MeshReport, ProxiedPort, Report, Reservation, Tables};
 use protocol::{Reply, Request, VERSION};

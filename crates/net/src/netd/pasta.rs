@@ -179,6 +179,13 @@ pub fn missing_for_pasta() -> Vec<MissingRequirement> {
     missing
 }
 
+/// Returns whether pasta is as old as Debian 12's, whose resets lack the ACK flag that a connecting client requires.
+pub fn is_pasta_outdated() -> bool {
+    // Debian 12's build reports "unknown version", but later releases have another license.
+    let output = Command::new("pasta").arg("--version").output();
+    output.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("Affero"))
+}
+
 /// Gives `command` its own mount namespace, with `netns` at [`VISIBLE_NETNS`]. The host's `/run/user/UID` may be
 /// missing, and is deleted at logout.
 fn expose_netns(command: &mut Command, netns: &Path) -> io::Result<()> {
