@@ -10,21 +10,22 @@ use crate::args::{Cli, CreateArgs, RunArgs};
 use crate::cgroups::Placement;
 use crate::container::{self, Container};
 use crate::error::{Error, Result};
-use crate::foreground::Foreground;
+use crate::foreground::{self, Foreground};
 use crate::process::Identity;
 use crate::store::{Record, Store};
 use crate::{clock, json, launch};
 
 /// Creates a container. When this process exits, the nearest subreaper adopts the container's process.
 pub fn create(cli: &Cli, store: &Store, args: &CreateArgs) -> Result<()> {
-    Creation::load(cli, store, args, true)?.create().map(drop)
+    Creation::load(cli, store, args, true)?.create(Stdio::Inherit).map(drop)
 }
 
 /// Creates and starts a container. In the foreground, returns its exit code.
 pub fn run(cli: &Cli, store: &Store, args: &RunArgs) -> Result<u8> {
     let creation = Creation::load(cli, store, &args.create, args.detach)?;
-    let foreground = (!args.detach).then(Foreground::catch_signals).transpose()?;
-    let (container, child) = creation.create()?;
+    let mut foreground = (!args.detach).then(Foreground::catch_signals).transpose()?;
+    let stdio = foreground::stdio(foreground.as_mut(), creation.spec.process().as_ref())?;
+    let (container, child) = creation.create(stdio)?;
 
     // As after `create`, the process now reports failures on its standard error.
     let Child { pidfd, terminal, error_pipe, .. } = child;
@@ -67,7 +68,7 @@ impl<'a> Creation<'a> {
         Ok(Self { cli, store, args, bundle, config, spec, preserved_fds })
     }
 
-    fn create(&self) -> Result<(Container, Child)> {
+    fn create(&self, stdio: Stdio) -> Result<(Container, Child)> {
         let record = self.record()?;
         let (entry, lock) = self.store.reserve(&self.args.id)?;
 
@@ -78,7 +79,7 @@ impl<'a> Creation<'a> {
         }
 
         let mut container = Container { entry, record };
-        match self.set_up(&mut container) {
+        match self.set_up(&mut container, stdio) {
             Ok(child) => Ok((container, child)),
             Err(error) => {
                 if let Err(error) = container.destroy(&lock, &self.cli.log) {
@@ -104,17 +105,17 @@ impl<'a> Creation<'a> {
         })
     }
 
-    fn set_up(&self, container: &mut Container) -> Result<Child> {
+    fn set_up(&self, container: &mut Container, stdio: Stdio) -> Result<Child> {
         container.entry.save_record(&container.record)?;
         container.entry.save_config(&self.config)?;
         let _placeholder = container.record.cgroup.create()?;
 
-        let child = self.spawn(container)?;
+        let child = self.spawn(container, stdio)?;
         self.register(container, &child).inspect_err(|_| launch::abandon(&child.pidfd))?;
         Ok(child)
     }
 
-    fn spawn(&self, container: &Container) -> Result<Child> {
+    fn spawn(&self, container: &Container, stdio: Stdio) -> Result<Child> {
         let cgroup = container.cgroup();
         let filter = launch::filter(&self.spec, self.store)?;
 
@@ -128,7 +129,7 @@ impl<'a> Creation<'a> {
             sources: BindSources::default(),
             process: ProcessOptions {
                 cgroup: &cgroup,
-                stdio: Stdio::Inherit,
+                stdio,
                 filter: filter.as_ref(),
                 keyring: container.record.keyring.as_deref().map_or(Keyring::Inherit, Keyring::Named),
                 preserved_fds: self.preserved_fds,

@@ -3,12 +3,12 @@
 use std::os::fd::AsFd;
 
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilities, Process};
-use runtime::{Child, Keyring, ProcessOptions, Stdio, Target};
+use runtime::{Child, Keyring, ProcessOptions, Target};
 
 use crate::args::ExecArgs;
 use crate::container::{Container, Status};
 use crate::error::{Error, Result};
-use crate::foreground::Foreground;
+use crate::foreground::{self, Foreground};
 use crate::log::Log;
 use crate::store::Store;
 use crate::{json, launch};
@@ -22,15 +22,21 @@ pub fn exec(store: &Store, args: &ExecArgs, log: &Log) -> Result<u8> {
         status => return Err(status.refuse("exec in")),
     }
 
-    let foreground = (!args.detach).then(Foreground::catch_signals).transpose()?;
-    let mut child = spawn(store, &container, args, log)?;
+    let mut foreground = (!args.detach).then(Foreground::catch_signals).transpose()?;
+    let mut child = spawn(store, &container, args, foreground.as_mut(), log)?;
 
     let started = child.error_pipe.wait().map_err(Error::from).and_then(|()| launch::publish(&child, &args.launch));
     let code = started.and_then(|()| foreground.map_or(Ok(0), |it| it.wait(&child.pidfd, child.terminal.take())));
     code.inspect_err(|_| launch::abandon(&child.pidfd))
 }
 
-fn spawn(store: &Store, container: &Container, args: &ExecArgs, log: &Log) -> Result<Child> {
+fn spawn(
+    store: &Store,
+    container: &Container,
+    args: &ExecArgs,
+    foreground: Option<&mut Foreground>,
+    log: &Log,
+) -> Result<Child> {
     let spec = container.entry.config()?;
     let main = spec.process().as_ref().ok_or(Error::Usage("config.json has no process"))?;
     let mut process = match &args.process {
@@ -51,7 +57,7 @@ fn spawn(store: &Store, container: &Container, args: &ExecArgs, log: &Log) -> Re
     let filter = launch::filter(&spec, store)?;
     let options = ProcessOptions {
         cgroup: &cgroup,
-        stdio: Stdio::Inherit,
+        stdio: foreground::stdio(foreground, Some(&process))?,
         filter: filter.as_ref(),
         keyring: container.record.keyring.as_deref().map_or(Keyring::Inherit, Keyring::Named),
         preserved_fds: args.launch.preserve_fds.into(),

@@ -1,9 +1,12 @@
-//! Waits for a process, and meanwhile forwards signals and relays its terminal.
+//! Waits for a process, and meanwhile forwards signals and relays its terminal or its standard streams.
 
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use nix::sys::signal::SigSet;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use oci_spec::runtime::Process;
+use runtime::Stdio;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, ioctl_fionbio, read, retry_on_intr, write};
 use rustix::stdio::{stderr, stdin, stdout};
@@ -14,7 +17,7 @@ use crate::process;
 
 /// A pipe that is ready accepts this much without blocking.
 const CHUNK_BYTES: usize = 4096;
-/// Bounds the copying after an exit, because another process may keep writing. A terminal buffers far less.
+/// Bounds the copying after an exit, because another process may keep writing. Terminals and pipes buffer less.
 const FINAL_STEPS_MAX: usize = 1024;
 
 /// A descriptor and the event to wait for, or `None` if there is nothing to wait for.
@@ -25,8 +28,22 @@ pub fn terminal_size() -> Option<Winsize> {
     [stdin(), stdout(), stderr()].into_iter().find_map(|stream| tcgetwinsize(stream).ok())
 }
 
-/// The signals that are meant for the process in the foreground.
-pub struct Foreground(SignalFd);
+/// Returns the standard streams for `process`. In the foreground they are pipes, because the process could reopen and
+/// change the caller's files or terminal through `/proc/self/fd`.
+pub fn stdio(foreground: Option<&mut Foreground>, process: Option<&Process>) -> Result<Stdio> {
+    match foreground.filter(|_| process.and_then(Process::terminal) != Some(true)) {
+        Some(foreground) => foreground.relay_pipes().map_err(Error::system("create pipes for the standard streams")),
+        None => Ok(Stdio::Inherit),
+    }
+}
+
+/// The signals and streams of the process in the foreground.
+pub struct Foreground {
+    signals: SignalFd,
+    input: Relay,
+    output: Relay,
+    errors: Relay,
+}
 
 impl Foreground {
     /// Starts to queue signals. Call it before the process exists, so that no signal can orphan that process.
@@ -34,47 +51,73 @@ impl Foreground {
         let all = SigSet::all();
         let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
         let signals = all.thread_block().and_then(|()| SignalFd::with_flags(&all, flags));
-        signals.map(Self).map_err(Error::system("catch signals"))
+        let signals = signals.map_err(Error::system("catch signals"))?;
+        Ok(Self { signals, input: Relay::default(), output: Relay::default(), errors: Relay::default() })
+    }
+
+    /// Creates the pipes, and returns the ends for the process.
+    fn relay_pipes(&mut self) -> io::Result<Stdio> {
+        let (child_input, input) = io::pipe()?;
+        let (output, child_output) = io::pipe()?;
+        let (errors, child_errors) = io::pipe()?;
+        for end in [input.as_fd(), output.as_fd(), errors.as_fd()] {
+            ioctl_fionbio(end, true)?;
+        }
+
+        self.input = Relay::new(stdin(), input.as_fd())?;
+        self.output = Relay::new(output.as_fd(), stdout())?;
+        self.errors = Relay::new(errors.as_fd(), stderr())?;
+        Ok(Stdio::Streams([child_input.into(), child_output.into(), child_errors.into()]))
+    }
+
+    fn relay_terminal(&mut self, master: BorrowedFd<'_>) -> io::Result<()> {
+        ioctl_fionbio(master, true)?;
+        self.input = Relay::new(stdin(), master)?;
+        self.output = Relay { reads_terminal: true, ..Relay::new(master, stdout())? };
+        Ok(())
     }
 
     /// Waits for a child and returns its exit code. `terminal` is the master of the child's terminal.
-    pub fn wait(&self, pidfd: &OwnedFd, terminal: Option<OwnedFd>) -> Result<u8> {
+    pub fn wait(mut self, pidfd: &OwnedFd, terminal: Option<OwnedFd>) -> Result<u8> {
         let master = terminal.as_ref().map(AsFd::as_fd);
         if let Some(master) = master {
-            ioctl_fionbio(master, true).map_err(Error::system("configure the terminal"))?;
+            self.relay_terminal(master).map_err(Error::system("configure the terminal"))?;
         }
 
         let _raw_mode = master.and_then(|_| RawMode::enter());
-        let mut input = Relay { ends: master.map(|master| (stdin(), master)), pending: Vec::new() };
-        let mut output = Relay { ends: master.map(|master| (master, stdout())), pending: Vec::new() };
 
         loop {
-            let [has_exited, has_signal, input_is_ready, output_is_ready] = wait_for([
+            let [has_exited, has_signal, input_is_ready, output_is_ready, errors_are_ready] = wait_for([
                 Some((pidfd.as_fd(), PollFlags::IN)),
-                Some((self.0.as_fd(), PollFlags::IN)),
-                input.interest(),
-                output.interest(),
+                Some((self.signals.as_fd(), PollFlags::IN)),
+                self.input.interest(),
+                self.output.interest(),
+                self.errors.interest(),
             ])?;
 
             if has_exited {
                 let code = process::reap(pidfd)?;
-                output.finish()?;
+                self.output.finish()?;
+                self.errors.finish()?;
                 return Ok(code);
             }
             if has_signal {
                 self.forward(pidfd, master)?;
             }
             if input_is_ready {
-                input.step();
+                self.input.step();
             }
             if output_is_ready {
-                output.step();
+                self.output.step();
+            }
+            if errors_are_ready {
+                self.errors.step();
             }
         }
     }
 
     fn forward(&self, pidfd: &OwnedFd, master: Option<BorrowedFd<'_>>) -> Result<()> {
-        while let Some(info) = self.0.read_signal().map_err(Error::system("read a signal"))? {
+        while let Some(info) = self.signals.read_signal().map_err(Error::system("read a signal"))? {
             match (info.ssi_signo.cast_signed(), master) {
                 // These concern this process's own children and output.
                 (libc::SIGCHLD | libc::SIGPIPE, _) => {}
@@ -99,22 +142,32 @@ fn wait_for<const N: usize>(interests: [Interest<'_>; N]) -> Result<[bool; N]> {
     Ok(interests.map(|interest| interest.is_some() && results.next().is_some_and(|fd| !fd.revents().is_empty())))
 }
 
-/// Copies one direction of a terminal.
-struct Relay<'a> {
-    /// The source and the destination, until the source ends.
-    ends: Option<(BorrowedFd<'a>, BorrowedFd<'a>)>,
+/// Copies one stream, or one direction of a terminal.
+#[derive(Default)]
+struct Relay {
+    /// The source and the destination, until either ends. Closing a pipe passes that on to the process.
+    ends: Option<(OwnedFd, OwnedFd)>,
     pending: Vec<u8>,
+    reads_terminal: bool,
 }
 
-impl Relay<'_> {
+impl Relay {
+    fn new(source: BorrowedFd<'_>, destination: BorrowedFd<'_>) -> io::Result<Self> {
+        Ok(Self { ends: Some((source.try_clone_to_owned()?, destination.try_clone_to_owned()?)), ..Self::default() })
+    }
+
     fn interest(&self) -> Interest<'_> {
-        let (source, destination) = self.ends?;
-        Some(if self.pending.is_empty() { (source, PollFlags::IN) } else { (destination, PollFlags::OUT) })
+        let (source, destination) = self.ends.as_ref()?;
+        Some(if self.pending.is_empty() {
+            (source.as_fd(), PollFlags::IN)
+        } else {
+            (destination.as_fd(), PollFlags::OUT)
+        })
     }
 
     /// Reads or writes once.
     fn step(&mut self) {
-        let Some((source, destination)) = self.ends else { return };
+        let Some((source, destination)) = &self.ends else { return };
 
         if self.pending.is_empty() {
             let mut buffer = [0_u8; CHUNK_BYTES];
@@ -127,7 +180,8 @@ impl Relay<'_> {
             match write(destination, &self.pending) {
                 Err(Errno::AGAIN | Errno::INTR) => {}
                 // Keep reading, or the writer would block forever.
-                Err(_) => self.pending.clear(),
+                Err(_) if self.reads_terminal => self.pending.clear(),
+                Err(_) => *self = Self::default(),
                 Ok(count) => drop(self.pending.drain(..count)),
             }
         }

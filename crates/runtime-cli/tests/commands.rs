@@ -344,7 +344,7 @@ fn null_symlink_becomes_neither_a_mask_nor_a_stream() {
     fs::write(bundle.path("rootfs/masked"), "secret").unwrap();
     symlink("../etc/passwd", bundle.path("rootfs/dev/null")).unwrap();
 
-    assert_eq!(bundle.ok("run c"), "end\n");
+    assert_eq!(bundle.ok("run --detach c"), "end\n");
 }
 
 /// CVE-2019-19921. The hook acts as another container with the same root directory.
@@ -408,4 +408,29 @@ fn devices_are_denied_without_a_deny_rule() {
         config["linux"]["devices"] = json!([{"path": "/dev/probe", "type": "c", "major": 1, "minor": 200}]);
     });
     bundle.fails("run c", 1, "/dev/probe': Operation not permitted");
+}
+
+#[test]
+fn foreground_process_gets_pipes_and_loses_no_output() {
+    let script = "for n in 0 1 2; do test -p /proc/self/fd/$n || exit 1; done; cat >/dev/stdout; echo end >/dev/stderr";
+    let bundle = Bundle::new(script);
+    bundle.edit(|config| config["process"]["user"] = json!({"uid": 33, "gid": 33}));
+    let input = "line\n".repeat(100_000);
+    fs::write(bundle.path("input"), &input).unwrap();
+
+    let check = |command: &mut Command| {
+        command.stdin(File::open(bundle.path("input")).unwrap());
+        command.stdout(File::create(bundle.path("copy")).unwrap());
+        command.stderr(File::create(bundle.path("errors")).unwrap());
+        assert!(command.status().unwrap().success(), "{}", bundle.read("errors"));
+        assert_eq!(bundle.read("copy").len(), input.len());
+        assert_eq!(bundle.read("errors"), "end\n");
+    };
+    check(&mut bundle.command("run c"));
+    bundle.launch("create c");
+    check(bundle.command("exec c sh -c").arg(script));
+
+    let mut endless = bundle.command("exec c cat /dev/zero").stdout(Stdio::piped()).spawn().unwrap();
+    drop(endless.stdout.take());
+    assert_eq!(endless.wait().unwrap().code(), Some(128 + libc::SIGPIPE));
 }
