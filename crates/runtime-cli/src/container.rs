@@ -11,8 +11,8 @@ use runtime::Starter;
 
 use crate::error::{Error, Result};
 use crate::log::Log;
-use crate::process;
 use crate::store::{Entry, Lock, Record, Store};
+use crate::{launch, process};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -116,7 +116,8 @@ impl Container {
     /// Signals the main process, or `all` processes.
     pub fn kill(&self, signal: i32, all: bool) -> Result<()> {
         let init = self.init()?;
-        if init.is_none() && !all {
+        let kills_others = || signal == libc::SIGKILL && !self.cgroup().processes().is_empty();
+        if init.is_none() && !all && !kills_others() {
             return Err(Error::NotRunning);
         }
 
@@ -167,7 +168,7 @@ impl Container {
         state.set_status(status).set_pid((status != ContainerState::Stopped).then(|| self.pid()));
 
         for hook in hooks.unwrap_or_default() {
-            if let Err(error) = runtime::hooks::run(hook, &state) {
+            if let Err(error) = runtime::hooks::run(&launch::with_environment(hook), &state) {
                 log.warn(error);
             }
         }

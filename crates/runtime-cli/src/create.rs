@@ -1,9 +1,11 @@
 //! The commands `create` and `run`.
 
+use std::borrow::Cow;
 use std::fs;
 use std::path::PathBuf;
 
 use oci_spec::runtime::{ContainerState, Process, Spec};
+use runtime::hooks::Stage;
 use runtime::{BindSources, Child, CreateOptions, Gate, Keyring, ProcessOptions, Stdio};
 
 use crate::args::{Cli, CreateArgs, RunArgs};
@@ -135,7 +137,7 @@ impl<'a> Creation<'a> {
                 preserved_fds: self.preserved_fds,
             },
         };
-        Ok(runtime::create(&self.spec, options)?)
+        Ok(runtime::create(&with_hook_environment(&self.spec), options)?)
     }
 
     fn register(&self, container: &mut Container, child: &Child) -> Result<()> {
@@ -143,6 +145,20 @@ impl<'a> Creation<'a> {
         container.entry.save_record(&container.record)?;
         launch::publish(child, &self.args.launch)
     }
+}
+
+/// Adds the environment of the hooks that `create` runs outside the container. The result must not be saved, because
+/// the environment may contain secrets.
+#[allow(deprecated)] // dockerd still uses `prestart`
+fn with_hook_environment(spec: &Spec) -> Cow<'_, Spec> {
+    let Some(mut hooks) = spec.hooks().clone() else { return Cow::Borrowed(spec) };
+    let completed = |stage: Stage| stage.hooks(spec).iter().map(launch::with_environment).collect::<Vec<_>>();
+    hooks.set_prestart(Some(completed(Stage::Prestart)));
+    hooks.set_create_runtime(Some(completed(Stage::CreateRuntime)));
+
+    let mut spec = spec.clone();
+    spec.set_hooks(Some(hooks));
+    Cow::Owned(spec)
 }
 
 /// Sets the variables for the sockets that systemd passed to this process, and returns their number.

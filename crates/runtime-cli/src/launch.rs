@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use nix::sys::signal::{SigHandler, Signal};
-use oci_spec::runtime::{BoxBuilder, Process, Spec};
+use oci_spec::runtime::{BoxBuilder, Hook, Process, Spec};
 use runtime::{Child, Filter};
 use sys::fs::{AtomicFile, Durability};
 
@@ -43,6 +43,16 @@ pub fn set_variables(process: &mut Process, variables: &[String]) {
         environment.retain(|old| old.split('=').next() != variable.split('=').next());
         environment.push(variable.clone());
     }
+}
+
+/// Gives a hook without `env` the caller's environment, as runc does for hooks that run outside the container.
+pub fn with_environment(hook: &Hook) -> Hook {
+    let mut hook = hook.clone();
+    if hook.env().is_none() {
+        let variables = std::env::vars_os().map(|(name, value)| format!("{}={}", name.display(), value.display()));
+        hook.set_env(Some(variables.collect()));
+    }
+    hook
 }
 
 /// Compiles the container's seccomp profile, if it has one.

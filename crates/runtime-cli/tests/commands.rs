@@ -434,3 +434,61 @@ fn foreground_process_gets_pipes_and_loses_no_output() {
     drop(endless.stdout.take());
     assert_eq!(endless.wait().unwrap().code(), Some(128 + libc::SIGPIPE));
 }
+
+#[test]
+fn kill_stops_a_created_container_and_processes_that_outlive_the_main_one() {
+    let bundle = Bundle::new("sleep 1000 & exit");
+    bundle.launch("create c");
+    bundle.ok("kill c");
+    WAIT.until("the container stops", || bundle.status() == "stopped");
+    bundle.ok("delete c");
+
+    bundle.edit(|config| config["linux"]["namespaces"].as_array_mut().unwrap().retain(|it| it["type"] != "pid"));
+    bundle.launch("run --detach c");
+    WAIT.until("the main process exits", || bundle.status() == "stopped");
+    bundle.ok("kill c KILL");
+    WAIT.until("the other process exits", || bundle.cgroup().processes().is_empty());
+}
+
+#[test]
+fn only_hooks_outside_the_container_inherit_the_environment() {
+    let bundle = Bundle::new("true");
+    for kind in ["prestart", "createRuntime", "createContainer", "poststart", "poststop"] {
+        bundle.add_hook(kind, "echo ${INHERITED:-no} >>seen");
+    }
+    stdout_of(bundle.command("run c").env("INHERITED", "yes"));
+    assert_eq!(bundle.read("seen"), "yes\nyes\nno\nyes\nyes\n");
+}
+
+#[test]
+fn only_a_tmpfs_can_be_remounted() {
+    let bundle = Bundle::new("grep ' /m ' /proc/mounts");
+    bundle.add_mount(json!({"destination": "/m", "type": "tmpfs", "options": ["size=1m,mode=700"]}));
+    bundle.add_mount(json!({"destination": "/m", "type": "tmpfs", "options": ["remount", "ro", "size=2m"]}));
+    let line = bundle.ok("run c");
+    assert!([" ro,", "size=2048k", "mode=700"].into_iter().all(|part| line.contains(part)), "{line}");
+
+    bundle.add_mount(json!({"destination": "/bin", "type": "tmpfs", "options": ["remount"]}));
+    bundle.fails("run c", 1, "only a tmpfs");
+}
+
+#[test]
+fn command_is_checked_for_its_user_and_found_under_an_old_seccomp_profile() {
+    let bundle = Bundle::new("true");
+    fs::write(bundle.path("rootfs/private"), "#!/bin/sh\n").unwrap();
+    rustix::fs::chmod(bundle.path("rootfs/private"), rustix::fs::Mode::RWXU).unwrap();
+    bundle.edit(|config| {
+        config["process"]["user"] = json!({"uid": 33, "gid": 33});
+        config["process"]["args"] = json!(["/private"]);
+    });
+    assert!(!bundle.spawn("create c").wait().unwrap().success());
+    assert!(bundle.read("output").contains("permission denied"));
+
+    let rule = json!({"names": ["statx", "faccessat2"], "action": "SCMP_ACT_ERRNO"});
+    bundle.edit(|config| {
+        config["process"]["args"] = json!(["true"]);
+        config["process"]["noNewPrivileges"] = json!(false);
+        config["linux"]["seccomp"] = json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]});
+    });
+    bundle.ok("run c");
+}

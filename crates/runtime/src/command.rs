@@ -3,10 +3,11 @@
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use oci_spec::runtime::Process;
+use rustix::fs::FileType;
 
 use crate::error::{Error, Result};
 use crate::fork;
@@ -62,16 +63,27 @@ fn search(name: &str, env: &[String]) -> Result<PathBuf> {
 fn check_executable(path: PathBuf) -> Result<PathBuf> {
     // dockerd derives exit codes from these texts, and expects them in lower case.
     let describe = |error: std::io::Error| error.to_string().to_lowercase();
-    let reason = match std::fs::metadata(&path) {
+    // The standard library would use statx(2), which older seccomp profiles deny.
+    let reason = match rustix::fs::stat(&path).map_err(std::io::Error::from) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => {
             return Err(not_found(&path, &describe(error)));
         }
         Err(error) => describe(error),
-        Ok(file) if file.is_dir() => "is a directory".to_owned(),
-        Ok(file) if file.permissions().mode() & 0o111 == 0 => "permission denied".to_owned(),
+        Ok(file) if FileType::from_raw_mode(file.st_mode) == FileType::Directory => "is a directory".to_owned(),
+        Ok(file) if file.st_mode & 0o111 == 0 || is_denied(&path) => "permission denied".to_owned(),
         Ok(_) => return Ok(path),
     };
     Err(Error::CommandNotExecutable { name: path, reason })
+}
+
+/// Returns whether the kernel says that this process may not execute `path`. If seccomp denies the call, there is no
+/// answer. Libraries would then fall back to a check that ignores capabilities.
+fn is_denied(path: &Path) -> bool {
+    let Ok(path) = CString::new(path.as_os_str().as_encoded_bytes()) else { return false };
+    // SAFETY: the path is NUL-terminated and outlives the call.
+    let result =
+        unsafe { libc::syscall(libc::SYS_faccessat2, libc::AT_FDCWD, path.as_ptr(), libc::X_OK, libc::AT_EACCESS) };
+    Errno::result(result) == Err(Errno::EACCES)
 }
 
 fn not_found(name: &Path, reason: &str) -> Error {

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::os::fd::AsRawFd;
 
+use nix::sys::signal::{SigHandler, Signal};
 use oci_spec::runtime::{ContainerState, Spec};
 
 use crate::channel::Channel;
@@ -15,7 +16,7 @@ use crate::hooks::{self, Stage};
 use crate::options::CreateOptions;
 use crate::spawn::{Child, Parent, Spawn};
 use crate::terminal::Terminal;
-use crate::{descriptors, id_maps, identity, namespaces, resources, sysctls, user_database};
+use crate::{descriptors, fork, id_maps, identity, namespaces, resources, sysctls, user_database};
 
 /// Creates a container, applies `linux.resources`, and returns its init process, which waits at `options.gate`. No code
 /// of the image has run yet.
@@ -93,6 +94,7 @@ fn run_init(config: &Config<'_>, options: &CreateOptions<'_>, parent: &Parent) -
     let pending_filter = unsafe { confine(process, &options.process, &keep) }?;
     let command = Command::find(process, &env)?;
 
+    exit_on_termination();
     parent.channel.notify()?; // 3
     options.gate.wait()?;
 
@@ -100,6 +102,18 @@ fn run_init(config: &Config<'_>, options: &CreateOptions<'_>, parent: &Parent) -
     pending_filter.load()?;
     run_hooks(Stage::StartContainer, config, options, pid)?;
     command.execute()
+}
+
+/// Lets signals stop a created container. PID 1 receives only those that it handles. execve(2) removes the handlers.
+fn exit_on_termination() {
+    extern "C" fn exit(signal: libc::c_int) {
+        fork::exit(128 + signal as u8)
+    }
+
+    for signal in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM] {
+        // SAFETY: the handler calls only _exit(2), which is async-signal-safe.
+        let _ = unsafe { nix::sys::signal::signal(signal, SigHandler::Handler(exit)) };
+    }
 }
 
 /// Performs the steps that need the caller's privileges or namespaces. The numbers match those in [`run_init`].

@@ -39,8 +39,15 @@ pub struct Filesystem<'a> {
     opened: BindSources,
     /// The resolved targets of the mounts that no later mount covers.
     visible: Vec<(String, &'a Mount<'a>)>,
-    /// The tmpfs mounts that become read-only once nothing more has to be created in them.
-    read_only_later: Vec<OwnedFd>,
+    tmpfs_mounts: Vec<Tmpfs>,
+}
+
+/// A tmpfs that was created for the container.
+struct Tmpfs {
+    target: String,
+    tree: OwnedFd,
+    /// Whether it becomes read-only once nothing more has to be created in it.
+    is_read_only: bool,
 }
 
 impl<'a> Filesystem<'a> {
@@ -55,7 +62,7 @@ impl<'a> Filesystem<'a> {
         if config.namespaces.has_user() {
             opened.open(&config.mounts, |mount| mount.is_bind() && mount.idmap.is_none())?;
         }
-        Ok(Self { config, root, inherited, opened, visible: Vec::new(), read_only_later: Vec::new() })
+        Ok(Self { config, root, inherited, opened, visible: Vec::new(), tmpfs_mounts: Vec::new() })
     }
 
     /// Returns the root directory.
@@ -68,6 +75,11 @@ impl<'a> Filesystem<'a> {
         let config = self.config;
         for (index, mount) in config.mounts.iter().enumerate() {
             let target = mount_targets::resolve(&self.root, mount)?;
+            if mount.is_remount {
+                self.remount(mount, &target).map_err(Error::io("remount", &target))?;
+                continue;
+            }
+
             let mounted = match mount.kind {
                 "bind" => match self.opened.get(index).or(self.inherited.get(index)) {
                     Some(source) => self.mount_bind(mount, source, &target),
@@ -107,10 +119,22 @@ impl<'a> Filesystem<'a> {
         tree::attach(&tmpfs, &point)?;
         mount.finish(&tmpfs)?;
 
-        if mount.flags.set.contains(MsFlags::MS_RDONLY) {
-            self.read_only_later.push(tmpfs);
-        }
+        let is_read_only = mount.flags.set.contains(MsFlags::MS_RDONLY);
+        self.tmpfs_mounts.push(Tmpfs { target: target.to_owned(), tree: tmpfs, is_read_only });
         Ok(())
+    }
+
+    /// Changes an earlier tmpfs. Any other file system may be shared with the host, which would see the change.
+    fn remount(&mut self, mount: &Mount<'_>, target: &str) -> io::Result<()> {
+        let is_visible = self.visible.iter().any(|(path, earlier)| path == target && earlier.kind == "tmpfs");
+        let tmpfs = self.tmpfs_mounts.iter_mut().rfind(|tmpfs| is_visible && tmpfs.target == target);
+        let tmpfs = tmpfs.ok_or_else(|| io::Error::other("only a tmpfs can be remounted"))?;
+        tmpfs.is_read_only = mount.flags.set.contains(MsFlags::MS_RDONLY);
+
+        let flags = MsFlags::MS_REMOUNT | mount.flags.set.difference(MsFlags::MS_RDONLY);
+        let data = mount.data.join(",");
+        nix::mount::mount(None::<&str>, &path_of(&tmpfs.tree), None::<&str>, flags, Some(data.as_str()))?;
+        mount.finish(&tmpfs.tree)
     }
 
     fn mount_new(&self, kind: &str, mount: &Mount<'_>, target: &str) -> io::Result<()> {
@@ -201,8 +225,8 @@ impl<'a> Filesystem<'a> {
         masks::make_read_only(self, linux.readonly_paths().as_deref().unwrap_or_default())?;
         masks::hide(self, linux.masked_paths().as_deref().unwrap_or_default(), self.context_option())?;
 
-        for tmpfs in &self.read_only_later {
-            tree::make_read_only(tmpfs).map_err(Error::system("make a tmpfs read-only"))?;
+        for tmpfs in self.tmpfs_mounts.iter().filter(|tmpfs| tmpfs.is_read_only) {
+            tree::make_read_only(&tmpfs.tree).map_err(Error::system("make a tmpfs read-only"))?;
         }
         if self.config.is_root_read_only {
             tree::make_read_only(&self.root).map_err(Error::system("make the root file system read-only"))?;

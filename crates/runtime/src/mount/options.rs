@@ -80,6 +80,8 @@ pub struct Mount<'a> {
     pub(crate) id_maps: IdMaps<'a>,
     /// Whether a tmpfs starts with a copy of the files that it covers.
     pub(crate) copies_up: bool,
+    /// Whether this entry changes an earlier mount.
+    pub(crate) is_remount: bool,
     /// The options for the file system.
     pub(crate) data: Vec<&'a str>,
 }
@@ -126,8 +128,10 @@ impl<'a> Mount<'a> {
             self.propagation.push(flags);
         } else if option == "tmpcopyup" {
             self.copies_up = true;
+        } else if option == "remount" {
+            self.is_remount = true;
         } else if !self.add_flag(option) && !option.is_empty() && !NEUTRAL.contains(&option) {
-            self.data.push(option);
+            self.data.extend(split_data(option));
         }
     }
 
@@ -159,6 +163,9 @@ impl<'a> Mount<'a> {
             && let Some(option) = self.data.iter().find(|option| !SUPERBLOCK.contains(option))
         {
             return rejected(&format!("a bind mount has no option {option:?}"));
+        }
+        if self.is_remount && self.is_bind() {
+            return rejected("only a tmpfs can be remounted");
         }
         if self.copies_up && self.kind != "tmpfs" {
             return rejected("only a tmpfs has the option tmpcopyup");
@@ -192,6 +199,25 @@ impl<'a> Mount<'a> {
     }
 }
 
+/// Splits options for a file system at commas, as mount(2) does. A comma is part of a value if it is quoted (SELinux),
+/// escaped (overlay), or followed by a digit (the NUMA nodes of a tmpfs).
+fn split_data(text: &str) -> Vec<&str> {
+    let mut options = Vec::new();
+    let mut start = 0;
+    for (comma, _) in text.match_indices(',') {
+        let (option, rest) = (&text[start..comma], &text[comma + 1..]);
+        let is_quoted = option.matches('"').count() == 1;
+        if !is_quoted && !option.ends_with('\\') && !rest.starts_with(|next: char| next.is_ascii_digit()) {
+            options.push(option);
+            start = comma + 1;
+        }
+    }
+
+    options.push(&text[start..]);
+    options.retain(|option| !option.is_empty());
+    options
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
@@ -212,6 +238,13 @@ mod tests {
         assert_eq!(mount.recursive_flags.set, MsFlags::MS_NOSUID);
         assert_eq!(mount.propagation, [MsFlags::MS_SLAVE | MsFlags::MS_REC]);
         assert_eq!(mount.data, ["size=1m"]);
+    }
+
+    #[test]
+    fn commas_separate_only_options_for_the_file_system() {
+        let options = ["size=1m", "context=\"s0:c1,c2\"", "mpol=bind:0,2", "lowerdir=a\\,b", "bind"];
+        let entry = entry(&[options.join(",").as_str()]);
+        assert_eq!(Mount::parse(&entry, Path::new("/")).data, options);
     }
 
     #[test]
