@@ -12,10 +12,7 @@ use model::user::UserDatabase;
 use rustix::fs::{Access, access};
 use rustix::process::{geteuid, getgroups};
 
-use crate::client::autostart::is_daemon_down;
 use crate::error::{Error, Result};
-
-const NOT_IN_CLUSTER: &str = "this node is not a swarm manager, and not part of a cluster";
 
 /// The default places of a user's daemon.
 #[derive(Debug)]
@@ -52,7 +49,8 @@ impl UserDaemon {
         }
     }
 
-    fn dir(&self) -> PathBuf {
+    /// Returns the directory that contains all of the daemon's data.
+    pub fn dir(&self) -> PathBuf {
         self.data_home.join("orca")
     }
 
@@ -122,26 +120,6 @@ impl UserDaemon {
             text.push_str("\n  For the system's daemon:    sudo orca ...");
         }
         text
-    }
-
-    /// Replaces advice that suits only the system's daemon.
-    pub fn adapt_advice(&self, error: Error) -> Error {
-        if is_daemon_down(&error) {
-            let remedy = if self.unit_file().exists() {
-                "start it with `systemctl --user start orca`"
-            } else {
-                "`orca up`, `orca run` and `orca daemon` start it, and `orca daemon install --user` keeps it running"
-            };
-            return Error::Precondition(format!("your rootless daemon is not running; {remedy}"));
-        }
-
-        // The manager's error arrives only as text.
-        if error.to_string().starts_with(NOT_IN_CLUSTER) {
-            return Error::Precondition(format!(
-                "{NOT_IN_CLUSTER}: clusters need root, and this daemon is rootless. Use the system's daemon with sudo"
-            ));
-        }
-        error
     }
 
     /// Prints on a terminal which daemon the command uses, if the user could mean either.

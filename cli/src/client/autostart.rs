@@ -21,6 +21,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum time to wait for systemd to start the service, which at boot first waits for the network.
 const UNIT_START_TIMEOUT: Duration = Duration::from_secs(90);
 
+const NOT_IN_CLUSTER: &str = "this node is not a swarm manager, and not part of a cluster";
+
 /// The state of `orca.service`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UnitState {
@@ -128,6 +130,50 @@ pub async fn ensure_running(host: &DaemonTarget) -> Result<()> {
 /// Returns whether `error` means that nothing listens on the daemon's socket.
 pub fn is_daemon_down(error: &Error) -> bool {
     matches!(error, Error::Connect(api::Error::NoSocket { .. } | api::Error::Refused { .. }))
+}
+
+/// Replaces advice that suits only the system's daemon.
+pub fn adapt_advice(own: &UserDaemon, error: Error) -> Error {
+    if is_daemon_down(&error) {
+        let remedy = if own.unit_file().exists() {
+            "start it with `systemctl --user start orca`"
+        } else {
+            "`orca up`, `orca run` and `orca daemon` start it, and `orca daemon install --user` keeps it running"
+        };
+        return Error::Precondition(format!("your rootless daemon is not running; {remedy}"));
+    }
+
+    // The manager's error arrives only as text.
+    if error.to_string().starts_with(NOT_IN_CLUSTER) {
+        return Error::Precondition(format!(
+            "{NOT_IN_CLUSTER}: clusters need root, and this daemon is rootless. Use the system's daemon with sudo"
+        ));
+    }
+    error
+}
+
+/// Starts the user's daemon if it is stopped and has data, because the user cannot delete files of subordinate IDs.
+///
+/// # Errors
+/// Fails if the daemon cannot start. The error says how to delete the data without it.
+pub async fn start_for_reset(host: &DaemonTarget) -> Result<()> {
+    let own = UserDaemon::at(&host.address).filter(|own| applies_to(host) && own.data_dir().exists());
+    let Some(own) = own else { return Ok(()) };
+    if !Client::connect_if_running(host).await.is_err_and(|error| is_daemon_down(&error)) {
+        return Ok(());
+    }
+
+    if matches!(UnitState::query(Some(own)), Ok(UnitState::Stopped)) {
+        // The next step reports a service that has not started.
+        let _ = systemctl(Some(own)).args(["start", "--no-block", "orca.service"]).status();
+    }
+    ensure_running(host).await.map_err(|error| {
+        Error::Precondition(format!(
+            "{error}\nNothing was removed. To delete the data without the daemon, run \
+             `unshare --map-auto --map-root-user rm -rf {:?}`, or remove that directory as root",
+            own.dir()
+        ))
+    })
 }
 
 /// Starts `orca daemon` in a new session and waits until it accepts connections.

@@ -442,7 +442,7 @@ pub fn main() -> ExitCode {
                 let result = run(&choice, &host, command).await;
                 #[cfg(feature = "daemon")]
                 if let Some(own) = crate::rootless::UserDaemon::at(&host.address) {
-                    return result.map_err(|error| own.adapt_advice(error));
+                    return result.map_err(|error| crate::client::autostart::adapt_advice(own, error));
                 }
                 result
             }

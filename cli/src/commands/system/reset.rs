@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, autostart};
 use crate::error::{Error, Result};
 use crate::output::terminal;
 
@@ -22,6 +22,7 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
         return Err(Error::Declined("nothing was removed".into()));
     }
 
+    autostart::start_for_reset(host).await?;
     let mut client = Client::connect(host).await?;
     // Leaving first limits the reset to this node, so the swarm's services keep running on the other nodes.
     if client.is_in_swarm().await?

@@ -54,6 +54,7 @@ fn first_command_starts_a_daemon_that_every_session_finds() {
     assert!(!again.contains("running rootless"), "{again}");
 
     // After a reset, a member of the group gets no rootless daemon just because the system's is stopped.
+    as_user(&node, 0, "orca system stop");
     as_user(&node, 0, "orca system reset --force");
     wait_until_no_process_is_left(&node);
     assert!(as_user(&node, 1, "orca volume create four").contains("the system's daemon is not running"));
