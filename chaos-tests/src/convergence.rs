@@ -6,7 +6,7 @@ use manager::assignment::assignments;
 use manager::leader::plan::plan;
 use manager::orchestrator::dependencies;
 use manager::state::{Command, Entry, apply, invariants};
-use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskSpec, TaskState};
+use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskSpec, TaskState, TaskStatus};
 
 use crate::event::short_id;
 use crate::stacks::{Behaviour, has_health_check};
@@ -199,7 +199,7 @@ impl World {
         // A project's container waits for a lost volume on its node. A swarm task waits without a node.
         let has_lost_volume =
             task.volumes.iter().any(|(name, id)| id.is_some() && node.volume_ids.get(name) != id.as_ref());
-        if has_lost_volume && !record.is_swarm && task.status.failed_to_start() {
+        if has_lost_volume && !record.is_swarm && has_failed_last_start(&task.status) {
             return runs.then(|| "is running without its volume".into());
         }
         state_mismatch(task, record, runs)
@@ -245,6 +245,13 @@ impl World {
         let stray = node.containers.values().find(|record| !desired.tasks.contains_key(&record.task));
         stray.map(|record| format!("node {index} still has {}", record.name))
     }
+}
+
+/// Returns whether the latest attempt to start the container has failed. A failed first start ends the task. After a
+/// failed restart, the task stays in the running state while its node retries.
+fn has_failed_last_start(status: &TaskStatus) -> bool {
+    let is_restarting = status.container.as_ref().is_some_and(|it| it.phase == model::ContainerPhase::Restarting);
+    status.failed_to_start() || is_restarting && status.error.is_some() && !status.has_run()
 }
 
 /// Returns whether the restart policy asks for another task after a user has stopped or removed the container.
@@ -313,5 +320,40 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
         Behaviour::Finishes if policy.condition == RestartCondition::OnFailure => Some("should have completed".into()),
         Behaviour::Finishes | Behaviour::Fails if stops_restarting => Some("should have terminated".into()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{ContainerId, ContainerPhase, ContainerStatus, TaskState, TaskStatus, Timestamp};
+
+    use super::has_failed_last_start;
+
+    fn status(state: TaskState, phase: ContainerPhase, started_at: Timestamp) -> TaskStatus {
+        let container = ContainerStatus {
+            id: ContainerId::from_random([1; 32]),
+            phase,
+            pid: None,
+            exit_code: Some(126),
+            oom_killed: false,
+            health: model::Health::None,
+            restart_count: 1,
+            restarts_done: 0,
+            started_at,
+            finished_at: Timestamp(2),
+            attachments: Vec::new(),
+        };
+        TaskStatus { state, error: Some("no volume".into()), container: Some(container), ..TaskStatus::default() }
+    }
+
+    #[test]
+    fn a_failed_restart_counts_only_while_it_is_reported_and_retried() {
+        let retried = status(TaskState::Running, ContainerPhase::Restarting, Timestamp::NEVER);
+        assert!(has_failed_last_start(&retried));
+        assert!(has_failed_last_start(&status(TaskState::Failed, ContainerPhase::Exited, Timestamp::NEVER)));
+
+        assert!(!has_failed_last_start(&TaskStatus { error: None, ..retried }));
+        assert!(!has_failed_last_start(&status(TaskState::Running, ContainerPhase::Exited, Timestamp::NEVER)));
+        assert!(!has_failed_last_start(&status(TaskState::Running, ContainerPhase::Restarting, Timestamp(1))));
     }
 }
