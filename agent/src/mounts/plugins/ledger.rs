@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::VolumeSpec;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use sys::fs::{Durability, write_atomic};
 
 use super::protocol::{Endpoint, Failure, text, within};
@@ -21,6 +21,8 @@ use crate::{Error, Result, random};
 
 /// How long the exit of a container waits for its unmounts. The next task may need the storage on another node.
 const RELEASE_WAIT: Duration = Duration::from_secs(5);
+/// How long a `Mount` or `Unmount` waits for those of the plugin's other volumes, one of which may hang.
+const TURN_WAIT: Duration = Duration::from_secs(30);
 /// How often a plugin may refuse an `Unmount`. The volume may be busy, or the plugin may have forgotten the ID.
 const REFUSALS_MAX: u32 = 12;
 
@@ -186,7 +188,7 @@ impl Plugins {
         let (_alone, endpoint) = within(TIMEOUT, prepare).await.map_err(|failure| volume.error(failure))?;
 
         let id = self.ledger.add(&volume, holder).await?;
-        let mounted = endpoint.call("VolumeDriver.Mount", json!({ "Name": volume.name, "ID": id }), TIMEOUT).await;
+        let mounted = self.call_in_turn(&endpoint, "VolumeDriver.Mount", &volume, &id).await;
         if matches!(mounted, Err(Failure::Refused(_) | Failure::Unavailable(_))) {
             self.ledger.remove(&id).await;
         }
@@ -199,6 +201,12 @@ impl Plugins {
 
         self.ledger.confirm(&id, path).await;
         Ok(path.into())
+    }
+
+    /// Sends a `Mount` or `Unmount` once the plugin has answered the previous one. rclone deadlocks if they overlap.
+    async fn call_in_turn(&self, endpoint: &Endpoint, method: &str, volume: &PluginVolume, id: &str) -> Outcome<Value> {
+        let _turn = tokio::time::timeout(TURN_WAIT, self.turns.get(volume.driver.clone()).lock_owned()).await;
+        endpoint.call(method, json!({ "Name": volume.name, "ID": id }), TIMEOUT).await
     }
 
     /// Makes current and future mounts fail, so that a hung plugin does not delay the node's shutdown.
@@ -241,8 +249,7 @@ impl Plugins {
     /// Sends the unmounts that are due. The caller must hold the volume's lock.
     pub(super) async fn unmount_unused(&self, endpoint: &Endpoint, volume: &PluginVolume) -> Outcome<()> {
         for id in self.ledger.unused_ids(volume) {
-            let arguments = json!({ "Name": volume.name, "ID": id });
-            let unmounted = endpoint.call("VolumeDriver.Unmount", arguments, TIMEOUT).await;
+            let unmounted = self.call_in_turn(endpoint, "VolumeDriver.Unmount", volume, &id).await;
             let path = self.ledger.entries.lock().get(&id).and_then(|entry| entry.path.clone());
             if let Some(path) = path {
                 self.dead_mounts.detach(path).await;

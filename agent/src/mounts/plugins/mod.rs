@@ -45,6 +45,8 @@ pub struct Plugins {
     ledger: ledger::Ledger,
     dead_mounts: dead_mounts::DeadMounts,
     locks: KeyedLocks<PluginVolume, tokio::sync::Mutex<()>>,
+    /// Held during a `Mount` or `Unmount`, by driver.
+    turns: KeyedLocks<String, tokio::sync::Mutex<()>>,
     is_stopping: watch::Sender<bool>,
 }
 
@@ -116,6 +118,7 @@ impl Plugins {
             ledger: ledger::Ledger::open(volumes.join(".plugin-mounts")),
             dead_mounts: dead_mounts::DeadMounts::default(),
             locks: KeyedLocks::default(),
+            turns: KeyedLocks::default(),
             is_stopping: watch::Sender::new(false),
         }
     }
