@@ -18,7 +18,7 @@ use super::error::Problem;
 /// The name of the record in the data directory.
 pub const RECORD: &str = "subordinate-ids.json";
 
-/// Images and the daemon's own helpers use the IDs up to that of `nobody`.
+/// Images and the daemon's own helpers use IDs up to 65534.
 const NEEDED: usize = 65_534;
 
 type Ranges = Vec<Range<u32>>;
