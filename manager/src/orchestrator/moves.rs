@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::{
-    MoveId, MoveOutcome, MovePhase, Node, NodeState, StandbyPromotion, Task, TaskState, Timestamp, VolumeMove,
+    MoveId, MoveOutcome, MovePhase, Node, NodeId, NodeState, StandbyPromotion, Task, TaskState, Timestamp, VolumeMove,
 };
 
 use super::budget::Budget;
@@ -155,7 +155,16 @@ fn is_lost(node: Option<&Node>) -> bool {
 fn can_return(state: &State, current: &VolumeMove) -> bool {
     let source = state.nodes.get(&current.source);
     let has_copy = |name: &String| source.is_some_and(|node| node.description.volumes.contains(name));
-    current.promotion.is_none() && !is_lost(source) && current.volumes.keys().all(has_copy)
+    current.promotion.is_none()
+        && !is_lost(source)
+        && !may_be_ahead(state, current.target)
+        && current.volumes.keys().all(has_copy)
+}
+
+/// Returns whether a node has not reported since the managers were restored. Its move may have ended after the backup,
+/// so it may be running the tasks on the only current copy.
+fn may_be_ahead(state: &State, node: NodeId) -> bool {
+    state.restore.unreported.contains(&node)
 }
 
 /// Builds the move that makes a lost target set its copy aside whenever it comes back.
@@ -194,8 +203,8 @@ fn activate(current: &VolumeMove) -> VolumeMove {
 /// Activates the verified copy without the lost source. That needs no lease, because the source's copy has been fenced
 /// on its disk since the verification.
 fn take_over(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
-    // Restored managers do not know whether the source has taken its volumes back and runs the tasks.
-    if state.standby_of_move(current).is_some_and(|standby| state.is_unfenced(standby)) {
+    let is_unfenced = state.standby_of_move(current).is_some_and(|standby| state.is_unfenced(standby));
+    if is_unfenced || may_be_ahead(state, current.source) {
         return None;
     }
 

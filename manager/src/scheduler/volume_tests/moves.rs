@@ -148,6 +148,18 @@ fn move_completes_if_the_source_dies_while_it_releases() {
 }
 
 #[test]
+fn restored_move_waits_for_a_node_that_has_not_reported() {
+    for (phase, silent) in [(MovePhase::Releasing, 1), (MovePhase::Activating, 2)] {
+        let mut world = database_in(phase);
+        world.state.restore.unreported.insert(node(silent));
+        set_state(&mut world, silent, NodeState::Down);
+
+        assert_eq!(current(&world).phase, phase);
+        assert_eq!(nodes(&world, "db"), [None]);
+    }
+}
+
+#[test]
 fn target_supersedes_a_source_that_dies_while_it_takes_the_volume_back() {
     let mut world = database_in(MovePhase::Activating);
     set_state(&mut world, 2, NodeState::Down);
