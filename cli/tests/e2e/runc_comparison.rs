@@ -47,6 +47,12 @@ pub fn assert_starts_as_under_runc(node: &Node, run_flags: &[&str], exec_flags: 
             runc.insert(fact("False"));
         }
     }
+
+    // In an exec, runc races with the Go runtime to set this limit (opencontainers/runc#4195). It means to set init's.
+    let open_files = runc.iter().find(|fact| fact.starts_with("init limits: 'Max open files")).unwrap().clone();
+    runc.retain(|fact| !fact.starts_with("exec limits: 'Max open files"));
+    runc.insert(open_files.replacen("init", "exec", 1));
+
     assert!(orca == runc, "{run_flags:?}\nonly Orca: {:#?}\nonly runc: {:#?}", &orca - &runc, &runc - &orca);
 }
 
