@@ -35,8 +35,11 @@ pub struct ServiceSpec {
     /// When a job runs. A job without a schedule runs whenever it is created or its containers change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::Schedule>,
-    /// The container that each task runs.
+    /// The main container of each task. Rules about images, mounts or privileges need [`Self::containers`].
     pub container: ContainerSpec,
+    /// The init steps and sidecars of each task.
+    #[serde(skip_serializing_if = "crate::TaskGroup::is_empty")]
+    pub group: crate::TaskGroup,
     /// A container name that replaces the generated one. Only valid with a single replica.
     pub container_name: Option<String>,
     /// The part of generated container names before the slot number. Defaults to the service name followed by a dash.
@@ -98,6 +101,7 @@ impl ServiceSpec {
     /// node would differ, or because they must listen on another port.
     pub fn needs_recreate(&self, after: &Self) -> bool {
         self.container != after.container
+            || self.group != after.group
             || self.network != after.network
             || self.container_name != after.container_name
             || self.placement.node != after.placement.node

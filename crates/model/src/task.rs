@@ -206,6 +206,7 @@ impl Task {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskSpec {
     pub container: ContainerSpec,
+    pub group: crate::TaskGroup,
     pub network: NetworkMode,
     /// Whether the container has its own DNS names and published ports, like a standalone container
     /// ([`EndpointMode::Container`]). Otherwise it is a backend of its service's load balancer.
@@ -220,6 +221,7 @@ impl From<&ServiceSpec> for TaskSpec {
     fn from(service: &ServiceSpec) -> Self {
         Self {
             container: service.container.clone(),
+            group: service.group.clone(),
             network: service.network.clone(),
             has_own_endpoint: service.endpoint_mode == EndpointMode::Container,
             ports: service.container_ports().unwrap_or_default().to_vec(),
@@ -254,6 +256,9 @@ pub struct TaskStatus {
     pub error: Option<ErrorText>,
     /// The container's status, once the container exists.
     pub container: Option<ContainerStatus>,
+    /// The containers of the init steps and sidecars.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: crate::MemberStatuses,
     /// The IDs of the local volumes that the container mounts, by name.
     #[serde(skip)]
     pub volumes: BTreeMap<String, VolumeId>,
