@@ -121,6 +121,9 @@ pub struct ServiceEndpoint {
     /// Whether it is normal for the service to have no backends, as for a job between its runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_idle: bool,
+    /// Whether nodes report the CPU and memory use of the service's tasks, for autoscaling.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_usage: bool,
     /// Set while a canary release is being evaluated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<crate::proxy::TrafficSplit>,
@@ -175,6 +178,7 @@ impl ServiceEndpoint {
             backends,
             route_state,
             may_be_idle,
+            reports_usage,
             revised_at,
             canary,
             orphaned_addresses,
@@ -187,6 +191,7 @@ impl ServiceEndpoint {
             && *revised_at == other.revised_at
             && *route_state == other.route_state
             && *may_be_idle == other.may_be_idle
+            && *reports_usage == other.reports_usage
             && *granted_ports == other.granted_ports
             && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)

@@ -62,6 +62,7 @@ pub mod ipam;
 mod job_run;
 mod join_token;
 pub mod link_alias;
+pub mod load;
 mod logging;
 mod mesh;
 mod metric;

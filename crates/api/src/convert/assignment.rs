@@ -41,6 +41,7 @@ messages! {
         granted_ports: List<Ports>,
         route_state: OmitDefault,
         may_be_idle,
+        reports_usage,
         revised_at: Time,
         orphaned_addresses: List<Text>,
         balancing: OmitDefault,

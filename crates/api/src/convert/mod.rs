@@ -22,6 +22,7 @@ mod cluster;
 mod container;
 mod encoding;
 mod grants;
+mod load;
 mod mount;
 mod network;
 mod object;

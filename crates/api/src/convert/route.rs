@@ -40,6 +40,8 @@ messages! {
         maintenance: Optional<Message>,
         auth_services: Map<Same, Text>,
         withheld_versions: List<Same>,
+        counts_requests,
+        holds_requests,
     }
 }
 

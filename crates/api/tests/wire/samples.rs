@@ -314,6 +314,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         granted_ports: Vec::new(),
         route_state: model::RouteState::default(),
         may_be_idle: false,
+        reports_usage: false,
         revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),
         serving_labels: None,

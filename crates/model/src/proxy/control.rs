@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CanaryStats, Counters, ProxyConfig, RouteStats};
 use crate::TaskId;
+use crate::load::ProxyLoad;
 
 /// The protocol version. An agent kills a proxy that it cannot talk to, so it must also support the previous version.
 pub const VERSION: u8 = 1;
@@ -45,6 +46,12 @@ pub enum Request {
     Stats,
     CanaryStats,
     InFlight,
+    Load,
+    /// Asks for [`Reply::Done`] once [`ProxyLoad::demands`] differs from `seen`, or after a few seconds. Other requests
+    /// are served in the meantime.
+    AwaitDemand {
+        seen: u64,
+    },
 }
 
 /// A proxy's reply. It is untrusted, because the proxy parses input from the internet.
@@ -62,5 +69,6 @@ pub enum Reply {
     CanaryStats(Vec<CanaryStats>),
     /// The number of unfinished requests of each task that has any.
     InFlight(BTreeMap<TaskId, u64>),
+    Load(ProxyLoad),
     Failed(String),
 }

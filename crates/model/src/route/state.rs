@@ -19,6 +19,12 @@ pub struct RouteState {
     /// The spec versions whose tasks get no requests. A node that restarts without managers finds its own backends.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub withheld_versions: BTreeSet<u64>,
+    /// Whether the service is autoscaled, so that the proxies measure its load.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub counts_requests: bool,
+    /// Whether the service scales to zero, so that requests wait for a task.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub holds_requests: bool,
 }
 
 impl RouteState {

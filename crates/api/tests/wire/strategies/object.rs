@@ -400,6 +400,7 @@ prop_compose! {
             granted_ports: ports.iter().filter_map(|port| port.choose_from).collect(),
             canary, routes, serving_labels, may_be_idle, route_state, revised_at: model::Timestamp(revised),
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
+            reports_usage: revised > 0,
         }
     }
 }

@@ -34,6 +34,8 @@ prop_compose! {
         model::RouteState {
             maintenance: allow.map(|allow| model::Maintenance { by_deployer: allow.is_empty(), allow }),
             withheld_versions: (1..).take(services.len()).collect(),
+            counts_requests: services.len() > 1,
+            holds_requests: services.len() == 1,
             auth_services: services.collect(),
         }
     }
