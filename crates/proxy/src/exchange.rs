@@ -13,6 +13,7 @@ use crate::access_log::{self, Entry};
 use crate::balancer::Backend;
 use crate::compress::{BodyError, Compressed, Preference};
 use crate::counts::GaugeGuard;
+use crate::load::MeterGuard;
 use crate::memory;
 use crate::options::{BUFFER_MAX, HEALTH_PATH};
 use crate::outcome::{End, Observer};
@@ -35,6 +36,8 @@ pub struct Exchange {
     pub authority: Option<HeaderValue>,
     pub route: Option<Arc<Route>>,
     pub lease: Option<Lease>,
+    /// Set while the request counts as load of an autoscaled service.
+    pub _metered: Option<MeterGuard>,
     pub error: Option<Rejection>,
     /// Set if the route compresses responses.
     pub compression: Option<Preference>,
@@ -72,6 +75,7 @@ impl Exchange {
             authority: None,
             route: None,
             lease: None,
+            _metered: None,
             error: None,
             compression: None,
             auth_cookies: Vec::new(),
@@ -128,6 +132,7 @@ impl Exchange {
         }
         self.end(End::Delivered);
         self.lease = None;
+        self._metered = None;
     }
 
     /// Returns the connection to the pool. The task's response must be complete.

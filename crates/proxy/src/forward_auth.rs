@@ -9,12 +9,12 @@ use hyper::body::{Body, Bytes, Incoming};
 use model::ForwardAuth;
 
 use crate::exchange::{Content, Exchange};
-use crate::forward::forward;
 use crate::headers;
+use crate::hold::forward_or_hold;
 use crate::outbound::Outbound;
 use crate::path::LenientPath;
 use crate::rejection::Rejection;
-use crate::table::Route;
+use crate::table::{Route, Table};
 
 /// How much of an approval's body is read, and for how long, so that its connection can be used again.
 const DISCARD_BYTES_MAX: usize = 64 << 10;
@@ -51,14 +51,16 @@ pub async fn ask(
     }
 
     let authority = checked_authority(authority, route)?;
-    let service = exchange.client.local.shared.table.read().auth_route(route).ok_or(Rejection::AuthUnavailable)?;
+    let find = |table: &Table| table.auth_route(route).ok_or(Rejection::AuthUnavailable);
+    let service = find(&exchange.client.local.shared.table.read())?;
     let mut request = Outbound::new(&mut subrequest(head, auth)?, None, authority, &service, &exchange.client)?;
     let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?.to_string();
     for (name, value) in [("x-forwarded-method", head.method.as_str()), ("x-forwarded-uri", target.as_str())] {
         request.headers.insert(name, HeaderValue::from_str(value).map_err(|_| Rejection::InvalidPath)?);
     }
 
-    let response = forward(exchange, &service, &mut request).await.map_err(|_| Rejection::AuthUnavailable)?;
+    let response =
+        forward_or_hold(exchange, &service, &mut request, find).await.map_err(|_| Rejection::AuthUnavailable)?;
     let (answer, body) = response.into_parts();
     if !answer.status.is_success() && head.method != Method::HEAD {
         return Ok(Verdict::Denied(Response::from_parts(answer, Content::Task(body))));

@@ -16,8 +16,8 @@ use model::RouteTls;
 use crate::balancer::PREVIEW;
 use crate::compress::{Compressed, Preference};
 use crate::exchange::{Content, Exchange, ResponseBody};
-use crate::forward::forward;
 use crate::forward_auth::{self, Verdict};
+use crate::hold::forward_or_hold;
 use crate::options::{HEALTH_PATH, Scheme};
 use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
@@ -144,7 +144,15 @@ async fn send(
     }
 
     exchange.compression = route.spec.options.compress.then(|| Preference::new(&request.headers));
-    Ok(forward(exchange, &route, request).await?.map(Content::Task))
+
+    let address = exchange.client.address;
+    let find = |table: &Table| {
+        // A request that has waited must not reach a new version past that version's rules.
+        let current = table.current_route(&route).filter(|current| current.has_same_protection(&route));
+        let current = current.ok_or(Rejection::NoBackend)?;
+        maintenance::admit(current, address).map(|()| Arc::clone(current))
+    };
+    Ok(forward_or_hold(exchange, &route, request, find).await?.map(Content::Task))
 }
 
 /// Applies the route's options to a task's response or to the proxy's own.

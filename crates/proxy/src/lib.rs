@@ -7,6 +7,7 @@
 //! 2. `handler` finds the route in `table` and applies its rules. Behind a trusted proxy, `forwarded` names the client.
 //!    Each option of a route has its own module (ADR 111).
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
+//!    For an autoscaled service, `load` counts the request, and `hold` lets it wait for a task.
 //! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
 //!
 //! [`process`] runs the data plane as `orca proxy` (ADR 68).
@@ -26,8 +27,10 @@ mod forward_auth;
 mod forwarded;
 mod handler;
 mod headers;
+mod hold;
 mod io_thread;
 mod liveness;
+mod load;
 mod maintenance;
 mod memory;
 mod options;

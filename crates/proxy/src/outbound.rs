@@ -9,6 +9,7 @@ use hyper::body::{Body, Incoming};
 use model::BackendProtocol;
 
 use crate::headers;
+use crate::load::WaitPermit;
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::Route;
@@ -26,6 +27,8 @@ pub struct Outbound {
     pub is_http2: bool,
     pub is_grpc: bool,
     pub is_websocket: bool,
+    /// Set while the request waits for a task to accept it.
+    pub wait_permit: Option<WaitPermit>,
 }
 
 impl Outbound {
@@ -75,11 +78,14 @@ impl Outbound {
             is_http2,
             is_grpc,
             is_websocket,
+            wait_permit: None,
         })
     }
 
     /// Returns the request for one attempt, which takes the body.
     pub fn request(&mut self, is_http2: bool) -> Request<RequestBody> {
+        self.wait_permit = None;
+
         let mut request = Request::new(std::mem::take(&mut self.body));
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.uri.clone();

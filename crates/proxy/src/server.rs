@@ -8,14 +8,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use model::TaskId;
+use model::load::ProxyLoad;
 use model::proxy::{CanaryStats, Counters, ProxyConfig, RouteStats};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::access_log::LogQueue;
 use crate::balancer::Backend;
 use crate::counts::{Counter, Gauge};
 use crate::io_thread::{Command, IoThread, open_connections};
+use crate::load::WaitQueue;
 use crate::options::{Options, Scheme};
 use crate::source::Sources;
 use crate::state::Shared;
@@ -46,6 +48,8 @@ impl Proxy {
             limits: options.limits,
             tls: tls::server_config(Arc::clone(&table)).map_err(io::Error::other)?,
             table,
+            table_changes: watch::Sender::new(()),
+            wait_queue: WaitQueue::default(),
             log: options.access_log.map(LogQueue::start).transpose()?,
             hashers: Arc::new(Semaphore::new((options.threads / 2).max(1))),
             sources: Sources::default(),
@@ -81,6 +85,7 @@ impl Proxy {
         }
 
         self.threads.iter().for_each(|thread| thread.send(Command::Prune));
+        self.shared.table_changes.send_replace(());
         warnings
     }
 
@@ -133,6 +138,19 @@ impl Proxy {
             }
         }
         counts
+    }
+
+    /// Returns the load of each autoscaled service.
+    pub fn load(&self) -> ProxyLoad {
+        // In this order, `services` shows every demand that is counted.
+        let demands = self.shared.wait_queue.demands();
+        let table = self.shared.table.read();
+        ProxyLoad { demands, services: table.meters.iter().map(|(id, meter)| (*id, meter.read())).collect() }
+    }
+
+    /// Blocks until [`ProxyLoad::demands`] differs from `seen`, for at most `timeout`.
+    pub fn await_demand(&self, seen: u64, timeout: Duration) {
+        self.shared.wait_queue.await_demand(seen, timeout);
     }
 
     pub fn counters(&self) -> Counters {

@@ -13,6 +13,7 @@ use crate::counts::Gauge;
 #[derive(Default)]
 pub struct Source {
     pub forwarded_requests: Gauge,
+    pub waiting_requests: Gauge,
     pub relays: Gauge,
     pub buffered_bytes: AtomicUsize,
     pub waiting_logins: Gauge,

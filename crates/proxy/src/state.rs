@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::access_log::{LogBuffer, LogQueue};
 use crate::counts::{Counter, Gauge, GaugeGuard};
+use crate::load::WaitQueue;
 use crate::options::{Limits, Scheme};
 use crate::pool::Pool;
 use crate::source::{Source, Sources};
@@ -24,6 +25,9 @@ pub struct Shared {
     pub limits: Limits,
     /// Do not hold the guard across `.await`.
     pub table: Arc<RwLock<Table>>,
+    /// Signalled after `table` is replaced.
+    pub table_changes: watch::Sender<()>,
+    pub wait_queue: WaitQueue,
     pub tls: Arc<ServerConfig>,
     pub log: Option<LogQueue>,
     /// One permit for each thread that may hash a password.

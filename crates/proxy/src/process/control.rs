@@ -16,6 +16,8 @@ use crate::server::Proxy;
 /// How long a proxy keeps serving its connections after it has closed its listeners.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(1);
+/// How long a thread waits for demand. The agent asks again after each load report.
+const DEMAND_TIMEOUT: Duration = model::load::REPORT_INTERVAL.saturating_mul(2);
 
 struct Control {
     proxy: Arc<Proxy>,
@@ -39,6 +41,10 @@ pub fn serve(proxy: Proxy, socket: &UnixListener) -> ! {
 impl Control {
     fn respond(&mut self, stream: &UnixStream) -> io::Result<()> {
         let received = receive(stream);
+        if let Ok((Request::AwaitDemand { seen }, _)) = &received {
+            return self.reply_on_demand(stream.try_clone()?, *seen);
+        }
+
         let wants_listeners = matches!(received, Ok((Request::Listeners, _)));
         let reply = received.and_then(|(request, sockets)| self.execute(request, sockets));
         let reply = reply.unwrap_or_else(|error| Reply::Failed(error.to_string()));
@@ -47,14 +53,24 @@ impl Control {
 
     fn execute(&mut self, request: Request, sockets: Vec<OwnedFd>) -> io::Result<Reply> {
         Ok(match request {
-            Request::Ping | Request::Listeners => Reply::Done,
+            Request::Ping | Request::Listeners | Request::AwaitDemand { .. } => Reply::Done,
             Request::Configure(config) => Reply::Configured { warnings: self.proxy.configure(&config) },
             Request::Listen { https_port } => self.listen(sockets, https_port).map(|()| Reply::Done)?,
             Request::Drain => self.drain().map(|()| Reply::Done)?,
             Request::Stats => Reply::Stats { counters: self.proxy.counters(), routes: self.proxy.route_stats() },
             Request::CanaryStats => Reply::CanaryStats(self.proxy.canary_stats()),
             Request::InFlight => Reply::InFlight(self.proxy.in_flight()),
+            Request::Load => Reply::Load(self.proxy.load()),
         })
+    }
+
+    fn reply_on_demand(&self, stream: UnixStream, seen: u64) -> io::Result<()> {
+        let proxy = Arc::clone(&self.proxy);
+        let reply = move || {
+            proxy.await_demand(seen, DEMAND_TIMEOUT);
+            send(&stream, &Reply::Done, &[])
+        };
+        std::thread::Builder::new().name("proxy-demand".into()).spawn(reply).map(drop)
     }
 
     fn listen(&mut self, sockets: Vec<OwnedFd>, https_port: u16) -> io::Result<()> {

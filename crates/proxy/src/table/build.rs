@@ -41,6 +41,10 @@ impl Table {
         let auth_services =
             BTreeSet::from_iter(config.services.iter().flat_map(|it| it.route_state.auth_services.values().copied()));
         for service in &config.services {
+            if service.route_state.counts_requests {
+                builder.table.meters.insert(service.id, previous.meters.get(&service.id).cloned().unwrap_or_default());
+            }
+
             let identity_fields = Arc::new(identity_fields(service));
             for spec in &service.routes {
                 let route = builder.add_route(service, spec, &identity_fields);
@@ -159,6 +163,8 @@ impl Builder<'_> {
             }),
             balancer: self.balancer(service, spec.target),
             recorder: Arc::clone(self.table.recorders.entry(name).or_insert(recorder)),
+            meter: self.table.meters.get(&service.id).cloned(),
+            holds_requests: service.route_state.holds_requests,
         };
 
         let route = Arc::new(route);

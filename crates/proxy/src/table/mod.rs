@@ -18,6 +18,7 @@ use crate::backend_tls::BackendTls;
 use crate::balancer::{Backend, BackendKey, Balancer};
 use crate::counts::Recorder;
 use crate::fingerprint::Fingerprint;
+use crate::load::Meter;
 use crate::path::{LenientPath, Prefix};
 use crate::rate_limit::{Buckets, RateLimiter};
 use crate::rejection::Rejection;
@@ -34,6 +35,8 @@ pub struct Table {
     pub trusted_source: Option<IpAddr>,
     terminators: HashMap<TlsTerminator, Arc<Terminator>>,
     pub backends: HashMap<BackendKey, Arc<Backend>>,
+    /// The load of each autoscaled service.
+    pub meters: HashMap<ServiceId, Arc<Meter>>,
     /// Keyed by [`RouteSpec::host`].
     hosts: HashMap<String, Host>,
     balancers: HashMap<(ServiceId, u16), Arc<Balancer>>,
@@ -95,6 +98,9 @@ pub struct Route {
     pub maintenance_page: Option<Bytes>,
     pub balancer: Arc<Balancer>,
     pub recorder: Arc<Recorder>,
+    /// Set if the service is autoscaled.
+    pub meter: Option<Arc<Meter>>,
+    pub holds_requests: bool,
 }
 
 impl Table {
@@ -173,6 +179,15 @@ impl Host {
 }
 
 impl Route {
+    /// Returns whether both routes restrict and authenticate their clients in the same way.
+    pub fn has_same_protection(&self, other: &Self) -> bool {
+        self.spec.allow == other.spec.allow
+            && self.spec.basic_auth == other.spec.basic_auth
+            && self.spec.options.forward_auth == other.spec.options.forward_auth
+            && self.auth_service == other.auth_service
+            && self.identity_fields == other.identity_fields
+    }
+
     fn is_restricted(&self) -> bool {
         self.spec.is_protected() || self.rate_limiter.is_some()
     }

@@ -9,6 +9,7 @@ mod compress;
 mod edge;
 mod fixture;
 mod forward_auth;
+mod hold;
 mod lifecycle;
 mod limits;
 mod maintenance;
