@@ -4,6 +4,7 @@
 //! reconnect. This is harmless, because managers ignore revisions they have already seen.
 
 pub mod backoff;
+mod load;
 pub mod outgoing;
 pub mod protocol;
 mod reverse_tunnel;
@@ -303,6 +304,7 @@ impl Session {
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
             done = self.report_canaries(&outgoing), if self.source == Source::Primary => done,
+            done = self.report_load(&outgoing) => done,
             done = self.send_descriptions(managers, &outgoing, &mut mesh, last_sent) => done,
             done = send_heartbeats(&outgoing, period) => done,
         }

@@ -296,6 +296,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         granted_ports: Vec::new(),
         route_state: model::RouteState::default(),
         may_be_idle: false,
+        reports_usage: service.spec.autoscale.as_ref().is_some_and(|it| it.cpu.is_some() || it.memory.is_some()),
         revised_at: service.revised_at,
         canary: None,
         orphaned_addresses: Vec::new(),

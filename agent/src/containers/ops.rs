@@ -1,5 +1,6 @@
 //! Container operations: kill, pause, unpause, rename and top.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cgroup::members::Members;
@@ -185,6 +186,13 @@ impl ContainerManager {
         let own = state.entries.iter().filter(|(_, entry)| !entry.record.labels.contains_key(BUILD_LABEL));
         let wanted = own.filter(|(_, entry)| all || ensure_running(entry).is_ok());
         wanted.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns all containers of `tasks`, each with its task.
+    pub(crate) fn containers_of(&self, tasks: &BTreeSet<TaskId>) -> Vec<(ContainerId, TaskId)> {
+        let state = self.shared.state.lock();
+        let owned = state.entries.iter().filter_map(|(id, entry)| Some((*id, entry.record.task?.task)));
+        owned.filter(|(_, task)| tasks.contains(task)).collect()
     }
 
     /// Returns the data needed to read a container's statistics: its name, init PID (if running), processes and network

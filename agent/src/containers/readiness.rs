@@ -15,7 +15,7 @@ use crate::record::ContainerRecord;
 use crate::task::{Event, LISTEN_TIMEOUT, awaited_ports};
 use crate::{Result, clock};
 
-/// The first interval between polls. It doubles up to [`MAX_POLL_INTERVAL`].
+/// The first interval between polls. It grows up to [`MAX_POLL_INTERVAL`].
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between polls after [`LISTEN_TIMEOUT`].
@@ -93,6 +93,13 @@ impl ContainerManagerInner {
         machine.await_listener(clock::now()).then_some(AwaitedPorts::Any(protocol, ports))
     }
 
+    /// Returns whether the container's service scales to zero.
+    fn may_have_waiting_requests(&self, id: ContainerId) -> bool {
+        let task = self.state.lock().entries.get(&id).and_then(|entry| entry.record.task);
+        let assigned = self.executor.networks().assignments();
+        task.and_then(|task| assigned.endpoints.get(&task.service)).is_some_and(|it| it.route_state.holds_requests)
+    }
+
     /// Returns once the run listens on `ports`, or its state machine has stopped waiting.
     async fn poll_listeners(&self, id: ContainerId, generation: u64, ports: &AwaitedPorts) -> Result<()> {
         let is_waiting = || {
@@ -107,6 +114,7 @@ impl ContainerManagerInner {
         let netns = self.executor.paths().netns(id, generation);
         let mut sockets = blocking("listing sockets", move || Ok(Connections::open(&netns)?)).await?;
         let mut interval = MIN_POLL_INTERVAL;
+        let is_urgent = self.may_have_waiting_requests(id);
         while is_waiting() && started.elapsed() < LISTEN_TIMEOUT {
             let (open, same) =
                 blocking("listing sockets", move || Ok((sockets.listening_ports(protocol)?, sockets))).await?;
@@ -114,7 +122,10 @@ impl ContainerManagerInner {
                 return Ok(());
             }
             tokio::time::sleep(interval).await;
-            (sockets, interval) = (same, (interval * 2).min(MAX_POLL_INTERVAL));
+
+            sockets = same;
+            let next = if is_urgent { started.elapsed() / 16 } else { interval * 2 };
+            interval = next.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         }
         drop(sockets);
 

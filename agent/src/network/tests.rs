@@ -116,6 +116,7 @@ pub(crate) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
         granted_ports: Vec::new(),
         route_state: model::RouteState::default(),
         may_be_idle: false,
+        reports_usage: false,
         revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),
         serving_labels: None,

@@ -52,7 +52,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
     let mut services = Vec::from_iter(assigned.endpoints.values().filter(|it| !it.routes.is_empty()).map(service));
 
     // Two services have a route while one hands it over to the other. It goes to one that can answer.
-    services.sort_by_key(|service| service.backends.is_empty());
+    services.sort_by_key(|service| service.backends.is_empty().then_some(!service.route_state.holds_requests));
     let mut taken = BTreeSet::new();
     for service in &mut services {
         service.routes.retain(|route| taken.insert(route.name()));

@@ -2,12 +2,13 @@
 //!
 //! - [`config`]: derives the proxy's configuration from the assignments. Pure
 //! - `reconcile`: starts, configures and replaces each `process` through `client`, and owns the `listeners`
-//! - `stats` and `access_log`: read and validate what the proxy reports
+//! - `stats`, `load` and `access_log`: read and validate what the proxy reports
 
 pub(crate) mod access_log;
 mod client;
 pub mod config;
 pub(crate) mod listeners;
+mod load;
 mod process;
 mod reconcile;
 mod stats;

@@ -15,8 +15,8 @@ fn has_projects(assigned: &Assignments) -> bool {
 }
 
 fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
-    let has_backend = endpoint.backends.iter().any(Backend::accepts_requests);
-    endpoint.routes.iter().filter(move |route| has_backend || route.redirect.is_some()).map(|route| &route.host)
+    let can_answer = endpoint.route_state.holds_requests || endpoint.backends.iter().any(Backend::accepts_requests);
+    endpoint.routes.iter().filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
 }
 
 /// Returns `swarm` with exactly the projects that `local` has. `node` is this node's ID in the swarm, which the project

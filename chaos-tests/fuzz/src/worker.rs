@@ -39,6 +39,12 @@ pub fn run(mut data: &[u8]) {
                 let mut ledger = manager::worker_input::CanaryLedger::default();
                 ledger.record(&leader.state, OTHER_NODE, &stats.try_into().ok()?, std::time::Duration::ZERO)
             }),
+            Body::LoadReport(report) => {
+                let _ = report
+                    .try_into()
+                    .map(|report| manager::worker_input::validate_load(&leader.state, WORKER.node, report));
+                None
+            }
             Body::Heartbeat(_) | Body::Acknowledge(_) | Body::ChallengeResponse(_) | Body::Barrier(_) => None,
         };
 

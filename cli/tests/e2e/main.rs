@@ -88,6 +88,7 @@ mod routes;
 mod runc_comparison;
 mod runtimes;
 mod safe_mode;
+mod scale_from_zero;
 mod schedules;
 mod secrets;
 mod security;

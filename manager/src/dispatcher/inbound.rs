@@ -22,7 +22,7 @@ use crate::grpc_status::to_status;
 use crate::orchestrator::evacuation;
 use crate::state::{Command, State};
 use crate::store::now;
-use crate::worker_input::{Account, Sender, truncated_lists, validate_description, validate_status};
+use crate::worker_input::{Account, Sender, truncated_lists, validate_description, validate_load, validate_status};
 
 /// Interval between attempts to write a node's description while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -96,6 +96,9 @@ impl Inbound<'_> {
                 Some(FromAgent::Barrier(Barrier { number, .. })) => drop(self.barrier.send_replace(number)),
                 Some(FromAgent::CanaryReport(report)) => {
                     self.shared.canaries.record(&self.shared.store, self.node, report)?
+                }
+                Some(FromAgent::LoadReport(report)) => {
+                    self.shared.nodes.loads.record(self.node, validate_load(&state, self.node, report.try_into()?))
                 }
                 Some(FromAgent::ChallengeResponse(_)) => {
                     self.shared.machines.record_response(self.node, self.boot_id, Instant::now())

@@ -8,11 +8,13 @@
 //! - `ca_rotation`: finishes a CA rotation
 //! - `feature_level`: raises the cluster's feature level
 //! - [`NodeMonitor`]: marks nodes as ready or down
+//! - `loads`: keeps each node's latest load report
 
 mod backoff;
 mod ca_rotation;
 mod feature_level;
 mod hang_probe;
+mod loads;
 mod node_liveness;
 pub mod plan;
 pub(crate) mod quarantine;

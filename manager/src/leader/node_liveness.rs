@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::backoff::Backoff;
 use super::hang_probe::{self, HangProbes};
+use super::loads::LoadTable;
 use crate::error::Error;
 use crate::liveness::{self, Down, Event, Liveness, Timing};
 use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
@@ -27,6 +28,8 @@ pub struct NodeMonitor {
     start: Instant,
     inner: Mutex<MonitorState>,
     wake: Notify,
+    /// The load that the nodes report.
+    pub(crate) loads: LoadTable,
 }
 
 #[derive(Default)]
@@ -48,7 +51,7 @@ struct MonitorState {
 
 impl Default for NodeMonitor {
     fn default() -> Self {
-        Self { start: Instant::now(), inner: Mutex::default(), wake: Notify::new() }
+        Self { start: Instant::now(), inner: Mutex::default(), wake: Notify::new(), loads: LoadTable::default() }
     }
 }
 

@@ -8,6 +8,7 @@ mod budget;
 mod canary;
 mod description;
 mod join;
+mod load;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use budget::{Account, Budgets};
 pub use canary::CanaryLedger;
 pub use description::{truncated_lists, validate_description};
 pub use join::{Join, assign_id, validate_address, validate_move};
+pub use load::validate_load;
 pub use status::validate_status;
 pub use text::{sanitize_line, sanitize_multiline};
 

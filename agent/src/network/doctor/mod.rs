@@ -208,7 +208,7 @@ fn prepare_probe(
     tables: &Tables,
 ) -> Option<ServiceProbe> {
     let is_public = !endpoint.ports.is_empty() || !endpoint.routes.is_empty();
-    if endpoint.backends.is_empty() && endpoint.may_be_idle && !is_public {
+    if endpoint.backends.is_empty() && endpoint.may_be_idle && (!is_public || endpoint.route_state.holds_requests) {
         return None;
     }
 

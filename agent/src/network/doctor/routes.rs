@@ -103,6 +103,9 @@ async fn check_target(
     device: &str,
 ) -> Vec<Finding> {
     let service = &endpoint.name;
+    if backends.is_empty() && endpoint.may_be_idle && endpoint.route_state.holds_requests {
+        return vec![Finding::ok("route", service, format!("scaled to zero: a request for port {port} starts a task"))];
+    }
     if backends.is_empty() {
         let message = format!("no task accepts requests on port {port}: the proxy responds with 503");
         return vec![Finding::broken("route", service, message, format!("run `orca why {service}` for the reason"))];
