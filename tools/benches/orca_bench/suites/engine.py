@@ -5,7 +5,7 @@ import json
 import statistics
 from pathlib import Path
 
-from .. import engine_api, health, plan, project, proxy, rootless, scaling, shim, streams
+from .. import autoscaling, engine_api, health, plan, project, proxy, rootless, scaling, shim, streams
 from ..measure import MIB, bench_binary, compare, pss_bytes, rounded, run_json, spread
 from ..podman import Podman
 from .base import SingleHostSuite
@@ -110,6 +110,10 @@ class Suite(SingleHostSuite):
         """Throughput and connection rate through a published port, compared with Docker's NAT."""
         return {**streams.port_rate([self.orca, self.docker]), "target": 0.95}
 
+    def autoscale(self):
+        """The first response from zero replicas, and the requests that fail while a service scales."""
+        return autoscaling.measure(self.orca)
+
     def proxy(self):
         """Request rate of the HTTP proxy against nginx, Traefik and Caddy."""
         return proxy.rates(self.orca, self.sandbox)
@@ -136,6 +140,7 @@ MEASUREMENTS = [
     Suite.exec_rate,
     Suite.watch_cost,
     Suite.port_rate,
+    Suite.autoscale,
     Suite.proxy_cost,
     Suite.proxy,
 ]
