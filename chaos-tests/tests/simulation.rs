@@ -86,6 +86,22 @@ fn route_certificates_are_ordered_once_and_stay_in_service() {
 }
 
 #[test]
+fn autoscaling_follows_the_load_without_oscillating() {
+    use chaos_tests::autoscaling::{Bug, run};
+
+    assert_eq!(parallel_filter_map(6, |seed| Some((seed, run(seed, None).err()?))), []);
+    for (bug, reason) in [
+        (Bug::MissingIsZero, "report was missing"),
+        (Bug::NoHysteresis, "oscillated"),
+        (Bug::IgnoresMax, "left its bounds"),
+        (Bug::ResetsCount, "reset the count"),
+    ] {
+        let mut violations = (0..4).filter_map(|seed| run(seed, Some(bug)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn large_clusters_converge() {
     assert_no_failures(parallel_filter_map(2, |seed| {
         simulate(RunConfig { seed, nodes: Some(LARGE_NODE_COUNTS[seed as usize]), mutant: None }).err()

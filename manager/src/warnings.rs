@@ -297,7 +297,7 @@ fn foreign_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
 }
 
 fn written_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let writes = spec.has_exclusive_volume() && spec.mode.slots() != Some(0);
+    let writes = spec.has_exclusive_volume() && spec.max_slots() != Some(0);
     spec.container.mounts.iter().filter(move |_| writes).filter_map(Mount::exclusive_volume)
 }
 

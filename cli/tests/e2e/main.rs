@@ -5,6 +5,7 @@
 mod alerts;
 mod attach;
 mod autolock;
+mod autoscaling;
 mod backups;
 mod bad_input;
 mod build;

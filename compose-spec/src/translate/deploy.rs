@@ -1,4 +1,4 @@
-//! Translates the service-level settings of `deploy`. Only the replica count and the schedule apply under `up`.
+//! Translates the service-level settings of `deploy`. Only scaling and the schedule apply under `up`.
 
 use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig};
 
@@ -25,6 +25,7 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
         deploy.take(key);
     }
 
+    spec.autoscale = super::autoscale::read(&deploy, diagnostics);
     super::schedule::apply(&deploy, replicas, spec, diagnostics);
     if is_stack {
         spec.labels = deploy.strings("labels");

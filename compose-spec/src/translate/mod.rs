@@ -4,6 +4,7 @@
 //! with its file, line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
 
 mod api_socket;
+mod autoscale;
 mod build;
 mod canary;
 mod container;
@@ -244,6 +245,7 @@ fn service_spec(
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, diagnostics);
+    autoscale::finish(&fields, options.scale.contains_key(service.name), &mut spec, diagnostics);
     canary::check(&fields, &spec, diagnostics);
     fields.finish(diagnostics);
     labels::add_to_service(project, service, options, &mut spec);

@@ -8,6 +8,7 @@ use super::{TranslateOptions, translate};
 use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 
 mod api_socket;
+mod autoscale;
 mod canary;
 mod compose;
 mod routes;

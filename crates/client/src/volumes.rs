@@ -63,7 +63,7 @@ pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) ->
 /// containers will use them.
 fn volume_slots(service: model::Service) -> VolumeSlots {
     // A global service has no slots and runs one task per node.
-    let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
+    let replicas = service.slots.highest(service.spec.max_slots().unwrap_or(1));
     VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since }
 }
 

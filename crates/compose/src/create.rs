@@ -139,7 +139,7 @@ pub async fn create<H: Hooks>(
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
     let surplus: Vec<&Container> = scaled
-        .filter(|spec| spec.schedule.is_none())
+        .filter(|spec| spec.schedule.is_none() && spec.autoscale.is_none())
         .flat_map(|spec| outdated_surplus(spec, &containers, &stale))
         .collect();
     if is_recreated || !surplus.is_empty() {

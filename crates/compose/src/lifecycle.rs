@@ -129,7 +129,7 @@ impl<'a> Lifecycle<'a> {
     /// Stops the named services of `graph`, or all of them if none is named, each after its dependents have stopped.
     pub async fn stop(self, graph: &ServiceGraph, named: &[String], progress: &mut Progress) -> Result<()> {
         for level in stop_order(graph, named) {
-            let view = self.session.watch(self.project).await?.next().await?;
+            let view = self.stop_idle(&level, progress).await?;
             self.pause_schedules(&view, &level, progress).await?;
             let services = level.iter().filter_map(|key| view.service(key)).filter(|service| !service.is_scheduled());
             let tasks: Vec<Task> =
@@ -137,6 +137,19 @@ impl<'a> Lifecycle<'a> {
             self.stop_tasks(&tasks, progress).await?;
         }
         Ok(())
+    }
+
+    /// Keeps requests from starting the idle services among `keys`. Returns a state in which none of them is idle.
+    async fn stop_idle(self, keys: &[String], progress: &mut Progress) -> Result<ProjectState> {
+        let mut watch = self.session.watch(self.project).await?;
+        loop {
+            let view = watch.next().await?;
+            let idle = keys.iter().filter_map(|key| view.service(key)).find(|service| service.is_idle());
+            let Some(service) = idle else { return Ok(view) };
+
+            set_paused(self.session.connection(), service, true).await?;
+            progress.done(&service.spec.name, "Stopped");
+        }
     }
 
     /// Stops the containers of the named services, dependents first, without a change that the managers must record.
@@ -150,8 +163,13 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
-    /// Resumes the stopped schedules of the jobs among `keys`.
+    /// Resumes the stopped schedules of the jobs among `keys`, and lets requests start the idle services again.
     async fn resume_schedules(self, view: &ProjectState, keys: &[String], progress: &mut Progress) -> Result<()> {
+        for service in keys.iter().filter_map(|key| view.service(key)).filter(|service| service.scaling.is_stopped) {
+            set_paused(self.session.connection(), service, false).await?;
+            progress.done(&service.spec.name, "Idle");
+        }
+
         for job in keys.iter().filter_map(|key| view.service(key)).filter(|job| job.spec.mode.slots() != Some(0)) {
             let Some(schedule) = &job.spec.schedule else { continue };
             if job.runs.paused {

@@ -138,6 +138,7 @@ fn service_health(service: &Service, replicas: &Replicas) -> (Health, &'static s
     let is_down = replicas.running == 0;
     let impaired = if is_down { Health::Failing } else { Health::Degraded };
     match (replicas.worst, service.update.as_ref().map(|update| update.state)) {
+        (None, _) if service.is_idle() => (Health::Healthy, "idle"),
         (None, _) if service.spec.mode.slots() == Some(0) => (Health::Stopped, "stopped"),
         (_, Some(UpdateState::Paused)) if !awaits_promotion(service) => (impaired, "update paused"),
         (_, Some(UpdateState::RollbackPaused)) => (impaired, "rollback paused"),

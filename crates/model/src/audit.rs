@@ -60,11 +60,11 @@ pub struct Release {
 
 impl Release {
     /// Returns whether both releases define the same stack, ignoring the replica counts of services in
-    /// `other.keep_replicas`.
+    /// `other.keep_replicas` and of autoscaled services.
     pub fn is_equivalent_to(&self, other: &Self) -> bool {
         let is_same = |(one, two): (&ServiceSpec, &ServiceSpec)| {
-            let is_scaled =
-                one.mode.as_str() == two.mode.as_str() && other.keep_replicas.iter().any(|key| key == two.key());
+            let keeps_count = two.autoscale.is_some() || other.keep_replicas.iter().any(|key| key == two.key());
+            let is_scaled = one.mode.as_str() == two.mode.as_str() && keeps_count;
             one == two || is_scaled && ServiceSpec { mode: two.mode, ..one.clone() } == *two
         };
         let are_same = self.services.len() == other.services.len() && self.networks == other.networks;

@@ -61,6 +61,14 @@ impl ServiceSpec {
         }
     }
 
+    /// Returns the fewest replicas that autoscaling leaves: its minimum, or what an update needs for `min_available`.
+    pub fn min_slots(&self) -> u32 {
+        let stops_first = self.update_config().is_some_and(|it| self.effective_order(it) == UpdateOrder::StopFirst);
+        let available = self.min_available.filter(|minimum| *minimum > 0);
+        let budget = available.map_or(0, |minimum| minimum.saturating_add(stops_first.into()));
+        self.autoscale.map_or(0, |autoscale| autoscale.min.max(budget).min(autoscale.max))
+    }
+
     /// Checks that `min_available` leaves room for an update.
     ///
     /// # Errors
@@ -70,7 +78,7 @@ impl ServiceSpec {
         let Some(update) = self.update_config().filter(|_| !self.mode.is_job()) else {
             return Err("a minimum of available replicas applies only to services with rolling updates".into());
         };
-        let Some(replicas @ 1..) = self.mode.slots() else { return Ok(()) };
+        let Some(replicas @ 1..) = self.max_slots() else { return Ok(()) };
 
         let order = self.effective_order(update);
         let highest = replicas - u32::from(order == UpdateOrder::StopFirst);

@@ -28,6 +28,7 @@ impl ServiceSpec {
         let mut words = changed_keys!(
             ServiceSpec, self, after,
             name: "name", labels: "deploy.labels", stack: "stack", mode: "deploy.replicas", container_name: "container_name",
+            autoscale: "deploy.x-orca-autoscale",
             schedule: "deploy.x-orca-schedule", routes: "x-orca-routes",
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
             min_available: "deploy.x-orca-min-available",
@@ -54,6 +55,7 @@ impl ServiceSpec {
         for key in words {
             let values = match key {
                 "image" => Some((self.container.image.clone(), after.container.image.clone())),
+                "deploy.x-orca-autoscale" => Some((autoscaling(self), autoscaling(after))),
                 "deploy.replicas" => Some((self.mode.display_replicas(), after.mode.display_replicas())),
                 _ => None,
             };
@@ -66,6 +68,10 @@ impl ServiceSpec {
         found.extend(policies(self, after, crate::STANDBY_ATTRIBUTE));
         found
     }
+}
+
+fn autoscaling(spec: &ServiceSpec) -> String {
+    spec.autoscale.map_or_else(|| "none".into(), |autoscale| autoscale.to_string())
 }
 
 /// Compares the settings of the volumes under the Compose key `attribute`.

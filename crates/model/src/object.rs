@@ -121,6 +121,7 @@ pub struct Service {
     /// Set if the leader has crashed repeatedly on this spec.
     pub quarantine: Option<crate::Quarantine>,
     pub slots: crate::SlotHistory,
+    pub scaling: crate::Scaling,
 }
 
 impl Service {
@@ -165,6 +166,7 @@ impl Service {
             granted_nodes: Vec::new(),
             quarantine: None,
             slots: crate::SlotHistory::default(),
+            scaling: crate::Scaling::default(),
         }
     }
 

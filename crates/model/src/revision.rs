@@ -99,6 +99,7 @@ impl Service {
         let policies = self.volume_policies().filter(|(name, _)| serving.spec.mounts_volume(name));
         let spec = ServiceSpec {
             mode: self.spec.mode,
+            autoscale: self.spec.autoscale,
             placement: self.placement_for(serving.spec_version).clone(),
             schedule: self.spec.schedule.clone(),
             kind: self.spec.kind,

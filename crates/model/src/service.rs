@@ -20,7 +20,7 @@ pub enum ServiceKind {
     Swarm(UpdateConfig),
 }
 
-/// The user-specified configuration of a service. Orca never modifies it.
+/// The user-specified configuration of a service. Orca modifies only the replica count, when it autoscales.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceSpec {
@@ -32,6 +32,9 @@ pub struct ServiceSpec {
     pub stack: Option<StackMember>,
     /// The service mode, including the replica count.
     pub mode: ServiceMode,
+    /// How the replica count follows the load. With it, a submitted count applies only to a new service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<crate::Autoscale>,
     /// When a job runs. A job without a schedule runs whenever it is created or its containers change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::Schedule>,
@@ -112,12 +115,13 @@ impl ServiceSpec {
             || !after.required_ports().is_subset(&self.required_ports())
     }
 
-    /// Returns whether the specs are equal, apart from how a client spelled them.
+    /// Returns whether the specs are equal, apart from how a client spelled them and from an autoscaled count.
     pub fn has_same_settings(&self, other: &Self) -> bool {
-        if self.verbatim == other.verbatim {
+        let mode = if self.autoscale.is_some() { self.mode } else { other.mode };
+        if self.verbatim == other.verbatim && mode == other.mode {
             return self == other;
         }
-        *self == Self { verbatim: self.verbatim.clone(), ..other.clone() }
+        *self == Self { verbatim: self.verbatim.clone(), mode, ..other.clone() }
     }
 
     /// Returns the ports that each container publishes for itself, or `None` if the ports belong to the service.

@@ -139,6 +139,16 @@ fn without_placement(service: &ServicePlan) -> ServicePlan {
     service
 }
 
+/// Removes what depends on the current replica count from the plan of an autoscaled service.
+fn without_count(state: &State, mut plan: ServicePlan) -> ServicePlan {
+    if state.service_named(&plan.name).is_some_and(|service| service.spec.autoscale.is_some()) {
+        plan.differences.retain(|difference| !matches!(difference.key.as_str(), "deploy.replicas" | "canary"));
+        plan.tasks.clear();
+        plan.kept = 0;
+    }
+    plan
+}
+
 /// Describes how the plan's effects now differ from the saved ones.
 fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<String> {
     let mut drift = Vec::new();
@@ -146,8 +156,8 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
     for name in names(&saved.services).union(&names(&now.services)) {
         let of =
             |services: &[ServicePlan]| services.iter().find(|service| service.name == *name).map(without_placement);
-        let then = of(&saved.services);
-        let now = of(&now.services);
+        let then = of(&saved.services).map(|plan| without_count(state, plan));
+        let now = of(&now.services).map(|plan| without_count(state, plan));
         if then == now {
             continue;
         }

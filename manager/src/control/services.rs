@@ -116,9 +116,21 @@ pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> 
 pub async fn update(api: &ControlApi, mut request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
     let credentials = std::mem::take(&mut request.registry_credentials);
     let command = update_command(request)?;
+    let ignored = ignored_count(&api.store.snapshot(), &command);
     let applied = api.propose_all(with_credentials(command, &credentials)?).await?;
-    let warnings = warnings::between(&applied.before, &applied.after);
+
+    let mut warnings = warnings::between(&applied.before, &applied.after);
+    warnings.extend(ignored);
     Ok(UpdateServiceResponse { version: applied.after.version, warnings })
+}
+
+/// Returns a warning if `command` tries to set the replica count of an autoscaled service.
+fn ignored_count(state: &State, command: &Command) -> Option<String> {
+    let Command::UpdateService { service, spec, .. } = command else { return None };
+    let is_ignored = spec.autoscale.is_some() && state.services.get(service)?.spec.mode != spec.mode;
+
+    let advice = "change its min and max, or use `orca service scale`";
+    is_ignored.then(|| format!("service {} is autoscaled, so the replica count was ignored: {advice}", spec.name))
 }
 
 pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<RemoveServiceResponse, Status> {

@@ -113,7 +113,7 @@ fn check_container_limits(before: &State, after: &State, stack: &str, resource: 
 
 fn attributes(resource: Resource) -> &'static str {
     match resource {
-        Resource::Replicas => "deploy.replicas,scale,deploy.mode",
+        Resource::Replicas => "deploy.x-orca-autoscale.max,deploy.replicas,scale,deploy.mode",
         Resource::Memory => "deploy.resources.limits.memory,mem_limit,deploy.resources",
         Resource::Cpus => "deploy.resources.limits.cpus,cpus,deploy.resources",
         Resource::Ports => "ports",
@@ -188,6 +188,7 @@ fn of_tasks(state: &State, service: &Service, resource: Resource, cost: impl Fn(
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } if resource != Resource::Replicas => {
             u64::from(total_completions.min(max_concurrent.max(1)))
         }
+        _ if spec.autoscale.is_some() => slots(state, service, spec) + u64::from(spec.at_max_scale().canary_replicas()),
         _ => slots(state, service, spec) + u64::from(spec.canary_replicas()),
     };
     // The serving revision runs with the newest replica count.
@@ -205,7 +206,7 @@ fn of_tasks(state: &State, service: &Service, resource: Resource, cost: impl Fn(
 
 fn slots(state: &State, service: &Service, spec: &ServiceSpec) -> u64 {
     let nodes = state.nodes.values().filter(|it| spec.placement.unmet(it).or(service.unmet_grant(it)).is_none());
-    spec.mode.slots().map_or_else(|| nodes.count().max(1) as u64, u64::from)
+    spec.max_slots().map_or_else(|| nodes.count().max(1) as u64, u64::from)
 }
 
 fn blocks(bytes: usize) -> u64 {

@@ -3,6 +3,7 @@
 //!
 //! - `plan`: runs all reconcilers on one draft of the state. Pure
 //! - `reconcile_loop`: proposes a plan after every change and at the next deadline
+//! - `autoscaling`: proposes the decisions of the autoscaler
 //! - `quarantine`: records the services on which this manager has crashed
 //! - `raft_membership`: reconciles the Raft membership
 //! - `ca_rotation`: finishes a CA rotation
@@ -10,6 +11,7 @@
 //! - [`NodeMonitor`]: marks nodes as ready or down
 //! - `loads`: keeps each node's latest load report
 
+mod autoscaling;
 mod backoff;
 mod ca_rotation;
 mod feature_level;
@@ -63,6 +65,7 @@ async fn lead(store: &Store, nodes: &NodeMonitor) {
     bootstrap(store).await;
     tokio::join!(
         reconcile_loop::run(store),
+        autoscaling::run(store, nodes),
         nodes.run(store),
         raft_membership::run(store),
         ca_rotation::run(store),

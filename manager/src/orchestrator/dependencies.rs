@@ -138,14 +138,14 @@ fn missing_from_release(state: &State, service: &Service, key: &str, dependency:
             .previous
             .as_ref()
             .filter(|left| left.spec.has_same_settings(wanted) && !other.spec.has_same_settings(wanted));
-        left.is_some_and(|left| left.spec_version > other.spec_version || other.spec.mode.slots() == Some(0))
+        left.is_some_and(|left| left.spec_version > other.spec_version || other.spec.max_slots() == Some(0))
     };
 
     let is_missing = match dependency.condition {
         DependencyCondition::ServiceCompletedSuccessfully => other.is_none_or(is_undone),
         _ => state.is_one_off(service) && !service.is_scheduled() && other.is_some_and(is_undone),
     };
-    let is_cancelled = other.is_none_or(|other| other.spec.mode.slots() == Some(0));
+    let is_cancelled = other.is_none_or(|other| other.spec.max_slots() == Some(0));
     is_missing.then(|| {
         if is_cancelled {
             format!("{key} was cancelled before the release had succeeded; deploy it again")

@@ -20,6 +20,8 @@ use crate::state::{IdSource, State};
 
 /// How long a candidate's task may wait for a node before the serving revision fills its empty slot.
 const PLACEMENT_GRACE: Duration = Duration::from_secs(2);
+/// How long the update of an idle service waits for the serving revision to start.
+const WAKE_GRACE: Duration = Duration::from_secs(60);
 
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
@@ -120,7 +122,7 @@ impl Rollout<'_> {
     fn is_updated(&mut self, slot: &Slot<'_>) -> bool {
         // Until its dependencies are met, the candidate is only prepared, next to tasks that work.
         let is_working = slot.is_available && !slot.is_evicted;
-        if update::running(self.service).is_none() || !self.may_start && !is_working {
+        if update::running(self.service).is_none() || !self.may_start && !is_working || self.is_waking(slot) {
             return false;
         }
 
@@ -129,6 +131,20 @@ impl Rollout<'_> {
         }
         let is_stuck = slot.is_evicted && slot.current.is_some_and(|task| task.node.is_none());
         !is_stuck
+    }
+
+    /// Returns whether the serving revision starts first, so that the requests of an idle service do not depend on a
+    /// candidate that may never work.
+    fn is_waking(&mut self, slot: &Slot<'_>) -> bool {
+        let service = self.service;
+        let Some(update) = update::running(service).filter(|_| service.wakes_on_request()) else { return false };
+        let is_first_start = |task: &Task| task.failed_attempts == 0 && task.meta.created_at >= update.started_at;
+
+        !slot.is_available
+            && service.spec.mode.slots() == Some(1)
+            && slot.tasks.iter().all(|task| task.spec_version != service.spec_version)
+            && slot.live().all(is_first_start)
+            && !self.replacer.plan.has_elapsed(update.started_at, WAKE_GRACE, self.replacer.now)
     }
 
     /// Returns whether the slot has nothing but a task of the candidate that fits on no node, while a task of `serving`

@@ -274,6 +274,11 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
         changes.record_names(&["force"]);
     }
 
+    if let Some(change) = new.scaling.changes.last().filter(|_| old.scaling.changes != new.scaling.changes) {
+        changes.0.insert("detail".into(), format!("autoscaled because {}", change.reason));
+    }
+    changes.record("stopped", old.scaling.is_stopped, new.scaling.is_stopped);
+
     if by_user {
         changes.record("run", old.runs.last_number, new.runs.last_number);
         changes.record("paused", old.runs.paused, new.runs.paused);

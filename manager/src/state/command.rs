@@ -129,6 +129,7 @@ pub enum Command {
     /// Runs a job at a user's request. `request` is the request's idempotency key.
     RunJob { service: ServiceId, request: u64 },
     /// Stops or resumes a job's schedule. Stopping also cancels the unfinished runs.
+    /// For an autoscaled service without replicas, it decides whether a request starts one.
     PauseSchedule { service: ServiceId, paused: bool },
     /// Turns a standalone node into a swarm that other nodes can join.
     InitSwarm(Box<InitSwarm>),
@@ -224,6 +225,8 @@ pub enum Command {
     PromoteService { service: ServiceId, expected_version: u64 },
     /// Records the cluster-wide request counts of a canary release.
     RecordCanary(Box<model::proxy::CanaryStats>),
+    /// Changes the replica count of an autoscaled service.
+    ScaleService(ScaleService),
     /// Records the progress of a rolling update.
     SetUpdate { service: ServiceId, status: UpdateStatus, expected_version: u64 },
     /// Gives a service the routes and ports that a release has moved to it.
@@ -410,4 +413,14 @@ pub enum IntentAction {
     Restart,
     /// Remove a container of a Compose project, and scale its service down by one.
     Remove,
+}
+
+/// A decision of the autoscaler. It has no effect if the service's version or count has changed since.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScaleService {
+    pub service: ServiceId,
+    pub expected_version: u64,
+    pub from: u32,
+    pub to: u32,
+    pub reason: String,
 }

@@ -36,6 +36,7 @@ pub struct Index {
     pub publishing: OrdSet<ServiceId>,
     /// Services that are being rebalanced.
     pub rebalancing: OrdSet<ServiceId>,
+    pub autoscaled: OrdSet<ServiceId>,
     pub networks_by_name: OrdMap<String, NetworkId>,
     pub secrets_by_name: OrdMap<NameKey, SecretId>,
     pub configs_by_name: OrdMap<NameKey, ConfigId>,
@@ -233,6 +234,9 @@ impl Index {
         if uses_routing_mesh(service) {
             self.publishing.insert(id);
         }
+        if service.spec.autoscale.is_some() {
+            self.autoscaled.insert(id);
+        }
         if service.rebalances {
             self.rebalancing.insert(id);
         }
@@ -256,6 +260,7 @@ impl Index {
         self.routed.remove(&id);
         self.publishing.remove(&id);
         self.rebalancing.remove(&id);
+        self.autoscaled.remove(&id);
         let Some(member) = &service.spec.stack else { return };
         let Some(keys) = self.services_by_stack.get_mut(&member.stack) else { return };
         if keys.get(&member.key) == Some(&id) {

@@ -46,7 +46,8 @@ pub(crate) use apply::{loses_protection, matching_names};
 pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{
-    ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
+    ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScaleService,
+    ScheduleStep,
 };
 pub use dedup::AppliedRequests;
 pub use ids::IdSource;
@@ -234,6 +235,11 @@ impl State {
     /// Returns the services that publish ports on every node through the routing mesh.
     pub fn publishing_services(&self) -> impl Iterator<Item = &Service> {
         self.index.publishing.iter().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services whose replica count follows their load.
+    pub fn autoscaled_services(&self) -> impl Iterator<Item = &Service> {
+        self.index.autoscaled.iter().filter_map(|id| self.services.get(id))
     }
 
     /// Returns the services that are being rebalanced.

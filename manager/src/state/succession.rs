@@ -33,7 +33,7 @@ impl State {
     /// Returns the running services that resemble `spec` and have one of its writable mounts, each with that volume or
     /// host path. Returns none if `spec` belongs to no stack or project.
     pub fn twins_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = (&'a Service, &'a str)> {
-        let writes = !spec.mode.is_job() && spec.mode.slots() != Some(0) && storage(spec).next().is_some();
+        let writes = !spec.mode.is_job() && spec.max_slots() != Some(0) && storage(spec).next().is_some();
         let others = spec.stack.iter().filter(move |_| writes).flat_map(|_| self.services.values());
 
         let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();

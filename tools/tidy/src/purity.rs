@@ -13,6 +13,7 @@ const PURE: &[&str] = &[
     "crates/explain/src/why",
     "manager/src/state",
     "manager/src/orchestrator",
+    "manager/src/autoscaler",
     "manager/src/scheduler",
     "manager/src/allocator",
     "manager/src/assignment",

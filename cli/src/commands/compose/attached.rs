@@ -239,7 +239,8 @@ impl AttachedApp {
 
     /// Returns whether every awaited container has exited. A service that waits for a replacement container has not.
     fn has_ended(&self, view: &ProjectState) -> bool {
-        let runs_again = |it: &Service| it.has_active_schedule() && self.options.awaited.contains(it.spec.key());
+        let runs_again =
+            |it: &Service| (it.has_active_schedule() || it.is_idle()) && self.options.awaited.contains(it.spec.key());
         view.has_all_tasks(&self.graph.keys(&[]))
             && !view.services.iter().any(runs_again)
             && self.tasks(view, &self.options.awaited).iter().all(|(_, task)| has_ended(task))
@@ -250,6 +251,10 @@ impl AttachedApp {
         self.follow(view);
         let mut exits = Vec::new();
         for (service, task) in self.tasks(view, &self.options.awaited) {
+            // Scaling down must not abort the application.
+            if service.spec.autoscale.is_some() && !task.is_live() {
+                continue;
+            }
             exits.extend(self.exits.observe(task).into_iter().map(|exit| (service, exit)));
         }
 

@@ -208,7 +208,7 @@ impl LogReader {
 
         // Keep following while a service is waiting for a replacement container.
         let may_continue = !view.has_all_tasks(&keys)
-            || services.iter().any(|service| service.has_active_schedule())
+            || services.iter().any(|service| service.has_active_schedule() || service.is_idle())
             || !tasks.iter().all(|task| has_ended(task));
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();

@@ -34,7 +34,8 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
     let foreign = ForeignReplicas::select(&containers, |key| target.selection().selects(key) || needed.contains(key));
     foreign.apply(lifecycle, Action::Start, host.dry_run).await?;
 
-    let is_empty = view.tasks.is_empty() && !view.services.iter().any(|service| service.is_scheduled());
+    let is_empty =
+        view.tasks.is_empty() && !view.services.iter().any(|it| it.is_scheduled() || it.spec.autoscale.is_some());
     if is_empty && !foreign.0.is_empty() {
         return Ok(());
     }

@@ -113,6 +113,9 @@ pub struct CommonFlags {
     pub rollback: RollbackFlags,
     #[command(flatten)]
     pub schedule: super::schedule_flags::ScheduleFlags,
+    /// Set the number of replicas from the load, such as "min=1,max=10,cpu=70%" ("none" for a fixed number)
+    #[arg(long, value_name = "SETTINGS")]
+    pub autoscale: Option<String>,
     /// Number of replicas that updates, drains and volume moves leave available ("none" for all but the parallelism)
     #[arg(long, value_name = "NUMBER")]
     pub min_available: Option<String>,

@@ -34,6 +34,9 @@ pub fn pretty(service: &Service) -> String {
     line("Service Mode:\t", mode_name);
     counts.iter().for_each(|count| line(count, ""));
     crate::output::schedule::details(service, clock::now()).iter().for_each(|text| line(text, ""));
+    if let Some(autoscale) = spec.autoscale {
+        line(" Autoscale:\t", &autoscale.to_string());
+    }
     if let Some(minimum) = spec.min_available {
         line(" Min available:\t", &minimum.to_string());
     }

@@ -1,7 +1,5 @@
 //! `orca service scale`.
 
-use model::ServiceSpec;
-
 use super::combine_errors;
 use super::progress::{self, Operation};
 use super::update::update_with_retry;
@@ -43,7 +41,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
                 let reason = "scale can only be used with replicated or replicated-job mode";
                 Error::Precondition(format!("{name}: {reason}, not {}", service.spec.mode.as_str()))
             })?;
-            Ok(ServiceSpec { mode, ..service.spec.clone() })
+            Ok(service.spec.manually_scaled(mode))
         });
 
         match scaled.await {

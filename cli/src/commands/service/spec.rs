@@ -17,6 +17,7 @@ fn set_if_given<T>(current: &mut T, change: Option<T>) {
 impl CommonFlags {
     /// Applies the flags that Docker's format cannot express. `before` is the spec without any flag applied.
     pub fn apply_extensions(&self, spec: &mut ServiceSpec, before: &ServiceSpec) -> Result<()> {
+        self.apply_autoscale(spec, before)?;
         if let Some(text) = &self.min_available {
             let minimum = (text != "none").then(|| text.parse()).transpose();
             spec.min_available = minimum
@@ -61,6 +62,21 @@ impl CommonFlags {
         }
         self.volumes.apply(spec)?;
         self.schedule.apply(spec)
+    }
+
+    fn apply_autoscale(&self, spec: &mut ServiceSpec, before: &ServiceSpec) -> Result<()> {
+        match self.autoscale.as_deref() {
+            None | Some("none") if self.replicas.is_some() && before.autoscale.is_some() => {
+                *spec = spec.manually_scaled(spec.mode);
+            }
+            None => {}
+            Some("none") => spec.end_autoscaling(),
+            Some(settings) => {
+                let edited = spec.autoscale.unwrap_or_default().edited(settings);
+                spec.autoscale = Some(edited.map_err(|reason| invalid("--autoscale", settings)(reason.into()))?);
+            }
+        }
+        Ok(())
     }
 
     /// Applies the flags that were given to Docker's spec, and leaves the other fields unchanged.

@@ -31,6 +31,7 @@ pub async fn update_with_retry(
         let service = fetch_in_swarm(client, name).await?;
         let spec = edit(&service)?;
         let scales_down = spec.mode.slots() < service.spec.mode.slots();
+        let ended = service.spec.autoscale.filter(|_| spec.autoscale.is_none());
         let registry_credentials = credentials_to_store(std::slice::from_ref(&spec), with_registry_auth)?;
         let request = UpdateServiceRequest { registry_credentials, ..update_request(&service, spec) };
         if scales_down && confirmed.is_empty() {
@@ -40,6 +41,10 @@ pub async fn update_with_retry(
         match client::services::update(client, request).await {
             Ok(reply) => {
                 reply.warnings.iter().filter(|it| !confirmed.contains(it)).for_each(|it| options::warn(it));
+                if let Some(autoscale) = ended {
+                    let command = format!("orca service update --autoscale {autoscale} {name}");
+                    options::warn(&format!("{name} is no longer autoscaled; to undo that, run `{command}`"));
+                }
                 return Ok((service, reply.version));
             }
             Err(status) if retries.should_retry(&status) => {}

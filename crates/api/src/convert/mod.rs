@@ -16,6 +16,7 @@
 mod alert;
 mod assignment;
 mod audit;
+mod autoscale;
 mod backup;
 mod canary;
 mod cluster;

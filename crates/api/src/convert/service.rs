@@ -11,6 +11,7 @@ messages! {
         labels,
         stack: Optional<Message>,
         mode: Required,
+        autoscale: Optional<Message>,
         schedule: Optional<Message>,
         container: Required,
         container_name,

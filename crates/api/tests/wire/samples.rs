@@ -193,6 +193,7 @@ pub fn service_spec() -> ServiceSpec {
         step_of: None,
         kind: ServiceKind::Project,
         rollback: None,
+        autoscale: None,
         min_available: None,
         volume_policies: Default::default(),
         force_update: 0,

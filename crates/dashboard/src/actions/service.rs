@@ -77,7 +77,13 @@ pub async fn fetch(app: &App, name: &str) -> Result<Service> {
 
 /// Returns a revision that changes with the service's specs, but not with the progress of a rollout.
 pub fn revision_of(service: &Service) -> String {
-    revision((service.id, &service.spec, service.spec_version, &service.previous, service.stable().is_some()))
+    revision((
+        service.id,
+        service.spec.at_max_scale(),
+        service.spec_version,
+        &service.previous,
+        service.stable().is_some(),
+    ))
 }
 
 fn propose(service: &Service, operation: Operation, command: &[&str]) -> Proposal {
@@ -109,9 +115,10 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
         )));
     }
 
-    let spec = ServiceSpec { mode, ..service.spec.clone() };
+    let spec = service.spec.manually_scaled(mode);
     Ok(propose(service, replace_spec(service, spec.clone()), &command)
         .compare(&service.spec, &spec)
+        .note_if(service.spec.autoscale.is_some(), "This turns autoscaling off until the service is deployed again.")
         .note_if(is_project, "The next `orca up` restores the number in the Compose file.")
         .note_if(
             !is_project && stack.is_some(),

@@ -58,6 +58,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
 
     settings.container(take(&mut rest.container));
     settings.mode(take(&mut rest.mode));
+    settings.set_some("deploy.x-orca-autoscale", rest.autoscale.take());
     settings.labels("deploy.labels", take(&mut rest.labels));
     settings.update("deploy.update_config", spec.update_config());
     settings.update("deploy.rollback_config", rest.rollback.take());

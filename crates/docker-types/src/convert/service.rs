@@ -27,6 +27,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         previous_spec: service.former_spec().map(|spec| service_spec(spec, networks)),
         update_status: super::projection::update_status(service).as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
+        autoscale: service.spec.autoscale.map(|autoscale| autoscale.to_string()),
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),
         volume_policies: service.volume_policies().map(|(name, it)| (name.clone(), volume_policy(it))).collect(),

@@ -28,6 +28,9 @@ pub struct Service {
     pub job_status: Option<JobStatus>,
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]
+    pub autoscale: Option<String>,
+    /// An Orca extension.
+    #[serde(skip_serializing_if = "is_default")]
     pub schedule: Option<super::JobSchedule>,
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]

@@ -115,7 +115,7 @@ pub fn service<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding<
 
 /// Reports an update that was rolled back. It is separate from [`service`], so that neither problem hides the other.
 pub fn rollback<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding<'a>> {
-    (service.wants_containers() && was_rolled_back(snapshot, service)).then(|| Finding {
+    (service.may_have_containers() && was_rolled_back(snapshot, service)).then(|| Finding {
         kind: AlertKind::Release,
         severity: Warning,
         target: Target::Service(service),

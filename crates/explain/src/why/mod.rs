@@ -1,5 +1,6 @@
 //! Explains why a service, task, node or container is in its current state.
 
+mod autoscale;
 mod backup;
 pub mod container;
 mod node;

@@ -22,6 +22,7 @@ impl Explainer<'_> {
         Explanation {
             lines: [
                 self.describe_replicas(service),
+                self.describe_autoscaling(service),
                 self.describe_changes(service),
                 self.describe_standbys(service),
                 self.describe_backups(service),

@@ -20,6 +20,8 @@ pub const ROUTE: &str = "io.orca.route";
 pub const SCHEDULE: &str = "io.orca.schedule";
 /// Holds a value of `--update-canary`.
 pub const CANARY: &str = "io.orca.canary";
+/// Holds a value of `--autoscale`.
+pub const AUTOSCALE: &str = "io.orca.autoscale";
 /// Holds a value of `--volume-backup`. Further volumes have the keys `io.orca.backup.NAME`.
 pub const BACKUP: &str = "io.orca.backup";
 /// Holds a value of `--volume-standby`. Further volumes have the keys `io.orca.standby.NAME`.
@@ -65,9 +67,11 @@ pub fn is_route(key: &str) -> bool {
     belongs_to(key, ROUTE)
 }
 
-/// Returns whether the label `key` holds a route, a canary, a volume policy or a part of a schedule.
+/// Returns whether the label `key` holds a route, a canary, autoscaling, a volume policy or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
-    key == CANARY || [ROUTE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
+    key == CANARY
+        || key == AUTOSCALE
+        || [ROUTE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
 
 /// Returns a warning if the `labels` of a container include one that only a service can use.
@@ -95,6 +99,7 @@ struct Settings {
     routes: BTreeMap<String, (String, RouteSpec)>,
     schedule: Option<Schedule>,
     canary: Option<CanaryConfig>,
+    autoscale: Option<crate::Autoscale>,
     backups: Policies<BackupPolicy>,
     standbys: Policies<StandbyPolicy>,
 }
@@ -127,6 +132,8 @@ impl Settings {
             schedule
                 .ok_or_else(|| format!("the label {SCHEDULE} must hold the cron expression"))?
                 .set(setting, value)?;
+        } else if key == AUTOSCALE {
+            self.autoscale = Some(value.parse()?);
         } else if key == CANARY {
             self.canary = Some(CanaryConfig::default().edited(value)?);
         } else if belongs_to(key, BACKUP) {
@@ -137,8 +144,8 @@ impl Settings {
             add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
-                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, {BACKUP} or {STANDBY}; \
-                 give your own labels another prefix"
+                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, {AUTOSCALE}, {BACKUP} or \
+                 {STANDBY}; give your own labels another prefix"
             ));
         }
         Ok(())
@@ -151,6 +158,7 @@ impl Settings {
         spec.routes.extend(missing.map(|(_, route)| route.clone()));
 
         spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
+        spec.autoscale = spec.autoscale.or(self.autoscale);
         if let Some(update) = spec.update_config_mut() {
             update.canary = update.canary.or(self.canary);
         }
@@ -173,6 +181,9 @@ impl Settings {
 
         if self.schedule.is_some() && self.schedule != spec.schedule {
             return Err(contradiction(SCHEDULE, "the schedule"));
+        }
+        if self.autoscale.is_some() && self.autoscale != spec.autoscale {
+            return Err(contradiction(AUTOSCALE, "autoscaling"));
         }
         if self.canary.is_some() && self.canary != spec.canary() {
             return Err(contradiction(CANARY, "the canary"));
@@ -220,6 +231,12 @@ impl ServiceSpec {
         self.schedule.take_if(|_| old.schedule.is_some() || new.schedule.is_some());
         if let Some(update) = self.update_config_mut() {
             update.canary.take_if(|_| old.canary.is_some() || new.canary.is_some());
+        }
+
+        if new.autoscale.is_some() {
+            self.autoscale = new.autoscale;
+        } else if old.autoscale.is_some() {
+            self.end_autoscaling();
         }
 
         for (volume, policy) in &mut self.volume_policies {

@@ -58,9 +58,9 @@ impl Draft<'_> {
             Event::Node(id) => differs(before, after, |state| {
                 state.nodes.get(id).map(|it| (&it.spec, &it.description.hostname, &it.description.volumes))
             }),
-            Event::Service(id) => {
-                differs(before, after, |state| state.services.get(id).map(|it| (&it.spec, it.is_candidate)))
-            }
+            Event::Service(id) => differs(before, after, |state| {
+                state.services.get(id).map(|it| (it.spec.at_max_scale(), it.is_candidate))
+            }),
             Event::Task(id) => {
                 after.tasks.get(id).is_some_and(|task| task.run.is_none() && task.status.state == TaskState::Complete)
             }

@@ -25,7 +25,9 @@ impl Draft<'_> {
 
         // If the first deployment does not serve, there is nothing to compare the canary with.
         let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live());
-        let may_serve = replicas.any(|task| task.status.is_serving()) || before.previous.is_some();
+        let may_serve = replicas.any(|task| task.status.is_serving())
+            || before.previous.is_some()
+            || before.wakes_on_request() && before.has_started();
         let has_replicas = may_serve && before.wants_containers() && after.spec.mode.slots() != Some(0);
         let has_stable = after.is_candidate && (before.stable().is_some() || has_replicas);
 

@@ -34,7 +34,11 @@ impl Draft<'_> {
         super::replicas::check_replicas(spec)?;
         super::size_limits::check_spec(spec)?;
         self.check_one_off(spec)?;
-        let slots = spec.mode.slots();
+        let invalid =
+            |reason: &str| ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason: reason.into() };
+        spec.validate_autoscale().map_err(invalid)?;
+
+        let slots = spec.max_slots();
         let service = || spec.name.clone();
         let many = |why| match slots {
             Some(replicas) => ApplyError::CannotScale { service: service(), replicas, why },

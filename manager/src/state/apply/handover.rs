@@ -23,7 +23,7 @@ impl Draft<'_> {
         let is_member = |service: &&Service| !service.removing && service.spec.is_swarm();
         let members = Vec::from_iter(self.state.services_of_stack(stack).filter(is_member).cloned());
 
-        let staying = members.iter().filter(|service| service.spec.mode.slots() != Some(0));
+        let staying = members.iter().filter(|service| service.spec.max_slots() != Some(0));
         let holders = staying.filter_map(|service| before.services.get(&service.id)).filter(|old| !old.removing);
         let held = Held::new(holders);
 

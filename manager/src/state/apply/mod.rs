@@ -3,6 +3,7 @@
 mod addresses;
 mod adoption;
 mod alerts;
+mod autoscale;
 mod backups;
 mod canary;
 mod certificates;
@@ -221,6 +222,10 @@ impl Draft<'_> {
                 self.withdraw_service(*service, *expected_version)
             }
             Command::PromoteService { service, expected_version } => self.promote_service(*service, *expected_version),
+            Command::ScaleService(change) => {
+                self.scale_service(change);
+                Ok(())
+            }
             Command::RecordCanary(stats) => self.record_canary(stats),
             Command::SetUpdate { service, status, expected_version } => {
                 self.set_update(*service, status, *expected_version)

@@ -203,6 +203,7 @@ impl Draft<'_> {
             service.quarantine = None;
         }
         service.rebalances &= service.quarantine.is_none();
+        service.scaling.is_stopped &= service.spec.autoscale.is_some() && service.spec.mode.slots() == Some(0);
 
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);

@@ -48,7 +48,7 @@ impl Draft<'_> {
         }
 
         // The node would make the task wait for as long as the service runs.
-        if job.has_exclusive_volume() && service.wants_containers() && !service.spec.mode.is_job() {
+        if job.has_exclusive_volume() && service.may_have_containers() && !service.spec.mode.is_job() {
             let reason = format!(
                 "a one-off task would be a second writer of its volumes. Use `--volumes=ro`, scale the service to 0 \
                  first, or allow both writers with the label {SHARED_VOLUME_LABEL}=true"

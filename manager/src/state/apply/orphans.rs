@@ -132,7 +132,7 @@ fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Resu
 
 /// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.
 pub(super) fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
-    let runs = service.wants_containers() && service.spec.is_swarm();
+    let runs = service.may_have_containers() && service.spec.is_swarm();
     let writers =
         [&service.spec, service.serving_spec()].into_iter().filter(|spec| runs && spec.has_exclusive_volume());
     writers.flat_map(|spec| &spec.container.mounts).filter_map(Mount::exclusive_volume).collect()

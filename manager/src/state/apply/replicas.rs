@@ -14,11 +14,11 @@ const CLUSTER_MAX: u64 = 1_000_000;
 const SKIP_COUNT_MAX: u64 = 100;
 
 fn sum<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> u64 {
-    specs.map(|spec| u64::from(spec.mode.slots().unwrap_or(0))).sum()
+    specs.map(|spec| u64::from(spec.max_slots().unwrap_or(0))).sum()
 }
 
 pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), ApplyError> {
-    match spec.mode.slots().filter(|replicas| *replicas > SERVICE_MAX) {
+    match spec.max_slots().filter(|replicas| *replicas > SERVICE_MAX) {
         None => Ok(()),
         Some(replicas) => Err(ApplyError::TooManyReplicas { service: spec.name.clone(), replicas, limit: SERVICE_MAX }),
     }

@@ -15,7 +15,10 @@ use crate::state::{Event, Recreate};
 impl Draft<'_> {
     /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
     /// for another reason (`Force`), or stay (`Never`).
-    pub(super) fn with_new_spec(&mut self, mut before: Service, spec: ServiceSpec, recreate: Recreate) -> Service {
+    pub(super) fn with_new_spec(&mut self, mut before: Service, mut spec: ServiceSpec, recreate: Recreate) -> Service {
+        super::autoscale::keep_autoscaled_count(&mut spec, Some(&before));
+        self.wake_for_change(&mut before, &spec);
+
         if !spec.is_swarm() {
             return self.with_compose_spec(before, spec, recreate != Recreate::Never);
         }
@@ -271,8 +274,11 @@ fn rollback_target(before: &Service, after: &Service, is_new: bool) -> Option<Bo
     if previous.outcome == RevisionOutcome::Standby {
         previous.outcome = RevisionOutcome::Replaced;
     }
-    if !is_new && before.spec.mode != after.spec.mode {
+    if !is_new && (before.spec.mode, before.spec.autoscale) != (after.spec.mode, after.spec.autoscale) {
         previous.spec.mode = after.spec.mode;
+        if after.spec.autoscale.is_none() && before.spec.autoscale.is_some() {
+            previous.spec = previous.spec.manually_scaled(after.spec.mode);
+        }
     }
     Some(previous)
 }

@@ -210,6 +210,10 @@ impl Draft<'_> {
     }
 
     pub(super) fn pause_schedule(&mut self, id: ServiceId, paused: bool) -> Result<(), ApplyError> {
+        if let Some(service) = self.state.services.get(&id).filter(|it| it.spec.autoscale.is_some()).cloned() {
+            self.set_idle_stopped(service, paused);
+            return Ok(());
+        }
         self.job(id).map(|service| self.set_paused(service, paused))
     }
 

@@ -4,6 +4,7 @@ use model::{
     ErrorText, Revision, RevisionOutcome, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus,
 };
 
+use super::autoscale::keep_autoscaled_count;
 use super::handover::Unclaimed;
 use super::scale_down::slots_after;
 use super::{ApplyError, Draft};
@@ -26,6 +27,7 @@ impl Draft<'_> {
         let id = ServiceId::from_random(ids.next_unused(is_taken));
 
         let mut spec = spec.clone();
+        keep_autoscaled_count(&mut spec, None);
         if let Some(origin) = spec.container.origin() {
             self.derive_job(id, &spec, origin)?;
         } else {
@@ -80,12 +82,14 @@ impl Draft<'_> {
             return Err(immutable("mode"));
         }
         let mut spec = spec.clone();
+        keep_autoscaled_count(&mut spec, Some(&before));
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = !before.spec.has_same_settings(&spec);
         let unscaled = ServiceSpec {
             mode: before.spec.mode,
+            autoscale: before.spec.autoscale,
             labels: before.spec.labels.clone(),
             volume_policies: before.spec.volume_policies.clone(),
             ..spec.clone()
@@ -117,9 +121,9 @@ impl Draft<'_> {
         failed: Option<&ErrorText>,
         expected_version: u64,
     ) -> Result<(), ApplyError> {
-        let before = self.service_at_version(id, expected_version)?;
+        let mut before = self.service_at_version(id, expected_version)?;
         let name = before.spec.name.clone();
-        let Some(previous) = before.previous.clone().filter(|_| !before.removing) else {
+        let Some(mut previous) = before.previous.clone().filter(|_| !before.removing) else {
             return Err(ApplyError::NoPreviousSpec { service: name });
         };
         // A script or a second operator may react just after the automatic rollback.
@@ -131,6 +135,9 @@ impl Draft<'_> {
         if !before.has_candidate() && failed.is_none() {
             self.check_keeps_moved_traffic(&before.spec, &previous.spec)?;
         }
+
+        keep_autoscaled_count(&mut previous.spec, Some(&before));
+        self.wake_for_change(&mut before, &previous.spec);
 
         let canary = super::canary::rolled_back(&before, failed);
         let backup = self.state.clone();

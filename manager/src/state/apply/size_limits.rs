@@ -224,7 +224,7 @@ fn earlier_specs(state: &State, service: &Service) -> u64 {
 /// previous spec fills the new slots while a candidate fails, and an automatic rollback restores its own count.
 fn worst_case(service: &Service, cost: impl Fn(&ServiceSpec, u64) -> u64) -> u64 {
     // A global service has one task on each node, and the managers store its spec once.
-    let replicas = |spec: &ServiceSpec| u64::from(spec.mode.slots().unwrap_or(1));
+    let replicas = |spec: &ServiceSpec| u64::from(spec.max_slots().unwrap_or(1));
     let is_updating = service.update.as_ref().is_some_and(|update| update.state == model::UpdateState::Updating);
     let previous = service.previous_spec().filter(|_| is_updating || service.fallback().is_some());
 

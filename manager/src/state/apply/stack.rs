@@ -254,7 +254,10 @@ impl Draft<'_> {
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
         let is_paused = before.is_paused() || before.is_scheduled() && before.has_candidate();
+        // `up` starts an idle service, like any other that has no container.
+        let starts = !spec.is_swarm() && before.spec.mode != spec.mode;
         if recreate
+            || starts
             || before.removing
             || before.retiring
             || before.create_only != create_only
@@ -456,12 +459,13 @@ impl ChangedObjects {
     }
 }
 
-/// Keeps the current replica count if the service is listed in `keys`, so that manual scaling survives a deployment.
+/// Keeps the current replica count if the service is autoscaled or listed in `keys`.
 pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, keys: &[String]) {
     let keeps = keys.iter().any(|key| key == spec.key());
     if let Some(before) = before.filter(|before| keeps && before.spec.mode.as_str() == spec.mode.as_str()) {
-        spec.mode = before.spec.mode;
+        spec.mode = if before.is_idle() { model::ServiceMode::default() } else { before.spec.mode };
     }
+    super::autoscale::keep_autoscaled_count(spec, before);
 }
 
 /// Copies the fields of `before` into `spec` that cannot change unless the containers are recreated. Returns whether

@@ -307,6 +307,10 @@ impl Command {
                 services: services.into_iter().map(parse).collect::<Result<_, _>>()?,
                 maintenance: maintenance.map(TryInto::try_into).transpose()?,
             },
+            Wire::ScaleService(wire::ScaleService { service, from, to, reason }) => {
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::ScaleService(crate::state::ScaleService { service, expected_version, from, to, reason })
+            }
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }

@@ -235,6 +235,10 @@ impl Command {
                 services: services.iter().map(ToString::to_string).collect(),
                 maintenance: maintenance.map(Into::into),
             }),
+            Command::ScaleService(crate::state::ScaleService { service, expected_version, from, to, reason }) => {
+                let service = Some(object(service, expected_version));
+                Wire::ScaleService(wire::ScaleService { service, from, to, reason })
+            }
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }

@@ -112,6 +112,12 @@ prop_compose! {
             granted_nodes: spec.placement.constraints.clone(),
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
+            scaling: model::Scaling {
+                is_stopped: create_only,
+                changes: Vec::from_iter(retiring.then(|| {
+                    model::ScalingChange { at: model::Timestamp(revised), from: 1, to: 2, reason: "load".into() }
+                })),
+            },
             quarantine: rebalances.then_some(model::Quarantine { build: started_version, is_unpublished: removing }),
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }

@@ -170,6 +170,17 @@ prop_compose! {
 }
 
 prop_compose! {
+    fn autoscale()(
+        (min, max, concurrency, idle) in any::<(u32, u32, Option<u32>, u64)>(),
+        targets in any::<[Option<(u64, bool)>; 2]>(),
+    ) -> model::Autoscale {
+        let [cpu, memory] =
+            targets.map(|it| it.map(|(amount, is_percent)| model::ScalingTarget { amount, is_percent }));
+        model::Autoscale { min, max, cpu, memory, concurrency, idle: std::time::Duration::from_nanos(idle) }
+    }
+}
+
+prop_compose! {
     fn any_service_spec()(
         name in text(),
         labels in labels(),
@@ -177,7 +188,7 @@ prop_compose! {
         (mode, schedule, min_available) in (service_mode(), maybe(super::schedule::schedule()), any::<Option<u32>>()),
         container in container_spec(),
         container_name in maybe(text()),
-        container_prefix in maybe(text()),
+        (container_prefix, autoscale) in (maybe(text()), maybe(autoscale())),
         network in network_mode(),
         (ports, routes) in (few(port_spec()), few(super::route::route_spec())),
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
@@ -188,7 +199,7 @@ prop_compose! {
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
-            schedule, routes, min_available, volume_policies,
+            schedule, routes, autoscale, min_available, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),

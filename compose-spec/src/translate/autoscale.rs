@@ -1,0 +1,54 @@
+//! Translates `deploy.x-orca-autoscale`, which applies in stacks and under `up`.
+
+use model::{Autoscale, ServiceMode, ServiceSpec, setting_label};
+
+use super::diagnostics::Diagnostics;
+use super::fields::Fields;
+
+const KEY: &str = "x-orca-autoscale";
+
+/// Reads the settings. Returns `None` if there are none, or if they are malformed.
+pub fn read(deploy: &Fields, diagnostics: &mut Diagnostics) -> Option<Autoscale> {
+    let node = deploy.take(KEY)?;
+    if node.as_map().is_none() {
+        deploy.invalid(KEY, "expected a mapping with max, and with cpu, memory or concurrency", diagnostics);
+        return None;
+    }
+
+    let fields = Fields::new(node, deploy.path(KEY));
+    let mut autoscale = Autoscale::default();
+    let mut is_valid = true;
+    for key in Autoscale::KEYS {
+        if let Some(node) = fields.take(key)
+            && let Err(reason) = autoscale.set(key, &node.scalar_text().unwrap_or_default())
+        {
+            fields.invalid(key, reason, diagnostics);
+            is_valid = false;
+        }
+    }
+
+    for key in fields.unread() {
+        fields.unsupported(key, Some(Autoscale::KEYS_HINT), diagnostics);
+    }
+    is_valid.then_some(autoscale)
+}
+
+/// Checks the settings against the rest of `spec`, and sets the first replica count. `is_scaled` says whether `--scale`
+/// overrides them.
+pub fn finish(service: &Fields, is_scaled: bool, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
+    let Some((autoscale, deploy)) = spec.autoscale.zip(service.nested("deploy")) else { return };
+
+    // A stack's service may still get routes and resources from its sidecars, so the managers check the rest.
+    let checked = if spec.is_swarm() { autoscale.violation().map_or(Ok(()), Err) } else { spec.validate_autoscale() };
+    match (checked, spec.mode) {
+        (Err(reason), _) if deploy.has_key(KEY) => deploy.invalid(KEY, reason, diagnostics),
+        (Err(reason), _) => super::setting_labels::invalid(service, setting_label::AUTOSCALE, reason, diagnostics),
+        (Ok(()), mode) if is_scaled => {
+            deploy.no_effect(KEY, "the service is scaled by hand until the next `orca up`", diagnostics);
+            *spec = spec.manually_scaled(mode);
+        }
+        // Without a replica, the service's `pre_start` steps would not run.
+        (Ok(()), ServiceMode::Replicated { replicas: 0 }) => spec.mode = ServiceMode::default(),
+        (Ok(()), _) => {}
+    }
+}

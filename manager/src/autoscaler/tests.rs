@@ -1,0 +1,179 @@
+//! Tests of the autoscaler in a closed loop with the state machine and the orchestrator.
+
+use model::grants::Resource;
+use model::load::{REPORT_INTERVAL, RequestLoad, TaskLoad};
+use model::{FailureAction, RouteSpec, RouteTls, ServiceSpec, TaskState};
+
+use super::*;
+use crate::state::{Command, Entry, IdSource, IntentAction, codec};
+use crate::test_fixture::{STACK, TestCluster, node, rolling, service, stack};
+
+const CPU: u64 = 1_000_000_000;
+const BY_CPU: &str = "max=8,cpu=1,idle=20s";
+const TO_ZERO: &str = "min=0,max=8,concurrency=10,idle=5s";
+
+fn web(settings: &str, image: &str) -> ServiceSpec {
+    let mut spec = rolling("web", |update| update.failure_action = FailureAction::Rollback);
+    spec.autoscale = Some(settings.parse().unwrap());
+    spec.routes = vec![RouteSpec { target: 80, tls: RouteTls::Off, ..RouteSpec::named("a.test") }];
+    spec.container.image = image.into();
+    spec
+}
+
+struct Fixture {
+    world: TestCluster,
+    scaler: Autoscaler,
+    now: Duration,
+    /// The CPU use that the replicas share, or `None` if the node does not report.
+    cpu: Option<u64>,
+    requests: RequestLoad,
+}
+
+impl Fixture {
+    fn new(spec: ServiceSpec) -> Self {
+        let mut world = TestCluster::new(1);
+        world.up(stack([spec])).unwrap();
+        world.finish();
+
+        let requests = RequestLoad { idle: Duration::MAX, ..RequestLoad::default() };
+        Self { world, scaler: Autoscaler::default(), now: Duration::ZERO, cpu: Some(0), requests }
+    }
+
+    fn reports(&self) -> Reports {
+        let Some(cpu) = self.cpu else { return Reports::new() };
+        let live = self.world.live("web");
+        let load = TaskLoad { nano_cpus: cpu / live.len().max(1) as u64, memory_bytes: 100 << 20 };
+
+        let tasks = live.iter().map(|task| (task.id, load)).collect();
+        let services = [(self.world.service("web").id, self.requests)].into();
+        [(node(1), Arc::new(LoadReport { tasks, services }))].into()
+    }
+
+    /// Runs the autoscaler, and returns the resulting count. The wall clock is stopped, so updates do not complete.
+    fn run(&mut self, seconds: u32) -> u32 {
+        for _ in 0..seconds {
+            self.now += REPORT_INTERVAL;
+            let reports = self.reports();
+            for change in self.scaler.step(&self.world.state, &reports, self.now) {
+                let entry = Entry::new(self.world.now, vec![Command::ScaleService(change)]);
+                self.world.apply(codec::decode_entry(&codec::encode_entry(&entry)).unwrap().commands);
+                self.world.converge();
+            }
+        }
+        self.replicas()
+    }
+
+    fn replicas(&self) -> u32 {
+        self.world.service("web").spec.mode.slots().unwrap()
+    }
+}
+
+#[test]
+fn count_survives_deployments_rollbacks_and_outdated_clients() {
+    let mut fixture = Fixture::new(web(BY_CPU, "v1"));
+    let read = fixture.world.service("web").clone();
+    fixture.cpu = Some(3 * CPU);
+    assert_eq!(fixture.run(9), 1, "the start of a task is not load");
+    assert_eq!(fixture.run(60), 3);
+    assert_eq!(fixture.world.service("web").previous, None);
+
+    fixture.world.up(stack([web(BY_CPU, "v1")])).unwrap();
+    assert_eq!(fixture.world.state.releases[STACK].len(), 1);
+
+    let spec = Box::new(web(BY_CPU, "v2"));
+    fixture.world.apply([Command::UpdateService { service: read.id, spec, expected_version: read.meta.version }]);
+    fixture.world.finish();
+    assert_eq!(fixture.replicas(), 3);
+
+    fixture.world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
+    assert_eq!(fixture.replicas(), 3);
+
+    fixture.world.up(stack([web("max=2,cpu=1", "v3")])).unwrap();
+    assert_eq!(fixture.replicas(), 2);
+}
+
+#[test]
+fn scaling_down_needs_reports_and_a_finished_update_and_keeps_the_budget() {
+    let spec = |image: &str| ServiceSpec { min_available: Some(2), ..web(BY_CPU, image) };
+    let mut fixture = Fixture::new(spec("v1"));
+    fixture.cpu = Some(u64::MAX);
+    assert_eq!(fixture.run(30), 8);
+
+    fixture.cpu = None;
+    assert_eq!(fixture.run(60), 8);
+
+    fixture.cpu = Some(0);
+    fixture.world.up(stack([spec("v2")])).unwrap();
+    assert_eq!(fixture.run(60), 8);
+
+    fixture.world.finish();
+    assert_eq!(fixture.run(15), 8);
+    assert_eq!(fixture.run(90), 2);
+}
+
+#[test]
+fn largest_count_wins() {
+    let mut fixture = Fixture::new(web("max=8,cpu=1,memory=1G,concurrency=10", "v1"));
+    fixture.cpu = Some(2 * CPU);
+    fixture.requests.milli_concurrency = 35_000;
+    assert_eq!(fixture.run(60), 4);
+
+    let event = fixture.world.state.audit_log.events().last().unwrap();
+    assert!(event.attributes["detail"].contains("concurrency was"), "{event:?}");
+}
+
+#[test]
+fn replicas_without_room_do_not_hold_up_an_update() {
+    let mut spec = web(BY_CPU, "v1");
+    spec.placement.max_replicas = 2;
+    let mut fixture = Fixture::new(spec);
+    fixture.cpu = Some(100 * CPU);
+    assert_eq!(fixture.run(40), 5);
+
+    fixture.world.update("web", |spec| spec.container.image = "v2".into());
+    assert_eq!(fixture.run(40), 2);
+}
+
+#[test]
+fn bad_release_of_an_idle_service_is_rolled_back_while_the_old_one_serves() {
+    let mut fixture = Fixture::new(web(TO_ZERO, "good"));
+    assert_eq!(fixture.run(10), 0);
+    assert_eq!(crate::deployer::usage(&fixture.world.state, STACK, Resource::Replicas), 8);
+
+    let world = &mut fixture.world;
+    world.up(stack([web(TO_ZERO, "good")])).unwrap();
+    assert!(world.service("web").is_idle());
+
+    world.up(stack([web(TO_ZERO, "bad")])).unwrap();
+    world.reconcile();
+    let old = world.task("web");
+    assert_eq!(old.spec.container.image, "good");
+
+    world.run_agents();
+    world.reconcile();
+    let new = world.live("web").into_iter().find(|task| task.id != old.id).unwrap();
+    world.exit(&new, TaskState::Failed, 1);
+    world.finish();
+    assert_eq!(world.service("web").spec.container.image, "good");
+    assert_eq!(world.live("web")[0].id, old.id);
+    assert_eq!(fixture.run(10), 0);
+}
+
+#[test]
+fn stopped_project_is_not_scaled() {
+    let ServiceSpec { autoscale, routes, .. } = web(TO_ZERO, "v1");
+    let mut fixture = Fixture::new(ServiceSpec { autoscale, routes, ..service("web") });
+    let service = fixture.world.service("web").id;
+    assert_eq!(fixture.run(10), 0);
+
+    fixture.requests.waiting = 1;
+    fixture.world.apply([Command::PauseSchedule { service, paused: true }]);
+    assert_eq!(fixture.run(10), 0);
+    fixture.world.apply([Command::PauseSchedule { service, paused: false }]);
+    assert_eq!(fixture.run(1), 1);
+
+    let tasks = vec![fixture.world.task("web").id];
+    fixture.world.apply([Command::SetIntent { tasks, action: IntentAction::Stop, ids: IdSource::new(9) }]);
+    fixture.requests.milli_concurrency = 99_000;
+    assert_eq!(fixture.run(30), 1);
+}
