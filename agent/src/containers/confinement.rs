@@ -76,11 +76,11 @@ pub fn inherited_labels(own: &BTreeMap<String, String>, image: &BTreeMap<String,
 
 /// Limits how often a confined container is restarted and probed. That work happens outside its CPU limit, and the
 /// managers cannot check the intervals of an image.
-pub fn limit_rates(restart: &mut RestartPolicy, health: Option<&mut Check>) {
+pub fn limit_rates<'a>(restart: &mut RestartPolicy, checks: impl IntoIterator<Item = &'a mut Check>) {
     const PAUSE_MIN: Duration = Duration::from_secs(1);
 
     restart.delay = restart.delay.map(|delay| delay.max(PAUSE_MIN));
-    if let Some(check) = health {
+    for check in checks {
         check.interval = check.interval.max(PAUSE_MIN);
         check.start_interval = check.start_interval.max(PAUSE_MIN);
     }

@@ -121,6 +121,7 @@ fn complete_copy(record: &mut ContainerRecord, task: &Task) {
     let declared = &task.spec.container;
     record.spec.secrets.clone_from(&declared.secrets);
     record.spec.configs.clone_from(&declared.configs);
+    record.spec.probes.clone_from(&declared.probes);
     record.spec.post_start.clone_from(&declared.post_start);
     record.spec.pre_stop.clone_from(&declared.pre_stop);
     record.spec.systemd = declared.systemd;

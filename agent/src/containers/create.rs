@@ -406,7 +406,8 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
         restart: spec.restart.clone(),
         stop_signal: bundle::stop_signal(spec, image)?,
         grace: spec.stop_grace(),
-        health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()),
+        health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()).filter(|_| spec.probes.is_empty()),
+        probes: spec.probes.iter().map(|(kind, probe)| Check::of_probe(*kind, probe)).collect(),
         // Any task may get a route while it runs, and must then be drained from the proxy.
         hooks: HookCounts::from_spec(spec, record.task.is_some()),
         auto_remove: record.auto_remove,
@@ -414,7 +415,7 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
     };
 
     if spec.labels.contains_key(model::confinement::CONFINED_LABEL) {
-        super::confinement::limit_rates(&mut policy.restart, policy.health.as_mut());
+        super::confinement::limit_rates(&mut policy.restart, policy.health.iter_mut().chain(&mut policy.probes));
     }
     Ok(policy)
 }

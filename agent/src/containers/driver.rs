@@ -16,7 +16,6 @@ use super::state::{Entry, State};
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
-use crate::health::Check;
 use crate::mounts::Volumes;
 use crate::network::{HeldAddresses, mode_network};
 use crate::record::{BUILD_LABEL, ContainerRecord};
@@ -189,23 +188,10 @@ impl ContainerManagerInner {
                     tracing::debug!(container = %id.short(), %error, "failed to unpause the container");
                 }
             }
-            Action::Probe(check) => self.probe(id, check).await,
+            Action::Probe(check) => self.probe(id, generation, check).await,
             Action::Hook { phase, index, thaw } => self.hook(id, phase, index, thaw).await,
             Action::Remove { volumes } => self.remove(id, volumes).await,
         }
-    }
-
-    /// Runs a health probe. As in Docker, it emits the events of an exec.
-    async fn probe(self: &Arc<Self>, id: ContainerId, check: Check) {
-        // A container that is paused for a snapshot would fail the probe.
-        let _not_paused = self.share_volumes(id).await;
-        let exec = ("execID", ContainerId::from_random(crate::random::bits256().unwrap_or_default()).to_string());
-        for action in ["exec_create", "exec_start"] {
-            self.emit_event(id, &format!("{action}: {}", check.args.join(" ")), std::slice::from_ref(&exec));
-        }
-        let probe = self.executor.probe(id, check).await;
-        self.emit_event(id, "exec_die", &[exec, ("exitCode", probe.exit_code.to_string())]);
-        self.dispatch(id, Event::Probed(probe));
     }
 
     async fn prepare(&self, id: ContainerId) -> Result<()> {

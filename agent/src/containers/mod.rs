@@ -24,6 +24,7 @@ mod ops;
 mod plugin_volumes;
 mod ports;
 mod preflight;
+mod probes;
 mod quarantine;
 mod readiness;
 mod second_writer;
@@ -145,6 +146,7 @@ pub(crate) struct ContainerManagerInner {
     /// The lease that allows singleton tasks to run on this node.
     lease: Arc<Lease>,
     proxy: Arc<ProxySupervisor>,
+    probe_sockets: net::dns::SocketOpener,
     volume_gates: crate::keyed_lock::KeyedLocks<String, volume_access::Gate>,
     /// Whether no container is created or started.
     safe_mode: bool,
@@ -172,6 +174,7 @@ impl ContainerManager {
         let shared = Arc::new(ContainerManagerInner {
             lease,
             proxy,
+            probe_sockets: net::dns::SocketOpener::default(),
             state: Mutex::default(),
             db,
             executor,

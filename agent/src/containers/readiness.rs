@@ -141,7 +141,7 @@ impl ContainerManagerInner {
 }
 
 /// Returns whether the name of `runtime` shows that it has its own network stack, whose sockets the node cannot see.
-fn hides_sockets(runtime: &str) -> bool {
+pub(super) fn hides_sockets(runtime: &str) -> bool {
     ["runsc", "gvisor", "kata"].iter().any(|sandbox| runtime.contains(sandbox))
 }
 

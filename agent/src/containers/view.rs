@@ -67,7 +67,7 @@ pub fn view(
         stopped_by_user: machine.is_stopped(),
         last_run_oom_killed: machine.last_exit().is_some_and(|exit| exit.oom_killed),
         labels: record.labels.clone(),
-        health_log: monitor.map(|monitor| monitor.log().cloned().collect()).unwrap_or_default(),
+        health_log: monitor.map(Monitor::log).unwrap_or_default(),
         failing_streak: monitor.map_or(0, Monitor::failures),
     }
 }
@@ -87,7 +87,8 @@ fn docker_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerS
     if status.pid.is_some() {
         (status.exit_code, status.oom_killed) = (None, false);
     }
-    if machine.policy().health.is_some() && status.started_at.is_set() && status.phase != ContainerPhase::Running {
+    let is_checked = machine.policy().health.is_some() || !machine.policy().probes.is_empty();
+    if is_checked && status.started_at.is_set() && status.phase != ContainerPhase::Running {
         status.health = Health::Unhealthy;
     }
     status

@@ -188,6 +188,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         last_exit,
         error,
         health,
+        has_started_up,
         post_start_passed,
         pre_stop_finished,
         stopped_unhealthy,
@@ -230,11 +231,13 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         }),
         error,
         public_error,
+        has_started_up,
         health: match health {
             Health::None => api::types::Health::None,
             Health::Starting => api::types::Health::Starting,
             Health::Healthy => api::types::Health::Healthy,
             Health::Unhealthy => api::types::Health::Unhealthy,
+            Health::Unready => api::types::Health::Unready,
         }
         .into(),
         post_started: post_start_passed,
@@ -280,11 +283,13 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
         error: lifecycle
             .error
             .map(|full| model::ErrorText::from_parts(full, lifecycle.public_error.unwrap_or_default())),
+        has_started_up: lifecycle.has_started_up,
         health: match api::types::Health::try_from(lifecycle.health) {
             Ok(api::types::Health::None) => Health::None,
             Ok(api::types::Health::Starting) => Health::Starting,
             Ok(api::types::Health::Healthy) => Health::Healthy,
             Ok(api::types::Health::Unhealthy) => Health::Unhealthy,
+            Ok(api::types::Health::Unready) => Health::Unready,
             Err(error) => return Err(DecodeError::Damaged(error.to_string())),
         },
         post_start_passed: lifecycle.post_started,

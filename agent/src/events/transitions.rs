@@ -73,6 +73,7 @@ fn health_status_name(health: Health) -> Option<&'static str> {
     match health {
         Health::Healthy => Some("healthy"),
         Health::Unhealthy => Some("unhealthy"),
+        Health::Unready => Some("unready"),
         Health::None | Health::Starting => None,
     }
 }

@@ -40,7 +40,7 @@ use model::{ContainerId, ContainerSpec, NetworkMode, TaskId};
 use registry::{Credentials, Requester};
 
 use crate::bundle::HostInfo;
-use crate::health::{Check, Probe, truncate_output};
+use crate::health::truncate_output;
 use crate::images::{ImageSources, check_lookup, decode_credentials};
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
@@ -49,7 +49,7 @@ use crate::offload::{blocking, on_dedicated_thread};
 use crate::paths::Paths;
 use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
-use crate::{Error, Reexec, Result, clock};
+use crate::{Error, Reexec, Result};
 
 pub use api_socket::ContainerSocket;
 pub use apparmor::load as load_profile;
@@ -341,23 +341,21 @@ impl Executor {
         }
     }
 
-    /// Runs a health probe in the container.
-    pub async fn probe(&self, id: ContainerId, check: Check) -> Probe {
+    /// Runs a health probe in the container, and returns its exit code and output.
+    pub async fn probe(&self, id: ContainerId, args: Vec<String>, timeout: std::time::Duration) -> (i32, String) {
         let bundle = self.paths.bundle(id);
-        let start = clock::wall();
         let mut output = Vec::new();
-        let exited = tokio::time::timeout(check.timeout, exec_probe(&bundle, check.args, &mut output)).await;
+        let exited = tokio::time::timeout(timeout, exec_probe(&bundle, args, &mut output)).await;
         let output = truncate_output(&output);
-        let (exit_code, output) = match exited {
+        match exited {
             Ok(Ok(code)) => (i32::from(code), output),
             Ok(Err(error)) => (-1, error.to_string()),
             Err(_) => {
-                let timeout = model::duration::format(i64::try_from(check.timeout.as_nanos()).unwrap_or(i64::MAX));
+                let timeout = model::duration::format(i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX));
                 let colon = if output.is_empty() { "" } else { ": " };
                 (-1, format!("Health check exceeded timeout ({timeout}){colon}{output}"))
             }
-        };
-        Probe { start, end: clock::wall(), exit_code, output }
+        }
     }
 
     /// Removes all of a container's resources on the node except its record. Resources that no longer exist are

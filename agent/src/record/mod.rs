@@ -265,6 +265,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         (ContainerState::Running { .. }, _) => match machine.hook() {
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
+            None if let Some(message) = machine.probe_message() => message,
             None if machine.is_awaiting_listener() => listen_message(&record.required_ports),
             None if let Some(address) = record.missing_static_address() => format!(
                 "running with a dynamic address until it gets {address}, which needs a manager, a subnet that contains \
@@ -273,6 +274,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             None => "running".into(),
         },
         (ContainerState::Waiting { .. }, _) if machine.are_starts_suspended() => "stopped with its node".into(),
+        (ContainerState::Waiting { .. }, _) if let Some(message) = machine.probe_message() => message,
         (ContainerState::Waiting { .. }, _) => {
             format!("restarting after code {}", container.exit_code.unwrap_or_default())
         }

@@ -99,7 +99,7 @@ fn mount(MountView { kind, name, driver, source, target, read_only }: MountView)
     wire::MountPoint { kind: kind.into(), name, driver, source, target, read_only }
 }
 
-fn probe(Probe { start, end, exit_code, output }: Probe) -> wire::HealthcheckResult {
+fn probe(Probe { kind: _, start, end, exit_code, output }: Probe) -> wire::HealthcheckResult {
     wire::HealthcheckResult { start: start.0, end: end.0, exit_code, output }
 }
 

@@ -23,7 +23,7 @@ impl StateMachine {
     pub fn is_pending_dependency(&self, must_be_healthy: bool) -> bool {
         match self.state {
             ContainerState::Running { .. } => {
-                must_be_healthy && matches!(self.health(), Health::Starting | Health::Unhealthy)
+                must_be_healthy && matches!(self.health(), Health::Starting | Health::Unhealthy | Health::Unready)
             }
             _ => self.is_active(),
         }

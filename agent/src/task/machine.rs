@@ -76,6 +76,10 @@ pub struct StateMachine {
     pub(super) run_started_at: Option<Duration>,
     /// The health status that was saved before the daemon restarted, for a container that kept running.
     pub(super) restored_health: Health,
+    /// Whether that container had passed a startup probe.
+    pub(super) restored_startup: bool,
+    /// Says which probe has ended the last run, if one has. It is not saved.
+    pub(super) failed_probe: Option<String>,
     /// The monotonic time at which to retry a failed removal.
     pub(super) remove_retry_at: Option<Duration>,
     /// The phase and index of the running hook.
@@ -134,6 +138,7 @@ impl StateMachine {
             last_exit,
             error,
             health,
+            has_started_up,
             post_start_passed,
             pre_stop_finished,
             stopped_unhealthy,
@@ -180,6 +185,8 @@ impl StateMachine {
             listen_wait: None,
             run_started_at: None,
             restored_health: health,
+            restored_startup: has_started_up,
+            failed_probe: None,
             remove_retry_at: None,
             hook: None,
             post_start_passed,
@@ -215,6 +222,7 @@ impl StateMachine {
             last_exit: self.last_exit,
             error: self.error.clone(),
             health: self.monitor.as_ref().map_or(Health::None, Monitor::health),
+            has_started_up: self.has_passed_startup_probe(),
             post_start_passed: self.post_start_passed,
             pre_stop_finished: self.pre_stop_finished,
             stopped_unhealthy: self.stopped_unhealthy,
@@ -285,7 +293,7 @@ impl StateMachine {
                 self.start_failed(code, error, now);
             }
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
-            Event::Paused(paused) => self.paused = paused && matches!(self.state, ContainerState::Running { .. }),
+            Event::Paused(paused) => self.set_paused(paused && matches!(self.state, ContainerState::Running { .. })),
             Event::Listening { generation } if generation == self.generation => self.listen_wait = None,
             Event::Probed(probe) => self.probed(probe, now),
             Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
@@ -396,7 +404,6 @@ impl StateMachine {
     }
 
     fn started(&mut self, generation: u64, pid: u32, started_at: Timestamp, now: Now) {
-        let health = self.restored_health;
         let adopted = self.state != ContainerState::Starting;
         if generation < self.generation || matches!(self.state, ContainerState::Removing) {
             return;
@@ -421,19 +428,13 @@ impl StateMachine {
             self.advance_to_running();
         }
 
-        self.monitor = self.policy.health.clone().map(|check| match adopted {
-            true => Monitor::adopt(check, health, now),
-            false => Monitor::new(check, now),
-        });
+        self.start_monitor(adopted, started_at, now);
     }
 
     fn probed(&mut self, probe: Probe, now: Now) {
-        let Some(monitor) = &mut self.monitor else { return };
-        // Ignore the result, because a paused container cannot respond.
-        if self.paused {
-            return monitor.postpone(now);
+        if let Some(monitor) = &mut self.monitor {
+            monitor.finish(probe, now);
         }
-        monitor.finish(probe, now);
     }
 
     fn start_failed(&mut self, code: i32, error: ErrorText, now: Now) {
@@ -476,6 +477,9 @@ impl StateMachine {
         self.paused = false;
         self.options = StopOptions::default();
         self.stopped_unhealthy = self.must_stop_unhealthy();
+        let has_failed_probe = self.stopped_unhealthy && !self.policy.probes.is_empty();
+        self.failed_probe = self.monitor.as_ref().filter(|_| has_failed_probe).map(Monitor::failure_summary);
+        self.restored_startup = false;
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
 
@@ -516,9 +520,13 @@ impl StateMachine {
         let stays_stopped =
             self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
 
+        let is_revived = has_failed_probe && !user_signaled && self.policy.restarts_after_probe(restarts);
+        // An error between two runs would mean a failed start.
+        self.error.take_if(|_| is_revived);
+
         if !stays_stopped && interrupted && self.survives_shutdown() {
             self.await_next_daemon();
-        } else if !stays_stopped && self.policy.should_restart(failed, restarts) {
+        } else if is_revived || !stays_stopped && self.policy.should_restart(failed, restarts) {
             self.count_restart(exit.finished_at);
             if was_missed {
                 self.restart_count = 0;
@@ -653,8 +661,9 @@ impl StateMachine {
             return Vec::new();
         }
 
-        let due = self.monitor.as_mut().and_then(|monitor| monitor.begin(now));
-        due.map(Action::Probe).into_iter().chain(self.post_start()).collect()
+        let may_probe = self.may_probe();
+        let due = self.monitor.as_mut().filter(|_| may_probe).map(|monitor| monitor.begin(now));
+        due.into_iter().flatten().map(Action::Probe).chain(self.post_start()).collect()
     }
 
     fn stop_run(&mut self, now: Now) -> Vec<Action> {

@@ -18,6 +18,7 @@ mod interrupt;
 mod machine;
 mod passive;
 mod policy;
+mod probes;
 mod readiness;
 mod restart_window;
 mod state;

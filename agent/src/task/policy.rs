@@ -24,6 +24,8 @@ pub struct Policy {
     /// The grace period between the stop signal and `SIGKILL`.
     pub grace: Duration,
     pub health: Option<Check>,
+    /// The startup, readiness and liveness probes. If there are any, `health` is `None`.
+    pub probes: Vec<Check>,
     /// The number of `post_start` and `pre_stop` hooks.
     pub hooks: HookCounts,
     /// Whether to remove the container once it has stopped.

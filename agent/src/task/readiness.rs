@@ -31,10 +31,10 @@ pub fn awaited_ports(service: &ServiceEndpoint) -> Option<(Protocol, BTreeSet<u1
 
 impl StateMachine {
     /// Makes the run whose `Started` event comes next wait for a `Listening` event, for at most [`LISTEN_TIMEOUT`].
-    /// Returns `false` if the container has a health check, which decides instead.
+    /// Returns `false` if the container has a health check or a probe that decides instead.
     pub fn await_listener(&mut self, now: Now) -> bool {
         let deadline = Some(now.monotonic + LISTEN_TIMEOUT);
-        self.listen_wait = self.policy.health.is_none().then_some(ListenWait { deadline });
+        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline });
         self.listen_wait.is_some()
     }
 

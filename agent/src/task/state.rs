@@ -109,6 +109,8 @@ pub struct PersistedState {
     pub error: Option<ErrorText>,
     /// The health status after the last probe.
     pub health: Health,
+    /// Whether the current run has passed a startup probe.
+    pub has_started_up: bool,
     /// The number of `post_start` hooks of the current run that have passed.
     pub post_start_passed: u32,
     /// The number of `pre_stop` hooks of the current run that have finished.

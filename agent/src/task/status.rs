@@ -19,7 +19,10 @@ impl StateMachine {
                 // No health probes run in these states.
                 None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
                 None if self.is_passive() => self.listen_wait?.deadline,
-                None => self.monitor.as_ref().and_then(Monitor::deadline).or_else(|| self.listen_wait?.deadline),
+                None => {
+                    let probe = self.monitor.as_ref().filter(|_| self.may_probe()).and_then(Monitor::deadline);
+                    probe.into_iter().chain(self.listen_wait.and_then(|wait| wait.deadline)).min()
+                }
             },
             _ => self.remove_retry_at.or(self.held_until),
         }
@@ -30,7 +33,7 @@ impl StateMachine {
     pub fn must_stop_unhealthy(&self) -> bool {
         let health = self.monitor.as_ref().map_or(self.restored_health, Monitor::health);
         let stays = self.should_run() && !self.rerun && self.interruption.is_none() && !self.is_passive();
-        self.policy.restart.ends_unhealthy && health == Health::Unhealthy && stays
+        (self.policy.restart.ends_unhealthy || !self.policy.probes.is_empty()) && health == Health::Unhealthy && stays
     }
 
     /// Returns whether the current run is being stopped.

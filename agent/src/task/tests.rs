@@ -1,5 +1,6 @@
 mod boot;
 mod holds;
+mod probes;
 mod readiness;
 mod restarts;
 mod unhealthy;
@@ -25,6 +26,7 @@ fn policy(condition: RestartCondition) -> Policy {
         stop_signal: 15,
         grace: 10 * SECOND,
         health: None,
+        probes: Vec::new(),
         hooks: HookCounts::default(),
         auto_remove: false,
         standalone: false,
@@ -284,7 +286,7 @@ fn running_container_is_health_checked() {
     assert_eq!(harness.machine.deadline(), Some(31 * SECOND));
     assert!(matches!(harness.after(30 * SECOND)[..], [Action::Probe(_)]));
 
-    let probe = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() };
+    let probe = Probe { kind: None, start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() };
     harness.step(Event::Probed(probe));
     assert_eq!(harness.machine.health(), model::Health::Healthy);
 

@@ -55,7 +55,7 @@ impl World {
             Action::Start { generation } => self.start(node, id, generation),
             Action::Signal(_) => self.signal(node, id),
             Action::Kill => self.schedule_exit(node, id, 1, 10, 137),
-            Action::Probe(_) => self.probe(node, id),
+            Action::Probe(check) => self.probe(node, id, check.kind),
             Action::Hook { phase, index, .. } => self.hook(node, id, phase, index),
             Action::Remove { .. } => self.remove(node, id),
             // The simulator never pauses containers, so resuming has no effect.
@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    fn probe(&mut self, node: usize, id: ContainerId) {
+    fn probe(&mut self, node: usize, id: ContainerId, kind: Option<model::ProbeKind>) {
         let start = self.node_wall_time(node);
         let runs = self.nodes[node].shims.get(&id).is_some_and(Shim::is_running);
         let is_healthy = self.behaviour(node, id) != Behaviour::Unhealthy && !self.fails_health_checks;
@@ -213,7 +213,7 @@ impl World {
             self.check_invariants(&Observation::HealthCheckPassed { node, container: id });
         }
         let end = start.plus(Duration::from_millis(20));
-        let probe = Probe { start, end, exit_code: i32::from(!passes), output: String::new() };
+        let probe = Probe { kind, start, end, exit_code: i32::from(!passes), output: String::new() };
         self.emit_later(node, id, 5, 50, TaskEvent::Probed(probe));
     }
 

@@ -111,7 +111,7 @@ fn is_failing(task: &Task) -> bool {
     let container = task.status.container.as_ref();
     let has_failed = task.failed_attempts > 0
         || task.status.state.is_terminal()
-        || container.is_some_and(|it| it.restart_count > 0 || it.health == Health::Unhealthy);
+        || container.is_some_and(|it| it.restart_count > 0 || matches!(it.health, Health::Unhealthy | Health::Unready));
     let is_held = task.desired == TaskState::Ready;
     is_held || has_failed && !is_settled(task) || task.status.is_crash_looping(crate::clock::now())
 }

@@ -71,6 +71,7 @@ mod package;
 mod partition;
 mod pebble;
 mod port_forward;
+mod probes;
 mod projects_in_swarm;
 mod providers;
 mod proxy_process;

@@ -47,6 +47,7 @@ fn rule(path: &[&str]) -> Rule {
             | ["deploy", "labels"] => Rule::KeyValues,
             ["extra_hosts"] | ["build", "extra_hosts"] => Rule::Hosts,
             ["command" | "entrypoint"] | ["healthcheck", "test"] | ["ulimits", _] => Rule::Replace,
+            [model::PROBES_ATTRIBUTE, _, "command"] => Rule::Replace,
             ["build"] => Rule::Build,
             ["depends_on"] => Rule::Names { dependency: true },
             ["networks" | "models"] => Rule::Names { dependency: false },

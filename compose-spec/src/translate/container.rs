@@ -44,6 +44,7 @@ pub fn spec(
     device_requests
         .extend(resources::device_requests(fields, "gpus", diagnostics).into_iter().map(with_gpu_capability));
     device_requests.extend(reserved);
+    let healthcheck = policies::healthcheck(fields, diagnostics);
 
     ContainerSpec {
         image: project.image_name(service),
@@ -72,7 +73,8 @@ pub fn spec(
         mounts: mounts::translate_mounts(project, fields, diagnostics),
         secrets: Vec::new(),
         configs: Vec::new(),
-        healthcheck: policies::healthcheck(fields, diagnostics),
+        probes: super::probes::translate(fields, healthcheck.as_ref().and_then(|it| it.test.as_ref()), diagnostics),
+        healthcheck,
         extra_hosts: extra_hosts(fields, diagnostics),
         dns: dns(fields, diagnostics),
         dns_search: fields.texts("dns_search"),

@@ -20,6 +20,7 @@ mod networks;
 mod policies;
 mod ports;
 mod pre_start;
+mod probes;
 mod providers;
 mod report;
 mod resources;

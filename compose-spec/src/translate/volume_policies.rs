@@ -106,7 +106,7 @@ fn section<'a>(
 }
 
 /// Passes each of `keys` that has a value to `set`.
-fn read(
+pub(super) fn read(
     fields: &Fields,
     keys: &[&'static str],
     mut set: impl FnMut(&str, &str) -> Result<(), String>,
@@ -121,7 +121,8 @@ fn read(
     }
 }
 
-fn reject_unknown(fields: &Fields, known: &[&str], diagnostics: &mut Diagnostics) {
+/// Rejects the keys that are neither read nor `known`, with a suggestion.
+pub(super) fn reject_unknown(fields: &Fields, known: &[&str], diagnostics: &mut Diagnostics) {
     for key in fields.unread().into_iter().filter(|key| !known.contains(key)) {
         let hint = match closest(key, known.iter().copied()) {
             None => format!(": expected one of {}", known.join(", ")),

@@ -101,7 +101,9 @@ fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> Wa
     let code = container.exit_code.unwrap_or(0);
     let has_exited = state.is_terminal() || task.intent.stopped && container.phase == ContainerPhase::Exited;
     let test = task.spec.container.healthcheck.as_ref().and_then(|check| check.test.as_ref());
-    let needs_health = condition == WaitCondition::Healthy || test.is_some_and(|test| *test != HealthTest::Disabled);
+    let needs_health = condition == WaitCondition::Healthy
+        || !task.spec.container.probes.is_empty()
+        || test.is_some_and(|test| *test != HealthTest::Disabled);
     let unhealthy = || WaitStatus::Failed(Failure::Container(format!("container {name} is unhealthy")));
 
     match (condition, container.phase, container.health) {

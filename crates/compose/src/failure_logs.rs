@@ -18,7 +18,7 @@ pub async fn append_logs(session: &Session, project: &str, reason: String) -> St
     for container in containers.iter().filter(|container| is_mentioned(container, &reason)) {
         let state = container.status.clone().unwrap_or_default();
         let output = match (state.phase(), state.health()) {
-            (ContainerPhase::Running, Health::Unhealthy) => healthcheck_output(container),
+            (ContainerPhase::Running, Health::Unhealthy | Health::Unready) => healthcheck_output(container),
             (ContainerPhase::Exited, _) if state.exit_code != Some(0) => log_tail(session, container).await,
             _ => continue,
         };

@@ -52,6 +52,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
             (Health::Failing, "restarting")
         }
         _ if check == Some(model::Health::Unhealthy) => (Health::Failing, "unhealthy"),
+        _ if check == Some(model::Health::Unready) => (Health::Failing, "unready"),
         _ if status.is_serving() => (Health::Healthy, "running"),
         _ if status.error.is_some() || task.failed_attempts > 0 => (Health::Failing, "retrying"),
         TaskState::Running => (Health::Starting, "starting"),

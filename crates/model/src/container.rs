@@ -65,6 +65,9 @@ pub struct ContainerSpec {
     pub configs: Vec<ConfigFile>,
     /// The health check. `None` uses the image's health check.
     pub healthcheck: Option<Healthcheck>,
+    /// The startup, readiness and liveness probes. If there are any, no health check runs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub probes: crate::Probes,
     /// Additional entries for `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
     /// Upstream DNS servers for external names. Empty uses the host's DNS servers.
@@ -137,6 +140,7 @@ impl ContainerSpec {
             stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
             privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",
             mounts: "volumes", secrets: "secrets", configs: "configs", healthcheck: "healthcheck",
+            probes: "x-orca-probes",
             extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search", dns_options: "dns_opt",
             sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
             device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",

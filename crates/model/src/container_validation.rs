@@ -72,6 +72,9 @@ impl ContainerSpec {
         cpu(&self.resources.limits)?;
         process(self)?;
         self.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
+        for (kind, probe) in &self.probes {
+            probe.validate(*kind).map_err(|reason| SettingError::new(Setting::Probe, kind, reason))?;
+        }
         host_names(self)?;
         shared_network(self, network)?;
         sysctls(self, network)?;

@@ -60,6 +60,8 @@ pub enum Health {
     Starting,
     /// The last health check passed.
     Healthy,
-    /// The health check failed `retries` times in a row.
+    /// The health check failed `retries` times in a row, or a startup or liveness probe did.
     Unhealthy,
+    /// The container is alive, but its readiness probe fails. It gets no traffic and is not restarted.
+    Unready,
 }

@@ -111,6 +111,7 @@ impl OneOff {
             hostname: None,
             // A job does not inherit the health check of its image either.
             healthcheck: None,
+            probes: crate::Probes::new(),
             restart: RestartPolicy::default(),
             post_start: Vec::new(),
             pre_stop: Vec::new(),

@@ -82,6 +82,7 @@ settings! {
     Pid => "pid",
     PidsLimit => "pids limit",
     Privileged => "privileged",
+    Probe => "probe",
     PublishedAddress => "published address",
     PublishedPortProtocol => "published port protocol",
     PublishedPorts => "published ports",

@@ -18,6 +18,8 @@ const RESTORABLE_CAPABILITIES: [&str; 8] =
 pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
     #[rustfmt::skip]
     let ContainerSpec {
+        // The node keeps a probe inside the container's network namespace, and limits its rate.
+        probes: _,
         // These act only inside the container. An image can get the systemd mode through detection anyway.
         image: _, entrypoint: _, command: _, env: _, unset_env: _, working_dir: _, user: _, group_add: _, hostname: _,
         domainname: _, tty: _, open_stdin: _, stop_signal: _, stop_grace_period: _, read_only: _, healthcheck: _,

@@ -3,7 +3,7 @@
 use model::{Service, SlotKey, Task, Timestamp};
 
 use super::slots::Slot;
-use super::task::{is_complete, restart_count};
+use super::task::{is_complete, progressed_at, restart_count};
 
 /// The number of available replicas that may still be stopped.
 pub struct Budget<'a> {
@@ -28,7 +28,7 @@ impl<'a> Budget<'a> {
             service,
             limit: service.max_unavailable(slots.len()),
             down: down().map(|slot| slot.key).collect(),
-            last_progress: starting.map(|task| task.meta.updated_at).max().unwrap_or_default(),
+            last_progress: starting.map(progressed_at).max().unwrap_or_default(),
         }
     }
 

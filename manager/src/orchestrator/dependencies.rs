@@ -320,7 +320,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
                 waiting("start")
             }
             Some(Health::None) => DependencyStatus::failed(format!("{key} has no health check")),
-            Some(Health::Starting) | None => waiting("be healthy"),
+            Some(Health::Starting | Health::Unready) | None => waiting("be healthy"),
         },
         DependencyCondition::ServiceCompletedSuccessfully => match task.status.state {
             TaskState::Complete if code == Some(0) => DependencyStatus::Met,

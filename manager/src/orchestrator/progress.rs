@@ -5,7 +5,7 @@ use model::{ErrorText, Node, Service, Task, Timestamp, UpdateState};
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::slots::{self, Slot};
-use super::task::{is_running_migration, may_run, restart_count};
+use super::task::{is_running_migration, may_run, progressed_at, restart_count};
 use super::{Plan, update};
 use crate::scheduler;
 use crate::state::State;
@@ -46,7 +46,7 @@ pub fn check(
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
     let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
     let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && restart_count(task) == 0);
-    let last_progress = first_attempts.map(|task| task.meta.updated_at).fold(status.started_at, Timestamp::max);
+    let last_progress = first_attempts.map(progressed_at).fold(status.started_at, Timestamp::max);
 
     let mut deadline = config.progress_deadline;
     if stalled.iter().any(|slot| slot.has_stopping_task) {

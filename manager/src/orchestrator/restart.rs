@@ -56,6 +56,8 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
             may_retry.then_some(backoff.max(policy.delay.unwrap_or_default()))
         }
+        // The node has already restarted a project's container after each failed probe, up to the limit.
+        (Ready | Running, Failed) if !is_swarm && !task.spec.container.probes.is_empty() => None,
         (Ready | Running, Failed) if was_unhealthy(task) => may_retry.then_some(after_exit),
         (Running, Failed) if restarts && is_swarm && has_missed_dependency(state, service, task) => Some(after_exit),
         // The node has already restarted the container as often as the restart policy allows.

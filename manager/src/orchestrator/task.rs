@@ -127,6 +127,15 @@ pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
     has_ended || (is_unhealthy || restart_count(task) > 0) && !may_restart()
 }
 
+/// Returns when the task last got closer to serving. Readiness can come and go forever, so losing it does not count.
+pub fn progressed_at(task: &Task) -> Timestamp {
+    match task.status.container.as_ref().filter(|it| it.health == Health::Unready && it.started_at.is_set()) {
+        // The node's clock may be wrong.
+        Some(container) => container.started_at.max(task.meta.created_at).min(task.meta.updated_at),
+        None => task.meta.updated_at,
+    }
+}
+
 /// Returns whether the task is the running migration of an earlier deployment.
 pub fn is_earlier_migration(state: &State, service: &Service, task: &Task) -> bool {
     task.spec_version != service.spec_version && is_running_migration(state, service, task)
@@ -290,6 +299,12 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     // An image's health check tests its server. A job that shares the image would fail it, and be killed midway.
     if container.healthcheck.is_none() && state.is_one_off(service) {
         container.healthcheck.get_or_insert_default().test = Some(model::HealthTest::Disabled);
+    }
+
+    // A failed probe restarts a project's container even without a restart policy, but must not repeat a migration.
+    let ends = || service.spec.mode.is_job() || service.is_scheduled() || state.has_completion_dependents(service);
+    if !container.probes.is_empty() && container.restart.condition == RestartCondition::No && ends() {
+        container.restart.max_attempts = Some(0);
     }
 
     // The label is on the service, so that adding it does not replace running tasks.

@@ -172,7 +172,13 @@ fn dependency_is_pending_until_its_condition_is_met() {
     assert!(harness.machine.is_pending_dependency(true));
 
     harness.after(30 * SECOND);
-    harness.step(Event::Probed(Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() }));
+    harness.step(Event::Probed(Probe {
+        kind: None,
+        start: Timestamp(1),
+        end: Timestamp(2),
+        exit_code: 0,
+        output: String::new(),
+    }));
     assert!(!harness.machine.is_pending_dependency(true));
     assert!(!stopped(Always).machine.is_pending_dependency(true));
 }

@@ -28,7 +28,7 @@ fn probe(harness: &mut Harness, codes: &[i32]) -> Vec<Action> {
     for code in codes {
         assert!(matches!(harness.after(INTERVAL)[..], [Action::Probe(_)]));
         let output = "refused\n".to_owned();
-        let probe = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: *code, output };
+        let probe = Probe { kind: None, start: Timestamp(1), end: Timestamp(2), exit_code: *code, output };
         actions = harness.step(Event::Probed(probe));
     }
     actions
@@ -106,7 +106,7 @@ fn user_pause_and_stop_take_precedence_over_health() {
     harness.after(INTERVAL);
     harness.step(Event::Paused(true));
 
-    let late = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: -1, output: String::new() };
+    let late = Probe { kind: None, start: Timestamp(1), end: Timestamp(2), exit_code: -1, output: String::new() };
     assert_eq!(harness.step(Event::Probed(late)), []);
     assert_eq!(harness.step(Event::Paused(false)), []);
     assert_eq!(probe(&mut harness, &[1]), [Action::Signal(15)]);

@@ -259,6 +259,8 @@ fn apply_overrides(
         spec.mounts.push(mount);
     }
 
+    // Probes test the service's server, and would stop a command that runs in its place.
+    spec.probes.clear();
     spec.user = non_empty(args.user.as_deref()).or(spec.user);
     spec.working_dir = non_empty(args.workdir.as_deref()).or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));

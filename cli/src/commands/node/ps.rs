@@ -190,6 +190,7 @@ fn current_state(task: &Task, now: Timestamp) -> String {
     match container.map(|container| (container.phase, container.health)) {
         None => task.status.state.to_string(),
         Some((ContainerPhase::Running, Health::Unhealthy)) => "unhealthy".into(),
+        Some((ContainerPhase::Running, Health::Unready)) => "unready".into(),
         Some((ContainerPhase::Running, health)) if health == Health::Starting || task.status.is_crash_looping(now) => {
             "starting".into()
         }

@@ -41,6 +41,15 @@ pub struct CommonFlags {
     /// Disable any container-specified HEALTHCHECK
     #[arg(long)]
     pub no_healthcheck: bool,
+    /// Test that must pass once before the other probes run, such as tcp=80,retries=30 ("none" to remove)
+    #[arg(long, value_name = "PROBE")]
+    pub probe_startup: Option<String>,
+    /// Test that a task must pass to get traffic, such as http=80,path=/ready ("none" to remove)
+    #[arg(long, value_name = "PROBE")]
+    pub probe_readiness: Option<String>,
+    /// Test whose failure replaces a task, such as grpc=9000,timeout=5s ("none" to remove)
+    #[arg(long, value_name = "PROBE")]
+    pub probe_liveness: Option<String>,
     /// Container hostname
     #[arg(long)]
     pub hostname: Option<String>,

@@ -105,6 +105,9 @@ pub fn pretty(service: &Service) -> String {
     }
 
     healthcheck(&task.container_spec.healthcheck).iter().for_each(|words| line(words, ""));
+    for (kind, probe) in &spec.container.probes {
+        line(&format!("Probe ({kind}):\t"), &probe.to_string());
+    }
     if !spec.routes.is_empty() {
         line("Routes:", "");
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));

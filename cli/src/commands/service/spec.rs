@@ -2,7 +2,7 @@
 
 use docker_types::convert::{self, nanos};
 use docker_types::types::{self, HealthConfig, TaskSpec};
-use model::{ServiceKind, ServiceSpec, UpdateConfig};
+use model::{ProbeKind, ProbeSpec, ServiceKind, ServiceSpec, UpdateConfig};
 
 use super::args::{CommonFlags, RollbackFlags, UpdateFlags};
 use crate::error::Result;
@@ -23,6 +23,8 @@ impl CommonFlags {
             spec.min_available = minimum
                 .map_err(|_| invalid("--min-available", text)("expected a number of replicas, or none".into()))?;
         }
+
+        self.apply_probes(&mut spec.container.probes)?;
 
         let unsupported = match &mut spec.kind {
             ServiceKind::Swarm(_) if spec.mode.is_job() => {
@@ -128,6 +130,22 @@ impl CommonFlags {
             set_if_given(&mut driver.name, given);
             let name = (!driver.name.is_empty()).then_some(driver.name.as_str());
             driver.options = log_driver::config(name, &self.log_opt)?.options;
+        }
+        Ok(())
+    }
+
+    fn apply_probes(&self, probes: &mut model::Probes) -> Result<()> {
+        for (flag, kind, given) in [
+            ("--probe-startup", ProbeKind::Startup, &self.probe_startup),
+            ("--probe-readiness", ProbeKind::Readiness, &self.probe_readiness),
+            ("--probe-liveness", ProbeKind::Liveness, &self.probe_liveness),
+        ] {
+            let Some(text) = given else { continue };
+            if text == "none" {
+                probes.remove(&kind);
+            } else {
+                probes.insert(kind, ProbeSpec::parse(kind, text).map_err(|reason| invalid(flag, text)(reason.into()))?);
+            }
         }
         Ok(())
     }

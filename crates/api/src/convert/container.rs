@@ -31,6 +31,7 @@ messages! {
         secrets: List<Message>,
         configs: List<Message>,
         healthcheck: Optional<Message>,
+        probes: Map<Text, Message>,
         extra_hosts: List<Message>,
         dns: List<Text>,
         dns_search,

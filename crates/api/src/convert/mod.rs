@@ -27,6 +27,7 @@ mod load;
 mod mount;
 mod network;
 mod object;
+mod probe;
 mod resources;
 mod route;
 mod schedule;
@@ -140,7 +141,7 @@ enums! {
     SystemdMode { Detect, Never, Always }
     Propagation { Rprivate, Private, Rshared, Shared, Rslave, Slave }
     Recursive { Enabled, Disabled, Writable, Readonly }
-    Health { None, Starting, Healthy, Unhealthy }
+    Health { None, Starting, Healthy, Unhealthy, Unready }
     RestartCondition { No, OnFailure, Always, UnlessStopped }
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }

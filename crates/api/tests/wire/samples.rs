@@ -90,6 +90,7 @@ fn container(test: HealthTest) -> ContainerSpec {
             template: false,
             file: file("/c"),
         }],
+        probes: model::Probes::new(),
         healthcheck: Some(Healthcheck {
             test: Some(test),
             interval: seconds(30),

@@ -86,9 +86,18 @@ fn drop_optional_private(text: &mut Option<String>, public: Option<&str>) {
     text.iter_mut().for_each(|text| drop_private(text, public.unwrap_or_default()));
 }
 
+fn hide_probe_values(probe: &mut types::ProbeSpec) {
+    let Some(types::probe_spec::Test::Http(http)) = &mut probe.test else { return };
+    http.headers.values_mut().for_each(hide);
+    if let Some(start) = http.path.find('?') {
+        http.path.replace_range(start + 1.., REDACTED);
+    }
+}
+
 fn hide_container_values(spec: &mut types::ContainerSpec) {
     spec.env.values_mut().for_each(hide);
     spec.post_start.iter_mut().chain(&mut spec.pre_stop).flat_map(|hook| hook.env.values_mut()).for_each(hide);
+    spec.probes.values_mut().for_each(hide_probe_values);
     hide_config_hash(&mut spec.labels);
     if let Some(log) = &mut spec.log {
         log.options.retain(|option, _| PUBLIC_LOG_OPTIONS.contains(&option.as_str()));

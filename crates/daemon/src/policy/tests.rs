@@ -91,7 +91,10 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let mut labels = canary(model::compose_label::CONFIG_HASH);
     labels.insert(model::STACK_LABEL.into(), "shop".into());
     let volume = message!(types::VolumeMount { spec: Some(message!(types::VolumeSpec { driver_opts: canary("o") })) });
+    let http = message!(types::HttpProbe { headers: canary("Token"), path: format!("/?token={CANARY}") });
+    let liveness = message!(types::ProbeSpec { test: Some(types::probe_spec::Test::Http(http)) });
     let container = Some(message!(types::ContainerSpec {
+        probes: BTreeMap::from([("liveness".to_owned(), liveness)]),
         env: canary("PASSWORD"),
         labels: labels.clone(),
         pre_stop: vec![message!(types::Hook { env: canary("PASSWORD") })],

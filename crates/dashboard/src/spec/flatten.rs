@@ -191,6 +191,13 @@ impl Settings {
         self.set_some("command", rest.command.take().as_deref().map(command_line));
         self.set_some("shm_size", rest.shm_size.take().map(binary_size));
         self.set_some("healthcheck.test", rest.healthcheck.as_mut().and_then(|it| it.test.take()).map(test_text));
+        for (kind, probe) in take(&mut rest.probes) {
+            let key = format!("{}.{kind}", model::PROBES_ATTRIBUTE);
+            self.set(&key, &probe);
+            if let model::ProbeTest::Http(http) = probe.test {
+                self.sensitive(&format!("{key}.http.headers"), http.headers);
+            }
+        }
 
         // Stacks and projects have different defaults, so the condition is always listed.
         self.walk("deploy.restart_policy.condition", &to_json(&take(&mut rest.restart.condition)), &Value::Null);

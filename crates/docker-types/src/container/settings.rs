@@ -222,6 +222,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
         stop_signal: non_zero(body.stop_signal),
         stop_grace_period: body.stop_timeout.map(grace_period),
         healthcheck: healthcheck(body.healthcheck)?,
+        probes: model::Probes::new(),
         exposed: request_network::exposed(body.exposed_ports.keys())?,
         mounts,
         group_add: host.group_add.unwrap_or_default(),

@@ -45,6 +45,7 @@ pub fn status(status: &ContainerStatus, now: Timestamp) -> String {
             Health::Starting => format!("{} (health: starting)", up()),
             Health::Healthy => format!("{} (healthy)", up()),
             Health::Unhealthy => format!("{} (unhealthy)", up()),
+            Health::Unready => format!("{} (unready)", up()),
         },
         ContainerPhase::Paused => format!("{} (Paused)", up()),
         ContainerPhase::Restarting => {

@@ -31,6 +31,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),
         volume_policies: service.volume_policies().map(|(name, it)| (name.clone(), volume_policy(it))).collect(),
+        probes: service.spec.container.probes.iter().map(|(kind, it)| (kind.name(), it.to_string())).collect(),
         service_status: None,
     }
 }

@@ -22,7 +22,8 @@ pub fn state(status: &ContainerStatus) -> &'static str {
 pub fn health(status: &ContainerStatus) -> &'static str {
     match status.health() {
         Health::None => "",
-        Health::Starting => "starting",
+        // Docker's clients reject an unknown status, and some restart an unhealthy container.
+        Health::Starting | Health::Unready => "starting",
         Health::Healthy => "healthy",
         Health::Unhealthy => "unhealthy",
     }

@@ -38,6 +38,9 @@ pub struct Service {
     /// An Orca extension: the backups and standby copies in effect, by volume name.
     #[serde(skip_serializing_if = "is_default")]
     pub volume_policies: BTreeMap<String, VolumePolicySettings>,
+    /// An Orca extension: the settings of the probes, by kind.
+    #[serde(skip_serializing_if = "is_default")]
+    pub probes: BTreeMap<&'static str, String>,
     /// Only in a list, on request.
     #[serde(skip_serializing_if = "is_default")]
     pub service_status: Option<ServiceStatus>,

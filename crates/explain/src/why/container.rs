@@ -24,6 +24,11 @@ pub fn explain(name: &str, state: &ContainerState, is_stopped_by_user: bool) -> 
     if state.running && state.health.as_ref().is_some_and(|health| health.status == "unhealthy") {
         parts.push("its health check fails".into());
     }
+
+    let waiting = state.health.as_ref().filter(|it| state.running && it.status == "starting" && it.failing_streak > 0);
+    if let Some(failed) = waiting.and_then(|health| health.log.iter().rfind(|run| run.exit_code != 0)) {
+        parts.push(format!("it is not ready: {:?}", failed.output.lines().next().unwrap_or_default()));
+    }
     parts.join("; ")
 }
 

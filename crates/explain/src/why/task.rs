@@ -131,11 +131,12 @@ impl Explainer<'_> {
             }
 
             match container.health {
+                Health::Unhealthy if container.phase == ContainerPhase::Restarting => add(&status.message),
                 Health::Unhealthy if status.error.is_none() => add("its health check fails"),
                 Health::Starting if !has_details || status.message.is_empty() => {
                     add("its health check has not passed yet")
                 }
-                Health::None | Health::Starting | Health::Healthy | Health::Unhealthy => {}
+                Health::None | Health::Starting | Health::Healthy | Health::Unhealthy | Health::Unready => {}
             }
         }
 

@@ -2,6 +2,7 @@
 //!
 //! Front ends copy the labels' settings into the spec, so the managers check them like any other setting.
 
+mod probes;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,8 @@ use crate::{
 
 /// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.
 pub const ROUTE: &str = "io.orca.route";
+/// The keys `io.orca.probe.KIND` hold values of `--probe-KIND`.
+pub const PROBE: &str = "io.orca.probe";
 /// Holds a cron expression. The other settings have the keys `io.orca.schedule.SETTING`.
 pub const SCHEDULE: &str = "io.orca.schedule";
 /// Holds a value of `--update-canary`.
@@ -29,7 +32,7 @@ pub const STANDBY: &str = "io.orca.standby";
 
 /// Why these labels have no effect on a container.
 pub const SERVICES_ONLY: &str = "it applies only as a label of a swarm service (`service create --label`, or \
-    `deploy.labels` in a stack); under `orca up`, use x-orca-routes, x-orca-schedule or x-orca-backup";
+    `deploy.labels` in a stack); under `orca up`, use x-orca-routes, x-orca-probes, x-orca-schedule or x-orca-backup";
 
 /// Orca's other labels that a service may have.
 const OTHER_LABELS: [&str; 4] = [CONFINED_LABEL, SHARED_WITH_LABEL, CACHE_VOLUME_LABEL, SHARED_VOLUME_LABEL];
@@ -67,11 +70,11 @@ pub fn is_route(key: &str) -> bool {
     belongs_to(key, ROUTE)
 }
 
-/// Returns whether the label `key` holds a route, a canary, autoscaling, a volume policy or a part of a schedule.
+/// Returns whether the label `key` holds a setting, such as a route, a probe or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
     key == CANARY
         || key == AUTOSCALE
-        || [ROUTE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
+        || [ROUTE, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
 
 /// Returns a warning if the `labels` of a container include one that only a service can use.
@@ -97,6 +100,7 @@ fn add_policy<T>(policies: &mut Policies<T>, key: &str, volume: &str, policy: T)
 struct Settings {
     /// Each route and the key of its label, by the route's name.
     routes: BTreeMap<String, (String, RouteSpec)>,
+    probes: crate::Probes,
     schedule: Option<Schedule>,
     canary: Option<CanaryConfig>,
     autoscale: Option<crate::Autoscale>,
@@ -125,6 +129,8 @@ impl Settings {
             if let Some((other, route)) = self.routes.insert(route.name(), (key.to_owned(), route)) {
                 return Err(format!("the label {other} also sets the route {}; remove one of them", route.name()));
             }
+        } else if let Some(kind) = suffix(key, PROBE) {
+            probes::set(&mut self.probes, kind, value)?;
         } else if key == SCHEDULE {
             self.schedule = Some(Schedule::new(value));
         } else if let Some(setting) = suffix(key, SCHEDULE) {
@@ -144,8 +150,8 @@ impl Settings {
             add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
-                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, {AUTOSCALE}, {BACKUP} or \
-                 {STANDBY}; give your own labels another prefix"
+                "expected {ROUTE}, {ROUTE}.NAME, {PROBE}.KIND, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, \
+                 {AUTOSCALE}, {BACKUP} or {STANDBY}; give your own labels another prefix"
             ));
         }
         Ok(())
@@ -156,6 +162,9 @@ impl Settings {
         let present = BTreeSet::from_iter(spec.routes.iter().map(RouteSpec::name));
         let missing = self.routes.values().filter(|(_, route)| !present.contains(&route.name()));
         spec.routes.extend(missing.map(|(_, route)| route.clone()));
+        for (kind, probe) in &self.probes {
+            spec.container.probes.entry(*kind).or_insert_with(|| probe.clone());
+        }
 
         spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
         spec.autoscale = spec.autoscale.or(self.autoscale);
@@ -172,6 +181,8 @@ impl Settings {
     }
 
     fn check(&self, spec: &ServiceSpec) -> Result<(), LabelError> {
+        probes::check(&self.probes, &spec.container.probes)?;
+
         let actual = BTreeMap::from_iter(spec.routes.iter().map(|route| (route.name(), route)));
         for (name, (key, route)) in &self.routes {
             if actual.get(name) != Some(&route) {
@@ -222,6 +233,8 @@ impl ServiceSpec {
     pub fn update_from_labels(&mut self, before: Option<&Self>) -> Result<(), LabelError> {
         let new = Settings::parse(self)?;
         let old = before.and_then(|spec| Settings::parse(spec).ok()).unwrap_or_default();
+
+        self.container.probes.retain(|kind, _| !old.probes.contains_key(kind) && !new.probes.contains_key(kind));
 
         // An unchanged route keeps its place, so that writing a spec back changes nothing.
         self.routes.retain(|route| match new.routes.get(&route.name()) {

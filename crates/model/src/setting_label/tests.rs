@@ -37,6 +37,16 @@ fn settings_come_and_go_with_their_labels() {
 }
 
 #[test]
+fn probes_come_and_go_with_their_labels_and_have_no_headers() {
+    let spec = relabel(&empty(), "probe.readiness=tcp=80").unwrap();
+    assert_eq!(spec.container.probes[&crate::ProbeKind::Readiness].test, crate::ProbeTest::Tcp(80));
+    assert_eq!(relabel(&spec, "").unwrap(), empty());
+
+    let error = relabel(&spec, "probe.liveness=http=80,header=A:b").unwrap_err().to_string();
+    assert!(error.contains("every viewer"), "{error}");
+}
+
+#[test]
 fn settings_without_a_label_are_kept_in_their_place() {
     let mut spec = relabel(&empty(), ALL).unwrap();
     spec.routes.push(route("c.test:80"));

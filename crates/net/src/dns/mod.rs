@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 
 pub use reply::{Reply, Transport, reply};
 pub use server::serve;
-pub(crate) use upstream_socket::SocketOpener;
+pub use upstream_socket::SocketOpener;
 
 use crate::resolve::Tables;
 use crate::ruleset::Ruleset;

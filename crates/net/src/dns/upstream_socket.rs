@@ -1,4 +1,4 @@
-//! Creates the sockets from which queries are forwarded, inside the network namespaces of containers.
+//! Creates the sockets for forwarded queries and for probes, inside the network namespaces of containers.
 //!
 //! A socket stays in the namespace in which it was created. One thread enters the namespace for each socket and leaves
 //! it again, so the thread that answers queries never blocks, and no idle thread keeps a namespace alive.
@@ -26,19 +26,17 @@ struct Request {
 
 /// A handle to the thread that creates sockets. The thread starts on first use and exits when the handle is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct SocketOpener {
-    /// The queue is bounded by the callers, because each request belongs to a query or connection with a permit.
+pub struct SocketOpener {
+    /// The queue is bounded by the callers, because each request belongs to a probe, or holds a permit.
     requests: Mutex<Option<mpsc::UnboundedSender<Request>>>,
 }
 
 impl SocketOpener {
     /// Creates a non-blocking, unconnected socket for `server`, in the namespace at `netns` or else in the caller's.
-    pub(crate) async fn open(
-        &self,
-        netns: Option<&Path>,
-        server: SocketAddr,
-        transport: Transport,
-    ) -> io::Result<OwnedFd> {
+    ///
+    /// # Errors
+    /// Fails if the namespace cannot be entered, or the socket cannot be created.
+    pub async fn open(&self, netns: Option<&Path>, server: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
         let Some(netns) = netns else { return create(server, transport) };
         let (response, received) = oneshot::channel();
         // If the thread has just exited, the request is dropped and `received` fails.
@@ -52,7 +50,7 @@ impl SocketOpener {
             return Ok(sender.clone());
         }
         let (sender, receiver) = mpsc::unbounded_channel();
-        std::thread::Builder::new().name("dns-sockets".into()).spawn(move || serve(receiver))?;
+        std::thread::Builder::new().name("netns-sockets".into()).spawn(move || serve(receiver))?;
         Ok(requests.insert(sender).clone())
     }
 }
@@ -115,7 +113,7 @@ mod tests {
         let inode = |path: &Path| std::fs::metadata(path).unwrap().ino();
         let mut threads = std::fs::read_dir("/proc/self/task").unwrap().map(|entry| entry.unwrap().path());
         let is_opener =
-            |thread: &PathBuf| std::fs::read(thread.join("comm")).is_ok_and(|name| name == b"dns-sockets\n");
+            |thread: &PathBuf| std::fs::read(thread.join("comm")).is_ok_and(|name| name == b"netns-sockets\n");
         assert_ne!(inode(&threads.find(is_opener).unwrap().join("ns/net")), inode(&path));
         netns::remove(&path).unwrap();
         assert!(open().is_err(), "there is no fallback to the host's namespace");

@@ -47,7 +47,8 @@ impl NodeNetns {
         self.path.is_some()
     }
 
-    pub(crate) fn path(&self) -> Option<&Path> {
+    /// Returns where the private namespace is mounted.
+    pub fn path(&self) -> Option<&Path> {
         self.path.as_deref()
     }
 

@@ -19,6 +19,7 @@ mod revisions;
 mod rolling;
 mod scheduled;
 mod unhealthy;
+mod unready;
 
 use std::time::Duration;
 

@@ -17,11 +17,9 @@ pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
         let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
         if service.canary().is_some_and(|canary| canary.phase == CanaryPhase::Waiting) {
             let is_starting = |task: &Task| {
-                let is_unchecked = task
-                    .status
-                    .container
-                    .as_ref()
-                    .is_some_and(|it| it.health == model::Health::Starting && it.restart_count == 0);
+                let is_unchecked = task.status.container.as_ref().is_some_and(|it| {
+                    matches!(it.health, model::Health::Starting | model::Health::Unready) && it.restart_count == 0
+                });
                 let is_early =
                     task.status.state < TaskState::Running || task.status.state == TaskState::Running && is_unchecked;
                 task.node.is_some() && task.desired == TaskState::Running && is_early

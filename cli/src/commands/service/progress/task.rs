@@ -132,7 +132,8 @@ impl TaskProgress {
         }
 
         let is_starting = task.status.container.as_ref().is_some_and(|container| container.health == Health::Starting);
-        if is_starting && !task.spec.required_ports.is_empty() && self.exits < MAX_EXITS {
+        let is_unready = task.status.container.as_ref().is_some_and(|container| container.health == Health::Unready);
+        if (is_unready || is_starting && !task.spec.required_ports.is_empty()) && self.exits < MAX_EXITS {
             let deadline = criteria.progress_deadline;
             return Some((deadline, format!("does not serve after {deadline:?}: {}", task.status.message)));
         }

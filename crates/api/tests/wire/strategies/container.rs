@@ -9,6 +9,24 @@ use proptest::prelude::*;
 use super::security::{ipc, limits, namespace, pid, security_options, userns_mode};
 use super::*;
 
+fn probes() -> BoxedStrategy<Probes> {
+    let http = (any::<u16>(), text(), any::<bool>(), maybe(text()), labels())
+        .prop_map(|(port, path, is_https, host, headers)| HttpProbe { port, path, is_https, host, headers });
+    let test = prop_oneof![
+        http.prop_map(ProbeTest::Http),
+        any::<u16>().prop_map(ProbeTest::Tcp),
+        (any::<u16>(), text()).prop_map(|(port, service)| ProbeTest::Grpc(GrpcProbe { port, service })),
+        texts().prop_map(ProbeTest::Command),
+    ];
+
+    let probe = (test, duration(), any::<u32>()).prop_map(|(test, interval, retries)| ProbeSpec {
+        interval,
+        retries,
+        ..ProbeSpec::new(test)
+    });
+    btree_map(one_of(&ProbeKind::ALL), probe, 0..2).boxed()
+}
+
 prop_compose! {
     fn file_target()(path in text(), uid in text(), gid in text(), mode in any::<u32>()) -> FileTarget {
         FileTarget { path, uid, gid, mode }
@@ -213,7 +231,7 @@ prop_compose! {
         mounts in few(mount()),
         secrets in few(secret_file()),
         configs in few(config_file()),
-        healthcheck in maybe(healthcheck()),
+        (healthcheck, probes) in (maybe(healthcheck()), probes()),
         extra_hosts in few(host_entry()),
         dns in few(any::<IpAddr>().prop_map(model::NameServer::from)),
         dns_search in texts(),
@@ -239,6 +257,7 @@ prop_compose! {
         (post_start, pre_stop) in (few(hook()), few(hook())),
     ) -> ContainerSpec {
         ContainerSpec {
+            probes,
             image, entrypoint, command, env, working_dir, user, group_add, hostname, domainname, labels, annotations,
             tty, open_stdin, stop_signal, stop_grace_period, read_only, privileged, cap_add, cap_drop, security, mounts,
             secrets, configs, healthcheck, extra_hosts, dns, dns_search, dns_options, sysctls, ulimits, shm_size,

@@ -277,7 +277,7 @@ prop_compose! {
         pid in any::<Option<u32>>(),
         exit_code in any::<Option<i32>>(),
         oom_killed in any::<bool>(),
-        health in one_of(&[Health::None, Health::Starting, Health::Healthy, Health::Unhealthy]),
+        health in one_of(&[Health::None, Health::Starting, Health::Healthy, Health::Unhealthy, Health::Unready]),
         restart_count in any::<u32>(),
         restarts_done in any::<u64>(),
         started_at in timestamp(),

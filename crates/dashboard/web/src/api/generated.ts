@@ -742,7 +742,7 @@ export type TaskDetail = { stack: string | null,
 /**
  * Whether the container runs on a node that is not down.
  */
-running: boolean, addresses: Array<Address>, healthCheck: "none" | "starting" | "healthy" | "unhealthy", oomKilled: boolean, startedAt: number | null, finishedAt: number | null,
+running: boolean, addresses: Array<Address>, healthCheck: "none" | "starting" | "healthy" | "unhealthy" | "unready", oomKilled: boolean, startedAt: number | null, finishedAt: number | null,
 /**
  * The other tasks of the same replica, newest first.
  */
