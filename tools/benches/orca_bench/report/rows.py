@@ -87,6 +87,7 @@ STANDALONE = [
     Metric("plan", "stack_ms", "Plan a stack of 500 services", "ms", "target_ms"),
     Metric("autoscale", "first_ms", "First response from zero replicas", "ms", "target_ms"),
     Metric("autoscale", "lost", "Requests lost while scaling up and down", "", "target_lost"),
+    Metric("probe_cpu", "percent", "CPU time of an HTTP probe, against a command check", "%", "target_percent"),
     Metric("build_warm", "wall_ms", "Build 40 cached steps", "ms", "target_ms"),
     Metric("migrate", "downtime_s.median", "Migrate a 1 GB database from Docker: downtime", "s", "target_downtime_s"),
     Metric("backup_ext4", "peak_mib.backup", "Back up 1 GB: peak memory", "MiB", "target_mib"),

@@ -50,6 +50,10 @@ class Suite(SingleHostSuite):
         """CPU time per health check."""
         return {**compare([self.orca, self.docker], health.sample, 3), "target": 0.15}
 
+    def probe_cpu(self):
+        """CPU time per HTTP probe, against a command check."""
+        return health.compare_probe(self.orca)
+
     def engine_api(self):
         """The Docker CLI and plain HTTP against each engine's Engine API."""
         return engine_api.measure(self.orca, self.docker)
@@ -130,6 +134,7 @@ MEASUREMENTS = [
     Suite.rootless_run_rm,
     Suite.ps,
     Suite.health_cpu,
+    Suite.probe_cpu,
     Suite.engine_api,
     Suite.up_down,
     Suite.parallel_50,
