@@ -42,10 +42,17 @@ impl ContainerManagerInner {
     }
 
     fn probe_target(self: &Arc<Self>, id: ContainerId) -> Option<Target<'_>> {
-        let namespace = ContainerManager { shared: self.clone() }.network_namespace(id).ok()?;
+        let mut namespace = ContainerManager { shared: self.clone() }.network_namespace(id).ok()?;
         let state = self.state.lock();
         let entry = state.entries.get(&id)?;
-        let owners = state.network_owners(&entry.record).unwrap_or_default();
+
+        let owners = if let NetworkMode::Container(owner) = &entry.record.network {
+            // The mounted namespace is safer than that of a PID, which another process may get after an exit.
+            namespace = state.netns_owner(&entry.record, self.executor.paths()).map_or(namespace, |it| it.netns);
+            Vec::from_iter(state.resolve(owner).ok().and_then(|owner| state.entries.get(&owner)))
+        } else {
+            state.network_owners(&entry.record).unwrap_or_default()
+        };
         let records = || std::iter::once(entry).chain(owners.iter().copied()).map(|it| &it.record);
 
         let is_on_host = records().any(|it| it.network == NetworkMode::Host);
