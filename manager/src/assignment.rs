@@ -34,6 +34,9 @@ type Configs = BTreeMap<ConfigId, Arc<Vec<u8>>>;
 /// because every session holds a copy. Each of the other nodes gets an equal share.
 const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
 
+/// The maximum number of a service's starting tasks that other nodes hear of. Each change resends the whole list.
+const STARTING_TASKS_MAX: usize = 128;
+
 /// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`AssignmentTracker`]
 /// computes the same incrementally.
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
@@ -293,6 +296,13 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         ports: Vec::new(),
         routes: Vec::new(),
         backends: Vec::new(),
+        starting: Vec::new(),
+        // The containers of a project have these names on local networks.
+        named: if service.spec.endpoint_mode == EndpointMode::Container {
+            service.spec.endpoints.clone()
+        } else {
+            Vec::new()
+        },
         granted_ports: Vec::new(),
         route_state: model::RouteState::default(),
         may_be_idle: false,
@@ -345,7 +355,9 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         let network = found.id;
         let internal = found.spec.internal;
         let bypasses_host = found.spec.bypasses_host();
-        let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
+        let all_vips = service.endpoint.vips.iter().filter(|vip| vip.network == network);
+        let named_vips = all_vips.filter_map(|vip| Some((vip.address, vip.key.clone()?))).collect();
+        let vips = service.endpoint.own_vips().filter(|vip| vip.network == network).map(|vip| vip.address);
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
         let hostname = service.spec.container.hostname.iter();
         let hostname = hostname.filter(|_| service.spec.endpoint_mode == EndpointMode::Container);
@@ -355,13 +367,13 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         let kept = serving.filter(|on| on.network == attachment.network).flat_map(|on| &on.aliases);
         let kept = kept.filter(|alias| !attachment.aliases.contains(alias));
         let aliases = attachment.aliases.iter().chain(kept).chain(hostname).cloned().collect();
-        Some(EndpointNetwork { network, vips, aliases, internal, bypasses_host })
+        Some(EndpointNetwork { network, vips, named_vips, aliases, internal, bypasses_host })
     });
 
     let metadata = metadata_only_endpoint(service);
     let mut version = service.meta.version;
-    let backend = |task: &Task| {
-        let mut backend = Backend::from_task(task)?;
+    let mut complete = |task: &Task, backend: Option<Backend>| {
+        let mut backend = backend?;
         backend.is_unready = routes::is_unready(state, task);
 
         // A deployer's task can outlast a rollback to an admin's spec, whose names every stack resolves.
@@ -380,8 +392,17 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         Some(backend)
     };
 
-    let mut backends: Vec<Backend> = state.tasks_of(service.id).filter_map(backend).collect();
+    let mut backends: Vec<Backend> =
+        state.tasks_of(service.id).filter_map(|task| complete(task, Backend::from_task(task))).collect();
     canary::isolate(state, service, &mut backends);
+
+    // A running task keeps its names while its successor is prepared.
+    let running =
+        BTreeSet::from_iter(backends.iter().filter_map(|it| state.tasks.get(&it.task)).map(|it| it.slot_key()));
+    let waiting = state.tasks_of(service.id).filter(|task| !running.contains(&task.slot_key()));
+    let starting = waiting.filter_map(|task| complete(task, Backend::from_starting_task(task)));
+    let starting: Vec<Backend> = starting.take(STARTING_TASKS_MAX).collect();
+
     let networks: Vec<EndpointNetwork> = networks.collect();
 
     // Traffic on macvlan and ipvlan networks does not pass through the mesh.
@@ -397,6 +418,8 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
+        starting,
+        named: service.active_endpoints(),
         granted_ports: granted_ports(state, service),
         may_be_idle: may_be_idle(service),
         routes: routes::served(service),

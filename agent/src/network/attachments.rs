@@ -171,7 +171,7 @@ impl NetworkController {
         used.extend(network.reserved.iter().copied());
 
         let services = assigned.endpoints.values().flat_map(|endpoint| &endpoint.networks);
-        used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
+        used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.all_vips()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
         let kept = kept.map(|attachment| attachment.addresses.as_slice()).unwrap_or_default();
 

@@ -29,8 +29,10 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
 
     let mut part = NodePlan::empty(now.key.clone());
     for (id, sandboxes) in &added {
-        // A change to a service's load balancer needs a full pass.
-        if sandboxes.is_balanced || !route_targets(sandboxes, now).is_empty() {
+        // A change to a service's load balancer or endpoints needs a full pass.
+        let service = sandboxes.service.and_then(|service| now.assigned.endpoints.get(&service));
+        let has_endpoints = service.is_some_and(|service| !service.named.is_empty());
+        if sandboxes.is_balanced || has_endpoints || !route_targets(sandboxes, now).is_empty() {
             return None;
         }
 
@@ -89,8 +91,10 @@ fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
     let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
     let mut services = inputs.assigned.endpoints.values();
     attachments.filter(|on| on.addresses.contains(address)).count() == 1
-        && !services
-            .any(|of| of.orphaned_addresses.contains(address) || of.networks.iter().any(|on| on.vips.contains(address)))
+        && !services.any(|of| {
+            of.orphaned_addresses.contains(address)
+                || of.networks.iter().any(|on| on.all_vips().any(|vip| vip == *address))
+        })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod conflicts;
 mod doctor;
 mod drift;
 mod egress;
+mod endpoints;
 mod gateway;
 mod host_ports;
 mod incremental;

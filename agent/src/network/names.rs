@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::{ContainerId, EndpointMode, EndpointNetwork, NodeId, ServiceEndpoint, StandaloneEndpoint};
 use net::plan::{Family, NetworkPlan};
-use net::resolve::{DnsClient, Tables, Zone};
+use net::resolve::{CLUSTER_DOMAIN, DnsClient, Tables, Zone};
 
 use super::plan::{Inputs, Sandbox, SandboxAttachment, addresses_on};
 use super::remote_names::{remote_containers, unreserved_names};
@@ -46,13 +46,14 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
     }
 
     add_task_hostnames(&mut tables, inputs);
+    super::endpoints::add_records(&mut tables, inputs);
     add_containers(&mut tables, inputs);
     tables
 }
 
 /// Returns this node if only its own tasks have names on the network. The bridges of other nodes are unreachable, and
 /// the managers cannot verify addresses that come from a worker's config-only network.
-fn only_node(inputs: &Inputs<'_>, on: &EndpointNetwork) -> Option<NodeId> {
+pub(super) fn only_node(inputs: &Inputs<'_>, on: &EndpointNetwork) -> Option<NodeId> {
     let network = inputs.assigned.networks.get(&on.network)?;
     (network.driver == "bridge" || network.config_from.is_some()).then_some(inputs.node)
 }
@@ -70,7 +71,7 @@ fn add_host(zone: &mut Zone, name: &str, address: IpAddr) {
     zone.set_reverse(address, &format!("{name}.{}", zone.network));
 }
 
-fn short_name(endpoint: &ServiceEndpoint) -> &String {
+pub(super) fn short_name(endpoint: &ServiceEndpoint) -> &String {
     endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key)
 }
 
@@ -131,6 +132,10 @@ fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
     let service = active.service.filter(|_| active.is_balanced).and_then(|id| inputs.assigned.endpoints.get(&id));
     let member = service.and_then(|service| service.stack.as_ref());
 
+    let task = active.task.filter(|_| active.is_balanced).and_then(|task| inputs.assigned.tasks.get(&task));
+    let searches_cluster =
+        task.is_some_and(|task| task.spec.container.dns_search.iter().any(|it| it == CLUSTER_DOMAIN));
+
     DnsClient {
         stack: member.map(|member| &member.stack).or(active.stack.as_ref()).cloned(),
         netns: active.netns.clone(),
@@ -138,6 +143,7 @@ fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
         has_egress: attachments().any(|on| !inputs.is_internal(on.network)),
         has_ipv6: attachments().flat_map(|on| &on.addresses).any(IpAddr::is_ipv6),
         has_ndots: active.has_ndots,
+        is_cluster_domain_local: searches_cluster && active.dns.is_empty(),
         servers: active.dns.iter().map(|server| SocketAddr::new(server.address, 53)).collect(),
         server_zones: active.dns.iter().map(|server| server.zone.clone()).collect(),
         links: links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone())).collect(),

@@ -189,6 +189,7 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     }
 
     plan_vips(&mut plan, inputs);
+    super::endpoints::plan_vips(&mut plan, inputs);
     plan_ports(&mut plan, inputs);
     plan.proxy = plan_proxy(&plan, inputs);
     plan.hidden = hidden_addresses(inputs);
@@ -326,12 +327,12 @@ pub(super) fn addresses_on(backend: &Backend, network: NetworkId) -> impl Iterat
     on.flat_map(|attachment| attachment.addresses.iter().copied())
 }
 
-fn address_on(backend: &Backend, network: NetworkId, family: Family) -> Option<IpAddr> {
+pub(super) fn address_on(backend: &Backend, network: NetworkId, family: Family) -> Option<IpAddr> {
     addresses_on(backend, network).find(|address| Family::of(*address) == family)
 }
 
 /// Returns a predicate for whether a task may receive new connections that originate on or enter through `node`.
-fn backend_filter(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
+pub(super) fn backend_filter(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
     let is_here = move |backend: &Backend| backend.node == node;
     let local_only = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.is_serving && is_here(b));
     move |backend| backend.is_serving && (!local_only || is_here(backend))
@@ -347,7 +348,7 @@ fn plan_vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
                 let backends = endpoint.backends.iter().filter(|backend| serves(backend)).filter_map(of_family);
                 let backends = backends.take(MAX_BACKENDS).collect();
                 let affinity = endpoint.balancing.affinity;
-                plan.vips.push(VipPlan { network: on.network, address, backends, affinity });
+                plan.vips.push(VipPlan { network: on.network, address, backends, ports: Vec::new(), affinity });
             }
         }
     }

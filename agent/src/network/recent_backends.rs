@@ -23,7 +23,7 @@ impl RecentBackends {
 
         let endpoints = assigned.endpoints.values();
         for endpoint in endpoints.filter(|it| it.mode != EndpointMode::Container || !it.routes.is_empty()) {
-            let local = endpoint.backends.iter().filter(|backend| backend.node == node);
+            let local = endpoint.backends.iter().chain(&endpoint.starting).filter(|backend| backend.node == node);
             for on in local.flat_map(|backend| &backend.attachments) {
                 self.withdrawn_at.extend(on.addresses.iter().map(|at| ((on.network, *at, endpoint.service), None)));
             }

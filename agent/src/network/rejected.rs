@@ -39,7 +39,8 @@ fn describe_rejection(inputs: &Inputs<'_>, Rejection { item, error }: &Rejection
             )
         }
         PlanItem::Vip(address) => {
-            let has = |service: &&ServiceEndpoint| service.networks.iter().any(|on| on.vips.contains(&address));
+            let has =
+                |service: &&ServiceEndpoint| service.networks.iter().any(|on| on.all_vips().any(|vip| vip == address));
             let name = services().find(has).map(|service| service.name.as_str()).unwrap_or_default();
             let reason =
                 format!("on this node, service {name} resolves to its task addresses instead of its VIP: {error}");

@@ -42,7 +42,8 @@ pub fn unreserved_names(assigned: &Assignments) -> impl Fn(&str, Option<&str>) -
     let suffixes: Vec<String> = assigned.networks.values().map(|it| format!(".{}", canonical(&it.name))).collect();
     move |name: &str, stack: Option<&str>| {
         let own = stack.and_then(|stack| by_stack.get(stack));
-        let is_reserved = |name: &str| reserved.contains(name) || own.is_some_and(|own| own.contains(name));
+        let is_listed = |name: &str| reserved.contains(name) || own.is_some_and(|own| own.contains(name));
+        let is_reserved = |name: &str| is_listed(name) || net::resolve::service_of_replica(name).is_some_and(is_listed);
 
         let name = canonical(name);
         let mut bare = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix.as_str()));

@@ -121,6 +121,7 @@ impl State {
         let mut assigned = Assignments::clone(&self.assigned);
         for endpoint in assigned.endpoints.values_mut() {
             endpoint.backends.retain(|backend| backend.node == self.node);
+            endpoint.starting.clear();
         }
         assigned.peer_endpoints.clear();
         self.assigned = Arc::new(assigned);

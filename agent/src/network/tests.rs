@@ -80,6 +80,7 @@ pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
 
 fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
     Backend {
+        slot: None,
         is_canary: false,
         is_unready: false,
         hostname: None,
@@ -97,6 +98,8 @@ fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
 pub(crate) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
     let vips = if mode == EndpointMode::Vip { vec![IpAddr::from(address(1, 2))] } else { Vec::new() };
     ServiceEndpoint {
+        starting: Vec::new(),
+        named: Vec::new(),
         canary: None,
         routes: Vec::new(),
         service: ServiceId::from_random(1),
@@ -105,6 +108,7 @@ pub(crate) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
         stack: Some(StackMember { stack: "shop".into(), key: "web".into() }),
         mode,
         networks: vec![EndpointNetwork {
+            named_vips: BTreeMap::new(),
             network: NetworkId::from_random(1),
             vips,
             aliases: vec!["www".into()],
@@ -246,6 +250,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
 
     for (network, internal) in [(NetworkId::from_random(2), true), (remote_only, false)] {
         endpoint.networks.push(EndpointNetwork {
+            named_vips: BTreeMap::new(),
             network,
             vips: vec![],
             aliases: vec![],

@@ -44,6 +44,8 @@ pub fn refresh_own_backends(
         own.push((task.spec_version, backend));
     }
 
+    endpoint.starting.retain(|task| task.node != node);
+
     // The managers may have withheld traffic from a healthy task, as from the old half of a blue-green update.
     endpoint.backends.retain(|backend| backend.node != node);
     let is_served = !routed_versions.is_empty() || endpoint.backends.iter().any(|backend| backend.is_serving);

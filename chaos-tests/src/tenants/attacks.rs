@@ -88,6 +88,9 @@ fn hostile_service(state: &State, random: &mut Random) -> ServiceSpec {
     spec.container.image = "busybox".into();
     spec.container.hostname = Some(choose(random, &NAMES).into());
 
+    let names = Vec::from_iter(spec.container.hostname.iter().map(|name| name.to_ascii_lowercase()));
+    spec.endpoints = vec![model::NamedEndpoint { names, headless: key == "db", ..Default::default() }];
+
     if random.chance(60) {
         add_claim(&mut spec, state, random);
     }

@@ -43,6 +43,7 @@ mod damaged_files;
 mod docs;
 mod doctor;
 mod dry_run;
+mod endpoints;
 mod engine_api;
 mod faults;
 mod files;

@@ -53,6 +53,7 @@ fn rule(path: &[&str]) -> Rule {
             ["networks" | "models"] => Rule::Names { dependency: false },
             ["logging"] => Rule::Logging,
             [model::ROUTES_ATTRIBUTE] => Rule::Routes,
+            [model::ENDPOINTS_ATTRIBUTE] => Rule::Replace,
             _ => Rule::Plain,
         },
         _ => Rule::Plain,

@@ -10,6 +10,7 @@ mod canary;
 mod container;
 mod deploy;
 mod diagnostics;
+mod endpoints;
 mod fields;
 mod file_objects;
 mod hooks;
@@ -239,6 +240,7 @@ fn service_spec(
         );
     }
 
+    endpoints::apply(&fields, &mut spec, diagnostics);
     routes::apply(project, &fields, stack, &mut spec, diagnostics);
     volume_policies::apply(project, service, &mut spec, diagnostics);
     setting_labels::apply(&fields, &mut spec, diagnostics);

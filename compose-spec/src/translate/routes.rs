@@ -86,7 +86,8 @@ fn set_headers(route: &mut RouteSpec, mapping: &Node, path: &str) -> Result<(), 
     Ok(())
 }
 
-fn single_value(node: &Node, path: &str) -> Result<String, Error> {
+/// Returns the text of a scalar that is not null.
+pub(super) fn single_value(node: &Node, path: &str) -> Result<String, Error> {
     let text = node.scalar_text().filter(|_| !node.is_null());
     text.ok_or_else(|| Error::invalid(node.key_span, path, "expected a single value"))
 }

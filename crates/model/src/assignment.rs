@@ -116,6 +116,12 @@ pub struct ServiceEndpoint {
     pub routes: Vec<RouteSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
+    /// The tasks that have DNS names although their container does not run. See [`Backend::from_starting_task`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starting: Vec<Backend>,
+    /// See [`crate::Service::active_endpoints`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named: Vec<crate::NamedEndpoint>,
     #[serde(default, skip_serializing_if = "crate::RouteState::is_empty")]
     pub route_state: crate::RouteState,
     /// Whether it is normal for the service to have no backends, as for a job between its runs.
@@ -176,6 +182,8 @@ impl ServiceEndpoint {
             granted_ports,
             routes,
             backends,
+            starting,
+            named,
             route_state,
             may_be_idle,
             reports_usage,
@@ -188,6 +196,8 @@ impl ServiceEndpoint {
 
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && *serving_labels == other.serving_labels
+            && *starting == other.starting
+            && *named == other.named
             && *revised_at == other.revised_at
             && *route_state == other.route_state
             && *may_be_idle == other.may_be_idle
@@ -205,6 +215,9 @@ pub struct EndpointNetwork {
     pub network: NetworkId,
     /// The service's VIPs on the network. Empty unless the mode is `vip`.
     pub vips: Vec<IpAddr>,
+    /// The VIPs of the named endpoints, each with its [key](crate::NamedEndpoint::vip_key).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_vips: BTreeMap<IpAddr, String>,
     /// Additional DNS names of the service on the network.
     pub aliases: Vec<String>,
     /// Whether the network is internal. Published ports are routed through another network if the service has one.
@@ -216,12 +229,22 @@ pub struct EndpointNetwork {
     pub bypasses_host: bool,
 }
 
+impl EndpointNetwork {
+    /// Returns the VIPs of the service and of its named endpoints.
+    pub fn all_vips(&self) -> impl Iterator<Item = IpAddr> {
+        self.vips.iter().chain(self.named_vips.keys()).copied()
+    }
+}
+
 /// A task that backs a service's load balancer and DNS records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     pub task: TaskId,
     /// The name of the task's container.
     pub name: String,
+    /// The task's slot, unless its service is global.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u32>,
     /// The container's hostname, if its service sets one. The managers expand its templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
@@ -254,13 +277,36 @@ impl Backend {
             return None;
         }
 
+        Self::with_status(task, task.spec.has_own_endpoint || task.status.is_serving() && !stopping)
+    }
+
+    /// Returns the entry for a task that has addresses, but does not run yet. Every node on its networks receives it,
+    /// so this covers only a task that waits for a restart, may run init steps, or has a hostname.
+    pub fn from_starting_task(task: &Task) -> Option<Self> {
+        let is_awaited = !task.spec.group.is_empty() || task.spec.container.hostname.is_some();
+        let is_starting = match task.status.container.as_ref()?.phase {
+            ContainerPhase::Restarting => true,
+            ContainerPhase::Created => is_awaited,
+            ContainerPhase::Running => is_awaited && task.status.state < TaskState::Running,
+            _ => false,
+        };
+
+        let will_run = task.is_live() && !task.status.state.is_terminal() && !task.intent.stopped;
+        if !is_starting || !will_run || task.spec.has_own_endpoint || task.is_canary() {
+            return None;
+        }
+        Self::with_status(task, false)
+    }
+
+    fn with_status(task: &Task, is_serving: bool) -> Option<Self> {
         Some(Self {
             task: task.id,
+            slot: task.replica_slot(),
             name: task.name.clone(),
             hostname: task.spec.container.hostname.clone(),
             node: task.node?,
-            attachments: container.attachments.clone(),
-            is_serving: task.spec.has_own_endpoint || task.status.is_serving() && !stopping,
+            attachments: task.status.container.as_ref()?.attachments.clone(),
+            is_serving,
             is_canary: false,
             is_unready: false,
         })

@@ -29,7 +29,7 @@ impl ServiceSpec {
             ServiceSpec, self, after,
             name: "name", labels: "deploy.labels", stack: "stack", mode: "deploy.replicas", container_name: "container_name",
             autoscale: "deploy.x-orca-autoscale",
-            schedule: "deploy.x-orca-schedule", routes: "x-orca-routes",
+            schedule: "deploy.x-orca-schedule", routes: "x-orca-routes", endpoints: "x-orca-endpoints",
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
             min_available: "deploy.x-orca-min-available",
             depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",

@@ -54,6 +54,9 @@ pub struct ServiceSpec {
     /// HTTP routes through the proxy. Changing them does not recreate containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<crate::RouteSpec>,
+    /// Further names on the service's networks. Changing them does not recreate containers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<crate::NamedEndpoint>,
     /// The backups and standby copies of the mounted volumes, by their names as in the mounts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volume_policies: BTreeMap<String, crate::VolumePolicy>,

@@ -190,6 +190,11 @@ impl Task {
         self.pinned_node.map_or(SlotKey::Slot(self.slot), SlotKey::Node)
     }
 
+    /// Returns the task's slot, unless its service is global.
+    pub fn replica_slot(&self) -> Option<u32> {
+        self.pinned_node.is_none().then_some(self.slot)
+    }
+
     /// Returns whether the desired state is `Running` or earlier. The container may still have exited without being
     /// stopped.
     pub fn is_live(&self) -> bool {

@@ -19,6 +19,8 @@ const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 struct InUse {
     fixed_addresses: BTreeSet<IpAddr>,
     addresses: BTreeSet<IpAddr>,
+    /// The VIPs of named endpoints, by their keys.
+    shared: BTreeMap<String, Vec<Vip>>,
     fixed_ports: BTreeSet<(Protocol, u16)>,
     ports: BTreeSet<(Protocol, u16)>,
     /// For each address block, the offset at which to start searching, because no lower address is free. This avoids
@@ -30,9 +32,17 @@ impl InUse {
     fn from_state(state: &State) -> Self {
         let services = || state.services.values();
         let proxy = state.has_routes().then(|| state.proxy_ports()).into_iter().flat_map(|it| [it.http, it.https]);
+
+        let mut shared: BTreeMap<String, Vec<Vip>> = BTreeMap::new();
+        for vip in services().flat_map(|service| &service.endpoint.vips) {
+            let Some(key) = &vip.key else { continue };
+            shared.entry(key.clone()).or_default().push(vip.clone());
+        }
+
         Self {
             fixed_addresses: fixed_addresses(state).collect(),
             addresses: services().flat_map(|service| &service.endpoint.vips).map(|vip| vip.address).collect(),
+            shared,
             fixed_ports: services()
                 .filter(|service| service.wants_containers())
                 .flat_map(|service| service.spec.ports.iter().chain(&service.outgoing.ports))
@@ -88,13 +98,28 @@ fn port_key(port: &PortSpec) -> Option<(Protocol, u16)> {
     Some((port.protocol, port.published?))
 }
 
+/// Returns the keys of the VIPs that the service needs on each network.
+fn vip_keys(service: &Service) -> Vec<Option<String>> {
+    let mut keys = match service.spec.endpoint_mode {
+        EndpointMode::Container => return Vec::new(),
+        EndpointMode::Dnsrr => Vec::new(),
+        EndpointMode::Vip => vec![None],
+    };
+
+    keys.extend(service.active_endpoints().iter().filter_map(|it| it.vip_key(service.spec.stack.as_ref())).map(Some));
+    keys
+}
+
 fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
-    if service.spec.endpoint_mode != EndpointMode::Vip {
-        return Vec::new();
-    }
+    let keys = vip_keys(service);
     let networks = service.attachments().filter(|on| on.network != BRIDGE).filter_map(|on| state.network_of(on));
     let families = networks.flat_map(|network| [true, false].map(|is_ipv4| (network, is_ipv4)));
-    families.filter_map(|(network, is_ipv4)| vip(network, is_ipv4, service, taken)).collect()
+
+    let mut vips = Vec::new();
+    for (network, is_ipv4) in families {
+        vips.extend(keys.iter().filter_map(|key| vip(network, is_ipv4, key.as_deref(), service, taken)));
+    }
+    vips
 }
 
 /// Returns the first network on which a new service could not get a VIP, because none is left.
@@ -102,9 +127,11 @@ fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
 /// Returns `None` for a service that has already run, which continues without a VIP. Its name then resolves to its
 /// tasks' addresses.
 pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
+    let needed = vip_keys(service).len();
     let lacks = |network: &&Network| {
         let has = |is_ipv4: bool| {
-            service.endpoint.vips.iter().any(|vip| vip.network == network.id && vip.address.is_ipv4() == is_ipv4)
+            let vips = service.endpoint.vips.iter();
+            vips.filter(|vip| vip.network == network.id && vip.address.is_ipv4() == is_ipv4).count() >= needed
         };
         [true, false].into_iter().any(|is_ipv4| !has(is_ipv4) && vip_blocks(network, is_ipv4).next().is_some())
     };
@@ -116,7 +143,7 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
         place.is_none_or(|place| state.tasks_in_slot(service.id, place).all(|task| task.node.is_none()))
     };
     let is_spread = service.spec.placement.node.is_none();
-    (is_spread && service.spec.endpoint_mode == EndpointMode::Vip && is_new()).then_some(lacking)
+    (is_spread && is_new()).then_some(lacking)
 }
 
 /// Returns the network's VIP blocks for one address family.
@@ -126,9 +153,9 @@ fn vip_blocks(network: &Network, is_ipv4: bool) -> impl Iterator<Item = IpSubnet
     of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet)))
 }
 
-/// Returns the service's current VIP for this network and address family if it is still valid. Otherwise allocates a
-/// free one.
-fn vip(network: &Network, is_ipv4: bool, service: &Service, taken: &mut InUse) -> Option<Vip> {
+/// Returns the current VIP for this network, address family and key if it is still valid. Otherwise allocates a free
+/// one.
+fn vip(network: &Network, is_ipv4: bool, key: Option<&str>, service: &Service, taken: &mut InUse) -> Option<Vip> {
     let ipam = &network.spec.ipam;
     let parts = || vip_blocks(network, is_ipv4);
     let is_reserved = |address: IpAddr| ipam.reserved().any(|reserved| reserved == address);
@@ -136,13 +163,23 @@ fn vip(network: &Network, is_ipv4: bool, service: &Service, taken: &mut InUse) -
         let is_inside = parts().any(|part| part.contains(vip.address)) && !is_reserved(vip.address);
         vip.network == network.id && is_inside && !taken.fixed_addresses.contains(&vip.address)
     };
-    if let Some(vip) = service.endpoint.vips.iter().find(stays) {
-        return Some(*vip);
+
+    let current = match key {
+        Some(key) => taken.shared.get(key).into_iter().flatten().find(stays),
+        None => service.endpoint.own_vips().find(stays),
+    };
+    if let Some(vip) = current {
+        return Some(vip.clone());
     }
 
     let address = parts().find_map(|part| free_address(network.id, part, taken, is_reserved))?;
     taken.addresses.insert(address);
-    Some(Vip { network: network.id, address })
+
+    let vip = Vip { network: network.id, address, key: key.map(String::from) };
+    if let Some(key) = key {
+        taken.shared.entry(key.to_owned()).or_default().push(vip.clone());
+    }
+    Some(vip)
 }
 
 /// Returns the first free address in a VIP block. Offset 0 is skipped because it is the network address.

@@ -514,3 +514,28 @@ fn full_lan_range_survives_an_update_a_drain_and_a_lost_manager() {
         settle(&mut world);
     }
 }
+
+#[test]
+fn endpoint_keeps_its_vip_when_it_moves_to_another_service() {
+    let release = |selected: &[&str]| {
+        stack(["blue", "green"].map(|key| {
+            let endpoint = selected.contains(&key).then(|| "name=web,port=80:8080".parse().unwrap());
+            ServiceSpec { endpoints: endpoint.into_iter().collect(), ..rolling(key, |_| ()) }
+        }))
+    };
+
+    let mut world = TestCluster::new(1);
+    let mut addresses = BTreeSet::new();
+    for selected in [vec!["blue", "green"], vec!["blue"], vec!["green"]] {
+        world.up(release(&selected)).unwrap();
+        world.finish();
+
+        let vips = world.state.services.values().flat_map(|service| &service.endpoint.vips);
+        let named = Vec::from_iter(vips.filter(|vip| vip.key.is_some()).map(|vip| vip.address));
+        assert_eq!(named.len(), selected.len());
+        addresses.extend(named);
+    }
+
+    assert_eq!(addresses.len(), 1);
+    assert_eq!(world.task("blue").spec_version, 1);
+}

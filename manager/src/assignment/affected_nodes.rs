@@ -422,6 +422,7 @@ impl AffectedNodes {
         };
 
         if serves_as_before
+            && old.and_then(Backend::from_starting_task) == new.and_then(Backend::from_starting_task)
             && old.is_some_and(|task| routes::is_unready(before, task))
                 == new.is_some_and(|task| routes::is_unready(after, task))
             && !new.is_some_and(Task::is_canary)

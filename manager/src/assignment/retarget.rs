@@ -1,6 +1,6 @@
 //! Keeps a service reachable while an update changes the ports on which its containers listen.
 //!
-//! A route or a published port has one target, so it leads to the revision that has more serving tasks.
+//! A route or a port has one target, so it leads to the revision that has more serving tasks.
 
 use model::{PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
@@ -33,6 +33,13 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     for port in &mut endpoint.ports {
         port.target = counterpart_port(spec, port).map_or(port.target, |own| own.target);
     }
+    for named in &mut endpoint.named {
+        let Some(own) = spec.endpoint_named(named.name()) else { continue };
+        for port in &mut named.ports {
+            port.target = own.counterpart(port).map_or(port.target, |own| own.target);
+        }
+    }
+
     super::avoid(&mut endpoint.backends, |backend| version_of(backend) != Some(version));
 }
 
@@ -41,6 +48,12 @@ fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let is_port_moved = |port: &PortSpec| counterpart_port(new, port).is_some_and(|it| it.target != port.target);
     old.routes != new.routes && old.routes.iter().any(is_route_moved)
         || old.ports != new.ports && old.ports.iter().any(is_port_moved)
+        || old.endpoints.iter().any(|endpoint| is_endpoint_moved(endpoint, new))
+}
+
+fn is_endpoint_moved(old: &model::NamedEndpoint, spec: &ServiceSpec) -> bool {
+    let Some(new) = spec.endpoint_named(old.name()).filter(|_| old.needs_vip()) else { return false };
+    old.ports.iter().any(|port| new.counterpart(port).is_some_and(|it| it.target != port.target))
 }
 
 /// Returns the route of `spec` that forwards the same requests as `route`.

@@ -228,7 +228,15 @@ fn service_bytes(state: &State, service: &Service) -> u64 {
 
     let runs = service.spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history));
     let finished_tasks = runs.saturating_mul(slots(state, service, &service.spec));
-    (largest * SPEC_COPIES).saturating_add(finished_tasks.saturating_mul(BLOCK_BYTES))
+    let endpoints = active_specs(service).map(endpoint_bytes).max().unwrap_or(0);
+    (largest * SPEC_COPIES + endpoints).saturating_add(finished_tasks.saturating_mul(BLOCK_BYTES))
+}
+
+/// An endpoint is small in the spec, but nodes keep its records and a table for each port, on each network. A VIP costs
+/// about as much as the smallest service, so that endpoints cannot use up a network's addresses more cheaply.
+fn endpoint_bytes(spec: &ServiceSpec) -> u64 {
+    let units = sum(spec.endpoints.iter().map(|it| if it.needs_vip() { 2 + it.ports.len() as u64 } else { 1 }));
+    units * spec.network.attachments().len() as u64 * SPEC_COPIES * BLOCK_BYTES
 }
 
 /// Charges for a full history, in which no release is smaller than the newest.

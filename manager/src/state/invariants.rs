@@ -141,7 +141,9 @@ fn addresses(state: &State) -> Result<(), Violation> {
     let mut holders = BTreeMap::new();
     for service in state.services.values() {
         for vip in &service.endpoint.vips {
-            if let Some(other) = holders.insert(vip.address, service.id) {
+            if let Some((other, held)) = holders.insert(vip.address, (service.id, vip))
+                && vip.conflicts_with(held)
+            {
                 return Err(Violation::SharedVip { first: other, second: service.id, address: vip.address });
             }
             let network = state.networks.get(&vip.network);

@@ -174,6 +174,7 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
             Some(Backend {
                 task: container.task?,
                 name: container.name.clone(),
+                slot: None,
                 hostname: None,
                 node,
                 attachments,
@@ -245,8 +246,10 @@ fn prepare_probe(
         sent.extend(network.mtu.filter(|_| backend.node != node).map(|mtu| (address, mtu)));
     }
     let key = super::names::public_name(endpoint);
+    // An endpoint with the same name may have other ports and tasks.
+    let key = if tables.is_endpoint(*id, key) { format!("tasks.{key}") } else { key.clone() };
     let kind = if family == Family::V4 { QueryType::A } else { QueryType::Aaaa };
-    let expected = match resolve::lookup(tables, *id, key, kind, 0) {
+    let expected = match resolve::lookup(tables, *id, &key, kind, 0) {
         LookupResult::Addresses(addresses) => addresses.into_iter().collect(),
         _ => BTreeSet::new(),
     };
@@ -270,7 +273,7 @@ fn prepare_probe(
         answered: BTreeSet::new(),
         connections,
     };
-    Some(ServiceProbe { netns: client.netns.clone(), name: key.clone(), family, result })
+    Some(ServiceProbe { netns: client.netns.clone(), name: key, family, result })
 }
 
 fn run_probes(plans: Vec<ServiceProbe>) -> Vec<ProbeResult> {

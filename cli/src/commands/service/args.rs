@@ -277,6 +277,9 @@ pub struct CreateArgs {
     /// Route HTTP requests to the service: HOST[/PATH]:PORT, or host=,target=,path=,tls=,…
     #[arg(long, value_name = "ROUTE")]
     pub route: Vec<model::RouteSpec>,
+    /// Give the service another name on its networks: name=NAME,port=PORT:TARGET,headless=,…
+    #[arg(long, value_name = "ENDPOINT")]
+    pub endpoint: Vec<model::NamedEndpoint>,
     /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     pub secret: Vec<types::SecretReference>,

@@ -113,6 +113,11 @@ pub fn pretty(service: &Service) -> String {
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
     }
 
+    if !spec.endpoints.is_empty() {
+        line("Endpoints:", "");
+        spec.endpoints.iter().for_each(|endpoint| line(" ", &endpoint.to_string()));
+    }
+
     for (volume, policy) in service.volume_policies() {
         line("Volume:\t\t", volume);
         for (attribute, settings) in policy.sections() {

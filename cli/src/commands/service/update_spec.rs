@@ -133,6 +133,12 @@ pub struct UpdateArgs {
     /// Remove an HTTP route
     #[arg(long, value_name = "HOST[/PATH]")]
     route_rm: Vec<String>,
+    /// Add or replace an endpoint: name=NAME,port=PORT:TARGET,headless=,…
+    #[arg(long, value_name = "ENDPOINT")]
+    endpoint_add: Vec<model::NamedEndpoint>,
+    /// Remove the endpoint that has this name
+    #[arg(long, value_name = "NAME")]
+    endpoint_rm: Vec<String>,
     /// Add or update a secret on a service
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     secret_add: Vec<types::SecretReference>,
@@ -244,6 +250,7 @@ impl CreateArgs {
 
         let mut spec = update.edit(&ServiceSpec { mode, ..empty })?;
         spec.routes = self.route;
+        spec.endpoints = self.endpoint;
         spec.apply_labels().map_err(parse::ValueError::from)?;
         Ok(spec)
     }
@@ -288,6 +295,7 @@ impl UpdateArgs {
         self.edit_list(&mut spec.placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
         spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
+        self.endpoints(&mut spec.endpoints)?;
         self.volumes_rm.apply(&mut spec, current)?;
         self.common.apply_extensions(&mut spec, current)?;
         spec.check_labels_applied().map_err(parse::ValueError::from)?;
@@ -337,6 +345,26 @@ impl UpdateArgs {
             }
         }
         Ok(routes)
+    }
+
+    fn endpoints(&self, endpoints: &mut Vec<model::NamedEndpoint>) -> Result<()> {
+        for name in &self.endpoint_rm {
+            let index = endpoints.iter().position(|it| it.names.contains(&name.to_ascii_lowercase()));
+            let reason = "the service has no such endpoint: see `orca service inspect --pretty`".into();
+            endpoints.remove(index.ok_or_else(|| Error::Flag {
+                flag: "--endpoint-rm",
+                value: name.clone(),
+                reason,
+            })?);
+        }
+
+        for added in &self.endpoint_add {
+            match endpoints.iter_mut().find(|it| it.name() == added.name()) {
+                Some(known) => known.clone_from(added),
+                None => endpoints.push(added.clone()),
+            }
+        }
+        Ok(())
     }
 
     /// Edits `ports`, and returns the added ports that are chosen from a range, which Docker's format cannot express.

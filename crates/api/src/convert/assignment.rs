@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::encoding::{Encoding, Enum, List, Map, Message, OmitDefault, Optional, Subnets, Text, Time, messages};
+use super::encoding::{Encoding, Enum, List, Map, Message, OmitDefault, Optional, Same, Subnets, Text, Time, messages};
 use super::network::Ports;
 use super::{RevisionSpecs, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
 use crate::{Error, types};
@@ -37,6 +37,8 @@ messages! {
         ports: List<Message>,
         routes: List<Message>,
         backends: List<Message>,
+        starting: List<Message>,
+        named: List<Message>,
         canary: Optional<Message>,
         granted_ports: List<Ports>,
         route_state: OmitDefault,
@@ -48,11 +50,19 @@ messages! {
         version,
     }
 
-    EndpointNetwork as "endpoint" { network: Text, vips: List<Text>, aliases, internal, bypasses_host }
+    EndpointNetwork as "endpoint" {
+        network: Text,
+        vips: List<Text>,
+        named_vips: Map<Text, Same>,
+        aliases,
+        internal,
+        bypasses_host,
+    }
 
     Backend as "backend" {
         task: Text,
         name,
+        slot,
         hostname,
         node: Text,
         attachments: List<Message>,

@@ -47,6 +47,10 @@ messages! {
 
     Attachment as "attachment" { addresses: List<Text>, network: Text }
 
+    NamedEndpoint as "endpoint" { names, ports: List<Message>, headless, include_unready, affinity, external }
+
+    EndpointPort as "endpoint" { name, port: Narrow, target: Narrow, protocol: Enum }
+
     PortSpec as "port" {
         host_ip: Optional<Text>,
         published: Optional<Narrow>,

@@ -28,7 +28,7 @@ messages! {
 
     Endpoint as "endpoint" { vips: List<Message>, ports: List<Message> }
 
-    Vip as "vip" { network: Text, address: Text }
+    Vip as "vip" { network: Text, address: Text, key }
 
     Network as "network" {
         id: Text,

@@ -19,6 +19,7 @@ messages! {
         network: Required,
         ports: List<Message>,
         routes: List<Message>,
+        endpoints: List<Message>,
         volume_policies: Map<Same, Message>,
         endpoint_mode: Enum,
         balancing: OmitDefault,

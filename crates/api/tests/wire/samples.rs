@@ -197,6 +197,7 @@ pub fn service_spec() -> ServiceSpec {
         autoscale: None,
         min_available: None,
         volume_policies: Default::default(),
+        endpoints: Vec::new(),
         force_update: 0,
         balancing: Default::default(),
         routes: Vec::new(),
@@ -286,6 +287,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
     };
 
     let backend = Backend {
+        slot: None,
         is_canary: false,
         is_unready: false,
         hostname: None,
@@ -305,6 +307,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         stack: member(),
         mode: EndpointMode::Dnsrr,
         networks: vec![EndpointNetwork {
+            named_vips: Default::default(),
             network: NetworkId::from_random(27),
             vips: vec!["10.4.0.2".parse().unwrap()],
             aliases: strings(&["www"]),
@@ -313,6 +316,8 @@ pub fn assignments_diff() -> AssignmentsDiff {
         }],
         ports: vec![port()],
         backends: vec![backend],
+        starting: Vec::new(),
+        named: Vec::new(),
         granted_ports: Vec::new(),
         route_state: model::RouteState::default(),
         may_be_idle: false,

@@ -132,7 +132,7 @@ async fn services(client: &mut Connection, network: &LocalNetwork) -> Result<Vec
 }
 
 fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -> ServiceEndpoint {
-    let vips = service.endpoint.vips.iter().filter(|vip| vip.network.to_string() == network.id);
+    let vips = service.endpoint.own_vips().filter(|vip| vip.network.to_string() == network.id);
     let vips = vips.map(|vip| vip.address.to_string()).collect();
     ServiceEndpoint {
         service: service.id.to_string(),

@@ -63,6 +63,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
     settings.update("deploy.update_config", spec.update_config());
     settings.update("deploy.rollback_config", rest.rollback.take());
     take(&mut rest.ports).iter().for_each(|port| settings.set("ports", port_text(port)));
+    take(&mut rest.endpoints).iter().for_each(|it| settings.set(model::ENDPOINTS_ATTRIBUTE, it));
 
     for mut route in take(&mut rest.routes) {
         let key = format!("x-orca-routes[{}{}]", take(&mut route.host), take(&mut route.path));

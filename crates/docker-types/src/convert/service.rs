@@ -22,7 +22,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         endpoint: Endpoint {
             spec: endpoint_spec(&service.spec),
             ports: service.endpoint.ports.iter().map(port).collect(),
-            virtual_ips: service.endpoint.vips.iter().map(|vip| virtual_ip(vip, networks)).collect(),
+            virtual_ips: service.endpoint.own_vips().map(|vip| virtual_ip(vip, networks)).collect(),
         },
         previous_spec: service.former_spec().map(|spec| service_spec(spec, networks)),
         update_status: super::projection::update_status(service).as_ref().map(update_status),
@@ -30,6 +30,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         autoscale: service.spec.autoscale.map(|autoscale| autoscale.to_string()),
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),
+        named_endpoints: service.active_endpoints().iter().map(ToString::to_string).collect(),
         volume_policies: service.volume_policies().map(|(name, it)| (name.clone(), volume_policy(it))).collect(),
         probes: service.spec.container.probes.iter().map(|(kind, it)| (kind.name(), it.to_string())).collect(),
         service_status: None,

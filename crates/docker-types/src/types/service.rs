@@ -35,6 +35,9 @@ pub struct Service {
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]
     pub canary: Option<super::Canary>,
+    /// An Orca extension: the endpoints in effect, as for `--endpoint`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub named_endpoints: Vec<String>,
     /// An Orca extension: the backups and standby copies in effect, by volume name.
     #[serde(skip_serializing_if = "is_default")]
     pub volume_policies: BTreeMap<String, VolumePolicySettings>,

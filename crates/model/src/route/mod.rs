@@ -20,6 +20,7 @@ pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
 pub use state::{Maintenance, RouteState};
 pub use validate::MAX_CLUSTER_ROUTES;
+pub(crate) use validate::is_dns_name;
 
 /// The Compose attribute that holds a service's routes.
 pub const ROUTES_ATTRIBUTE: &str = "x-orca-routes";

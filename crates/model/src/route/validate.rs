@@ -119,7 +119,7 @@ pub(super) fn consists_of(text: &str, punctuation: &str) -> bool {
 }
 
 /// Returns whether `name` is a host name according to RFC 1123, section 2.1.
-pub(super) fn is_dns_name(name: &str) -> bool {
+pub(crate) fn is_dns_name(name: &str) -> bool {
     let is_label = |it: &str| (1..=63).contains(&it.len()) && consists_of(it, "-") && it.trim_matches('-') == it;
     name.split('.').all(is_label)
 }

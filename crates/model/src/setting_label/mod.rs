@@ -19,6 +19,8 @@ use crate::{
 pub const ROUTE: &str = "io.orca.route";
 /// The keys `io.orca.probe.KIND` hold values of `--probe-KIND`.
 pub const PROBE: &str = "io.orca.probe";
+/// Holds a value of `--endpoint`. Further endpoints have the keys `io.orca.endpoint.NAME`.
+pub const ENDPOINT: &str = "io.orca.endpoint";
 /// Holds a cron expression. The other settings have the keys `io.orca.schedule.SETTING`.
 pub const SCHEDULE: &str = "io.orca.schedule";
 /// Holds a value of `--update-canary`.
@@ -74,7 +76,7 @@ pub fn is_route(key: &str) -> bool {
 pub fn is_setting(key: &str) -> bool {
     key == CANARY
         || key == AUTOSCALE
-        || [ROUTE, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
+        || [ROUTE, ENDPOINT, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
 
 /// Returns a warning if the `labels` of a container include one that only a service can use.
@@ -101,6 +103,8 @@ struct Settings {
     /// Each route and the key of its label, by the route's name.
     routes: BTreeMap<String, (String, RouteSpec)>,
     probes: crate::Probes,
+    /// Each endpoint and the key of its label, by the endpoint's first name.
+    endpoints: BTreeMap<String, (String, crate::NamedEndpoint)>,
     schedule: Option<Schedule>,
     canary: Option<CanaryConfig>,
     autoscale: Option<crate::Autoscale>,
@@ -131,6 +135,11 @@ impl Settings {
             }
         } else if let Some(kind) = suffix(key, PROBE) {
             probes::set(&mut self.probes, kind, value)?;
+        } else if belongs_to(key, ENDPOINT) {
+            let endpoint = value.parse::<crate::NamedEndpoint>()?;
+            if let Some((other, _)) = self.endpoints.insert(endpoint.name().to_owned(), (key.to_owned(), endpoint)) {
+                return Err(format!("the label {other} sets the same endpoint; remove one of them"));
+            }
         } else if key == SCHEDULE {
             self.schedule = Some(Schedule::new(value));
         } else if let Some(setting) = suffix(key, SCHEDULE) {
@@ -150,7 +159,7 @@ impl Settings {
             add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
-                "expected {ROUTE}, {ROUTE}.NAME, {PROBE}.KIND, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, \
+                "expected {ROUTE}, {ROUTE}.NAME, {ENDPOINT}, {PROBE}.KIND, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, \
                  {AUTOSCALE}, {BACKUP} or {STANDBY}; give your own labels another prefix"
             ));
         }
@@ -165,6 +174,10 @@ impl Settings {
         for (kind, probe) in &self.probes {
             spec.container.probes.entry(*kind).or_insert_with(|| probe.clone());
         }
+
+        let present = BTreeSet::from_iter(spec.endpoints.iter().map(|endpoint| endpoint.name().to_owned()));
+        let missing = self.endpoints.values().filter(|(_, endpoint)| !present.contains(endpoint.name()));
+        spec.endpoints.extend(missing.map(|(_, endpoint)| endpoint.clone()));
 
         spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
         spec.autoscale = spec.autoscale.or(self.autoscale);
@@ -187,6 +200,13 @@ impl Settings {
         for (name, (key, route)) in &self.routes {
             if actual.get(name) != Some(&route) {
                 return Err(contradiction(key, &format!("the route {name}")));
+            }
+        }
+
+        let actual = BTreeMap::from_iter(spec.endpoints.iter().map(|endpoint| (endpoint.name(), endpoint)));
+        for (name, (key, endpoint)) in &self.endpoints {
+            if actual.get(name.as_str()) != Some(&endpoint) {
+                return Err(contradiction(key, &format!("the endpoint {name}")));
             }
         }
 
@@ -235,6 +255,10 @@ impl ServiceSpec {
         let old = before.and_then(|spec| Settings::parse(spec).ok()).unwrap_or_default();
 
         self.container.probes.retain(|kind, _| !old.probes.contains_key(kind) && !new.probes.contains_key(kind));
+        self.endpoints.retain(|endpoint| match new.endpoints.get(endpoint.name()) {
+            Some((_, wanted)) => wanted == endpoint,
+            None => !old.endpoints.contains_key(endpoint.name()),
+        });
 
         // An unchanged route keeps its place, so that writing a spec back changes nothing.
         self.routes.retain(|route| match new.routes.get(&route.name()) {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{PTR, SOA, SRV};
+use hickory_proto::rr::rdata::{CNAME, PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
@@ -25,6 +25,8 @@ const MAX_QUERY_RECORDS: usize = 8;
 pub(super) enum Answer {
     Address(IpAddr),
     Name(String),
+    /// A CNAME record. The answers after it belong to its target.
+    Alias(String),
     Service(SrvTarget),
 }
 
@@ -80,13 +82,7 @@ fn parse(header: Header, message: &[u8]) -> Option<(Question, u8)> {
     let mut edns = None;
     let mut version = 0;
     for _ in 0..records {
-        Name::read(&mut decoder).ok()?;
-        let kind = RecordType::read(&mut decoder).ok()?;
-        let class = decoder.read_u16().ok()?.unverified();
-        let ttl = decoder.read_u32().ok()?.unverified();
-        let length = decoder.read_u16().ok()?.unverified();
-        decoder.read_slice(length.into()).ok()?;
-
+        let RawRecord { kind, class, ttl, .. } = read_record(&mut decoder)?;
         if kind == RecordType::OPT {
             // More than one OPT record is an error (RFC 6891, section 6.1.1).
             if edns.replace(class).is_some() {
@@ -97,6 +93,25 @@ fn parse(header: Header, message: &[u8]) -> Option<(Question, u8)> {
     }
 
     Some((Question { header, query, edns }, version))
+}
+
+/// A record whose data has not been parsed.
+pub(super) struct RawRecord<'a> {
+    pub(super) kind: RecordType,
+    class: u16,
+    ttl: u32,
+    pub(super) data: &'a [u8],
+}
+
+/// Reads the next record, or returns `None` if it is malformed.
+pub(super) fn read_record<'a>(decoder: &mut BinDecoder<'a>) -> Option<RawRecord<'a>> {
+    Name::read(decoder).ok()?;
+    let kind = RecordType::read(decoder).ok()?;
+    let class = decoder.read_u16().ok()?.unverified();
+    let ttl = decoder.read_u32().ok()?.unverified();
+    let length = decoder.read_u16().ok()?.unverified();
+    let data = decoder.read_slice(length.into()).ok()?.unverified();
+    Some(RawRecord { kind, class, ttl, data })
 }
 
 impl Question {
@@ -160,10 +175,12 @@ impl Question {
         response.metadata.truncation = truncated;
         response.add_query(self.query.clone());
 
+        let mut owner = self.query.name.clone();
         for answer in answers {
             let data = match answer {
                 Answer::Address(address) => RData::from(*address),
                 Answer::Name(name) => RData::PTR(PTR(raw_name(name)?)),
+                Answer::Alias(name) => RData::CNAME(CNAME(raw_name(name)?)),
                 Answer::Service(target) => {
                     let name = raw_name(&target.name)?;
                     for address in &target.addresses {
@@ -172,7 +189,11 @@ impl Question {
                     RData::SRV(SRV::new(0, 0, target.port, name))
                 }
             };
-            response.add_answer(Record::from_rdata(self.query.name.clone(), TTL, data));
+            response.add_answer(Record::from_rdata(owner.clone(), TTL, data));
+
+            if let Answer::Alias(name) = answer {
+                owner = raw_name(name)?;
+            }
         }
 
         if answers.is_empty() && !truncated && code != ResponseCode::ServFail {
@@ -186,7 +207,7 @@ impl Question {
 }
 
 /// Converts a name without applying the rules for host names, which container names need not follow.
-fn raw_name(name: &str) -> Option<Name> {
+pub(super) fn raw_name(name: &str) -> Option<Name> {
     Name::from_labels(name.split('.').map(str::as_bytes)).ok()
 }
 

@@ -8,6 +8,7 @@
 //!   server forwards a query back here.
 //! - The number, size and duration of queries are limited, so that one container cannot exhaust the node's DNS server.
 
+mod alias;
 mod forward;
 mod message;
 mod quota;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
+pub use alias::AliasQuery;
 pub use reply::{Reply, Transport, reply};
 pub use server::serve;
 pub use upstream_socket::SocketOpener;

@@ -4,16 +4,20 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use model::ContainerId;
 
+use super::alias::AliasQuery;
 use super::message::{self, Answer, error_response};
 use crate::resolve::{LookupResult, QueryType, Tables, lookup};
+
+/// The maximum length of a chain of aliases. A longer one is probably a loop.
+const MAX_ALIASES: usize = 8;
 
 /// The action to take for a DNS query.
 #[derive(Debug)]
 pub enum Reply {
     /// Send this encoded response.
     Send(Vec<u8>),
-    /// Forward the query to the upstream servers.
-    Forward,
+    /// Forward the query to the upstream servers, or the query for the target of an alias.
+    Forward(Option<Box<AliasQuery>>),
     /// Drop the message. It is not a query, and responding could start a loop.
     Ignore,
 }
@@ -46,14 +50,28 @@ pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Tran
         _ => QueryType::Other,
     };
 
-    let (code, records) = match lookup(tables, client, &question.name(), kind, rotation) {
-        LookupResult::Forward => return Reply::Forward,
+    let mut result = lookup(tables, client, &question.name(), kind, rotation);
+    let mut alias = None;
+    for _ in 0..MAX_ALIASES {
+        let LookupResult::Alias(target) = &result else { break };
+        alias = Some(target.clone());
+        result = match kind {
+            QueryType::A | QueryType::Aaaa => lookup(tables, client, target, kind, rotation),
+            _ => LookupResult::Addresses(Vec::new()),
+        };
+    }
+
+    let (code, records) = match result {
+        LookupResult::Forward => return Reply::Forward(alias.map(|target| Box::new(AliasQuery { question, target }))),
+        LookupResult::Alias(_) => return Reply::Send(message::server_failure(bytes)),
         LookupResult::Refused => return Reply::Send(error_response(&question.header, ResponseCode::Refused)),
         LookupResult::NxDomain => (ResponseCode::NXDomain, Vec::new()),
         LookupResult::Addresses(list) => (ResponseCode::NoError, list.into_iter().map(Answer::Address).collect()),
         LookupResult::SrvTargets(list) => (ResponseCode::NoError, list.into_iter().map(Answer::Service).collect()),
         LookupResult::Name(name) => (ResponseCode::NoError, vec![Answer::Name(name)]),
     };
+
+    let records = Vec::from_iter(alias.map(Answer::Alias).into_iter().chain(records));
     Reply::Send(question.respond(code, &records, transport == Transport::Tcp))
 }
 
@@ -80,6 +98,11 @@ mod tests {
             zone.set_reverse([10, 1, 0, n].into(), &format!("web-{n}.net"));
         }
         zone.add_port("web", "http", model::Protocol::Tcp, 8080);
+        for (name, target) in [("inside", "web"), ("outside", "db.example"), ("loop", "loop")] {
+            let records = crate::resolve::EndpointRecords { alias: Some(target.into()), ..Default::default() };
+            zone.add_endpoint(&[name.into()], records);
+        }
+
         let client = DnsClient { networks: vec![network], ..DnsClient::default() };
         Tables { zones: [(network, zone)].into(), clients: [(ME, client)].into() }
     }
@@ -163,6 +186,24 @@ mod tests {
             assert_eq!((authority.name.to_string().as_str(), authority.ttl), (parent, TTL), "{name}");
             assert!(matches!(&authority.data, RData::SOA(soa) if soa.minimum == TTL), "{name}");
         }
+    }
+
+    #[test]
+    fn alias_is_followed_by_the_addresses_of_its_target() {
+        let owners = |response: Message| Vec::from_iter(response.answers.iter().map(|it| it.name.to_string()));
+        let local = |name: &str| parsed_response(&a_query(name, None), 1, Transport::Udp);
+        assert_eq!(owners(local("inside.")), ["inside.", "web."]);
+        assert_eq!(local("loop.").metadata.response_code, ResponseCode::ServFail);
+
+        let Reply::Forward(Some(alias)) = reply(&tables(1), ME, &a_query("outside.", None), Transport::Udp, 0) else {
+            panic!("the target must be looked up upstream")
+        };
+        let asked = message::read(&alias.upstream_query().unwrap()).unwrap();
+        assert_eq!(asked.name(), "db.example");
+
+        let answers = [Answer::Alias("cdn.example".into()), Answer::Address([192, 0, 2, 1].into())];
+        let response = alias.respond(&asked.respond(ResponseCode::NoError, &answers, false), false);
+        assert_eq!(owners(Message::from_vec(&response).unwrap()), ["outside.", "db.example."]);
     }
 
     #[test]

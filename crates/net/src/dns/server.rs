@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hickory_proto::op::Header;
+use hickory_proto::serialize::binary::BinDecodable;
 use model::ContainerId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +20,7 @@ use super::forward::ID_LEN;
 use super::message::server_failure;
 use super::quota::{Permit, Quota};
 use super::reply::{Reply, Transport, reply};
-use super::{SharedState, Sockets, forward};
+use super::{AliasQuery, SharedState, Sockets, forward};
 use crate::resolve::DnsClient;
 
 /// Maximum number of concurrently forwarded queries per container, so that one container cannot exhaust the node's
@@ -84,12 +86,12 @@ async fn serve_udp(container: Arc<ContainerDns>, socket: Arc<UdpSocket>) {
             Reply::Ignore => {}
             // If the send buffer is full, the response is dropped and the client retries, as usual with UDP.
             Reply::Send(response) => drop(socket.try_send_to(&response, from)),
-            Reply::Forward => {
+            Reply::Forward(alias) => {
                 let container = Arc::clone(&container);
                 let socket = Arc::clone(&socket);
                 let question = question.to_vec();
                 running.spawn(async move {
-                    let response = container.forward(&question, Transport::Udp).await;
+                    let response = container.resolve_upstream(&question, alias, Transport::Udp).await;
                     let _ = socket.send_to(&response, from).await;
                 });
             }
@@ -128,7 +130,7 @@ async fn serve_connection(container: Arc<ContainerDns>, mut stream: TcpStream, _
         let response = match container.decide(&question, Transport::Tcp) {
             Reply::Ignore => return,
             Reply::Send(response) => response,
-            Reply::Forward => container.forward(&question, Transport::Tcp).await,
+            Reply::Forward(alias) => container.resolve_upstream(&question, alias, Transport::Tcp).await,
         };
         let Ok(length) = u16::try_from(response.len()) else { return };
         let framed = [&length.to_be_bytes()[..], &response].concat();
@@ -152,6 +154,17 @@ impl ContainerDns {
     fn decide(&self, question: &[u8], transport: Transport) -> Reply {
         let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         reply(&self.shared.tables(), self.id, question, transport, rotation)
+    }
+
+    async fn resolve_upstream(&self, question: &[u8], alias: Option<Box<AliasQuery>>, transport: Transport) -> Vec<u8> {
+        let Some(alias) = alias else { return self.forward(question, transport).await };
+        let Some(query) = alias.upstream_query() else { return server_failure(question) };
+
+        let mut response = self.forward(&query, transport).await;
+        if Header::from_bytes(&response).is_ok_and(|header| header.truncation) {
+            response = self.forward(&query, Transport::Tcp).await;
+        }
+        alias.respond(&response, transport == Transport::Tcp)
     }
 
     /// Forwards a query and returns the upstream response, or SERVFAIL if there is none or the quota is exhausted.

@@ -80,12 +80,14 @@ pub(crate) fn plan() -> NodePlan {
         ],
         vips: vec![
             VipPlan {
+                ports: Vec::new(),
                 network: NetworkId::from_random(1),
                 address: Ipv4Addr::new(10, 1, 0, 2).into(),
                 backends: vec![Ipv4Addr::new(10, 1, 0, 5).into(), Ipv4Addr::new(10, 1, 0, 6).into()],
                 affinity: false,
             },
             VipPlan {
+                ports: Vec::new(),
                 network: NetworkId::from_random(2),
                 address: Ipv4Addr::new(10, 2, 0, 2).into(),
                 backends: vec![],

@@ -241,9 +241,21 @@ pub struct VipPlan {
     pub address: IpAddr,
     /// The backend addresses, all of the VIP's family. If empty, connections are refused.
     pub backends: Vec<IpAddr>,
+    /// The ports that have their own backends, which take precedence.
+    #[serde(default)]
+    pub ports: Vec<VipPort>,
     /// Whether all connections from one client address go to the same backend.
     #[serde(default)]
     pub affinity: bool,
+}
+
+/// A port of a VIP that is forwarded to a port of each backend.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VipPort {
+    pub protocol: Protocol,
+    pub port: u16,
+    /// The backends, all of the VIP's family.
+    pub backends: Vec<SocketAddr>,
 }
 
 /// A published port: a port on the node that is forwarded to containers.

@@ -97,6 +97,9 @@ impl NodePlan {
             let is_usable =
                 |backend: &IpAddr| network.is_none_or(|network| check_usable(*backend, network, "a backend").is_ok());
             vip.backends.retain(|backend| Family::of(*backend) == family && is_usable(backend));
+            for port in &mut vip.ports {
+                port.backends.retain(|backend| Family::of(backend.ip()) == family && is_usable(&backend.ip()));
+            }
         }
 
         let subnets = || networks.iter().flat_map(|network| &network.subnets);

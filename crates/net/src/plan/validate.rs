@@ -130,8 +130,11 @@ impl NodePlan {
             let what = Owner::Vip(vip.address);
             let reject = |error| PlanItem::Vip(vip.address).reject(error);
             check_backend_count(what, vip.backends.len()).map_err(reject)?;
+            vip.ports.iter().try_for_each(|port| check_backend_count(what, port.backends.len())).map_err(reject)?;
+
             if let Some(network) = self.network(vip.network) {
-                for &backend in &vip.backends {
+                let of_ports = vip.ports.iter().flat_map(|port| &port.backends).map(|backend| backend.ip());
+                for backend in vip.backends.iter().copied().chain(of_ports) {
                     check_usable(backend, network, format_args!("a backend of {what}")).map_err(reject)?;
                     if Family::of(backend) != Family::of(vip.address) {
                         return Err(reject(Error::FamilyMismatch { what: what.to_string(), address: backend }));

@@ -3,6 +3,7 @@
 //! A [`Zone`] holds the records of one network. A [`DnsClient`] describes a container and its networks. [`lookup`]
 //! answers a query or decides to forward it to the client's [`Upstream`] servers.
 
+mod endpoints;
 #[cfg(test)]
 mod tests;
 mod upstream;
@@ -15,6 +16,8 @@ use std::path::PathBuf;
 use model::{ContainerId, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
 
+pub use endpoints::{CLUSTER_DOMAIN, EndpointRecords, replica_name, service_of_replica};
+use endpoints::{Endpoints, is_in_cluster_domain};
 pub use upstream::{Upstream, default_servers};
 
 /// The address of the DNS server inside containers. It is the same as Docker's, because configurations for nginx and
@@ -119,6 +122,8 @@ pub struct Zone {
     /// The names in `confined` that other stacks can resolve, each with its stack.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     exported: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Endpoints::is_empty")]
+    endpoints: Endpoints,
 }
 
 /// The DNS configuration of a container that may send queries.
@@ -136,6 +141,9 @@ pub struct DnsClient {
     /// Whether the user set the resolver option `ndots`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_ndots: bool,
+    /// Whether unknown names in [`CLUSTER_DOMAIN`] are not forwarded, even if no endpoint has a name there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cluster_domain_local: bool,
     /// The upstream servers. If empty, the host's servers are used.
     pub servers: Vec<SocketAddr>,
     /// The IPv6 zone of the server at the same index in `servers`, if it has one.
@@ -168,6 +176,17 @@ pub enum QueryType {
     Other,
 }
 
+impl QueryType {
+    fn includes(self, address: IpAddr) -> bool {
+        match self {
+            Self::A => address.is_ipv4(),
+            Self::Aaaa => address.is_ipv6(),
+            Self::Any => true,
+            Self::Mx | Self::Ptr | Self::Srv | Self::Other => false,
+        }
+    }
+}
+
 /// The target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SrvTarget {
@@ -186,6 +205,8 @@ pub enum LookupResult {
     Name(String),
     /// The targets found by an SRV lookup.
     SrvTargets(Vec<SrvTarget>),
+    /// The name is an alias for this one (CNAME).
+    Alias(String),
     /// The query must be forwarded to an upstream server.
     Forward,
     /// The name does not exist.
@@ -206,6 +227,7 @@ impl Zone {
             ports: BTreeMap::new(),
             confined: BTreeMap::new(),
             exported: BTreeMap::new(),
+            endpoints: Endpoints::default(),
         }
     }
 
@@ -245,13 +267,15 @@ impl Zone {
             ports: added_entries(&self.ports, &before.ports)?,
             confined: added_records(&self.confined, &before.confined)?,
             exported: added_entries(&self.exported, &before.exported)?,
+            // A change to the endpoints replaces the tables.
+            endpoints: Endpoints::default(),
             network: self.network.clone(),
         })
-        .filter(|_| self.network == before.network)
+        .filter(|_| self.network == before.network && self.endpoints == before.endpoints)
     }
 
     fn extend(&mut self, more: Self) {
-        let Self { network: _, names, reverse, names6, reverse6, ports, confined, exported } = more;
+        let Self { network: _, names, reverse, names6, reverse6, ports, confined, exported, endpoints: _ } = more;
         self.names.extend(names);
         self.reverse.extend(reverse);
         self.names6.extend(names6);
@@ -337,6 +361,10 @@ fn canonical(name: &str) -> String {
 pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType, rotation: usize) -> LookupResult {
     let Some(client) = tables.clients.get(&client) else { return LookupResult::Refused };
     let name = canonical(name);
+    if let Some(found) = client.lookup_endpoint(tables, &name, kind, rotation) {
+        return found;
+    }
+
     let zones = || client.networks.iter().filter_map(|id| tables.zones.get(id));
     let found = match kind {
         QueryType::A | QueryType::Aaaa | QueryType::Mx | QueryType::Any => {
@@ -358,9 +386,13 @@ pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType,
     };
 
     let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
+    let is_known = |name: &str| !client.zones_for(tables, name).is_empty();
     let is_address_query = matches!(kind, QueryType::A | QueryType::Aaaa);
     match found {
         Some(found) => found,
+        None if client.is_cluster_domain_local && is_in_cluster_domain(&name) => LookupResult::NxDomain,
+        // Anyone could register the name of a missing replica, such as `app-2.app`.
+        None if is_address_query && service_of_replica(&name).is_some_and(is_known) => LookupResult::NxDomain,
         None if is_address_query && name.strip_prefix("tasks.").is_some_and(is_own) => LookupResult::NxDomain,
         // As in Docker, an empty response makes the client continue with its search domains.
         None if is_address_query && client.has_ndots && !name.contains('.') => LookupResult::Addresses(Vec::new()),
@@ -383,12 +415,7 @@ impl DnsClient {
 fn find_addresses<'a>(zones: impl Iterator<Item = &'a Zone>, name: &str, kind: QueryType) -> Option<Vec<IpAddr>> {
     let mut found = None;
     for mut addresses in zones.filter_map(|zone| zone.find(name)) {
-        addresses.retain(|address| match kind {
-            QueryType::A => address.is_ipv4(),
-            QueryType::Aaaa => address.is_ipv6(),
-            QueryType::Any => true,
-            QueryType::Mx | QueryType::Ptr | QueryType::Srv | QueryType::Other => false,
-        });
+        addresses.retain(|address| kind.includes(*address));
         if !found.insert(addresses).is_empty() {
             break;
         }

@@ -25,7 +25,7 @@ impl Zone {
         self.names.entry(canonical(name)).or_default();
     }
 
-    fn has_name(&self, name: &str) -> bool {
+    pub(super) fn has_name(&self, name: &str) -> bool {
         let has = |name: &str| self.names.contains_key(name) || self.names6.contains_key(name);
         has(name) || self.unqualified(name).is_some_and(has)
     }

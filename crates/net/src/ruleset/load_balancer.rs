@@ -21,6 +21,14 @@ pub(super) fn balancer_sets(
 ) -> Vec<Rule> {
     let mut rules = Vec::new();
     for selector in SlotSelector::all() {
+        let (ports, rule) = vip_port_map(family, previous, plan, selector);
+        if !ports.elements.is_empty() {
+            sets.push(ports);
+            rules.push(rule);
+        }
+    }
+
+    for selector in SlotSelector::all() {
         let of_family = plan.vips.iter().filter(|vip| Family::of(vip.address) == family);
         let vips = of_family.filter(|vip| selector.applies_to(vip.backends.len(), vip.affinity));
         let name = selector.map_name("vips");
@@ -54,7 +62,8 @@ pub(super) fn balancer_sets(
 
 /// Returns whether `name` is one of the maps of [`balancer_sets`].
 pub(crate) fn is_balancer_map(name: &str) -> bool {
-    SlotSelector::all().any(|selector| ["vips", "ports_at", "ports"].iter().any(|what| selector.map_name(what) == name))
+    SlotSelector::all()
+        .any(|selector| ["vips", "vip_ports", "ports_at", "ports"].iter().any(|what| selector.map_name(what) == name))
 }
 
 /// How a new connection's slot is chosen, and the size of the slot table.
@@ -114,6 +123,27 @@ fn balancer_entries<B: Clone + Ord + std::hash::Hash + ToString>(
         (key, value(&backend))
     };
     table.into_iter().zip(0u32..).map(entry).collect()
+}
+
+fn vip_port_map(family: Family, previous: Option<&Ruleset>, plan: &NodePlan, selector: SlotSelector) -> (Set, Rule) {
+    let name = selector.map_name("vip_ports");
+    let before = previous.and_then(|ruleset| ruleset.set(&name));
+    let value = |backend: &SocketAddr| vec![Datum::Address(backend.ip()), Datum::Port(backend.port())];
+
+    let mut entries = Vec::new();
+    for vip in plan.vips.iter().filter(|vip| Family::of(vip.address) == family) {
+        for port in vip.ports.iter().filter(|port| selector.applies_to(port.backends.len(), vip.affinity)) {
+            let key = vec![Datum::Address(vip.address), Datum::Protocol(port.protocol), Datum::Port(port.port)];
+            entries.extend(balancer_entries(before, key, &port.backends, selector, value));
+        }
+    }
+
+    let (mut key, mut fields) = port_key_shape(true);
+    key.push(Type::Slot);
+    fields.push(selector.field());
+
+    let ports = map(&name, &key, &[Type::Address, Type::Port], entries.into_iter());
+    (ports, rule("ports of VIPs", vec![], Action::Dnat { fields, map: name, port: true }))
 }
 
 fn port_map(

@@ -52,6 +52,7 @@ type PortKey = (Protocol, u16, Option<IpAddr>);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FlowGuards {
     vips: BTreeMap<IpAddr, BTreeSet<IpAddr>>,
+    vip_ports: BTreeMap<PortKey, BTreeSet<(IpAddr, u16)>>,
     ports: BTreeMap<PortKey, BTreeSet<(IpAddr, u16)>>,
     /// Draining backends, which still serve their existing flows.
     draining: BTreeSet<IpAddr>,
@@ -75,8 +76,17 @@ impl FlowGuards {
             ports.entry((port.protocol, port.published, port.host_address())).or_default().extend(backends);
         }
 
+        let mut vip_ports = BTreeMap::new();
+        for vip in &plan.vips {
+            for port in &vip.ports {
+                let backends = BTreeSet::from_iter(port.backends.iter().map(|backend| (backend.ip(), backend.port())));
+                vip_ports.insert((port.protocol, port.port, Some(vip.address)), backends);
+            }
+        }
+
         Self {
             ports,
+            vip_ports,
             vips: plan.vips.iter().map(|vip| (vip.address, vip.backends.iter().copied().collect())).collect(),
             draining: plan.draining.clone(),
             tracked: plan.running.clone(),
@@ -121,7 +131,10 @@ impl FlowGuards {
     /// Returns whether changing to `next` can make existing flows stale. This happens when a backend is removed, or a
     /// VIP or port gets its first backend.
     pub fn may_invalidate_flows(&self, next: &Self) -> bool {
-        backends_invalidated(&self.vips, &next.vips) || backends_invalidated(&self.ports, &next.ports)
+        backends_invalidated(&self.vips, &next.vips)
+            || backends_invalidated(&self.ports, &next.ports)
+            || backends_invalidated(&self.vip_ports, &next.vip_ports)
+            || self.vip_ports.keys().any(|port| !next.vip_ports.contains_key(port))
     }
 
     /// Returns the addresses of the tasks that `self` tracks and `next` does not. Conntrack entries may still point to
@@ -149,6 +162,10 @@ impl FlowGuards {
             _ => {}
         }
 
+        let mapped = self.vip_ports.get(&(flow.protocol, flow.port, Some(flow.destination)));
+        if let Some(backends) = mapped.filter(|backends| !backends.is_empty()) {
+            return !backends.contains(&(flow.reply_source, flow.reply_port));
+        }
         if let Some(backends) = self.vips.get(&flow.destination) {
             return !backends.contains(&flow.reply_source);
         }
@@ -298,6 +315,22 @@ mod tests {
         plan.draining.clear();
         plan.vips[0].backends.push(address);
         assert_eq!(stale(&plan, &[]), [false; 2]);
+    }
+
+    #[test]
+    fn flow_to_the_former_target_of_a_vip_port_is_stale() {
+        let [old, new] = ["10.2.0.7:5353", "10.2.0.7:5354"].map(|backend| {
+            let mut plan = fixtures::plan();
+            let backends = vec![backend.parse().unwrap()];
+            plan.vips[1].ports.push(crate::plan::VipPort { protocol: Protocol::Udp, port: 53, backends });
+            FlowGuards::from_plan(&plan)
+        });
+        let flow = flow("10.2.0.2", 53, "10.2.0.7", 5353);
+        let none = BTreeSet::new();
+
+        assert!(!old.is_stale(flow, &none, &none));
+        assert!(old.may_invalidate_flows(&new));
+        assert!(new.is_stale(flow, &none, &none));
     }
 
     #[test]

@@ -288,6 +288,7 @@ pub fn port(protocol: Protocol, published: u16, backends: &[(u8, u16)]) -> PortP
 
 pub fn vip(backends: &[u8]) -> VipPlan {
     VipPlan {
+        ports: Vec::new(),
         network: NetworkId::from_random(1),
         address: Ipv4Addr::new(10, 1, 0, 2).into(),
         backends: backends.iter().map(|&c| Ipv4Addr::new(10, 1, 0, c).into()).collect(),

@@ -233,7 +233,8 @@ fn scheduled_job_runs_its_candidate_once_the_migration_has_succeeded() {
 fn listening_on(target: u16, published: u16) -> ServiceSpec {
     let routes = vec![RouteSpec { target, ..RouteSpec::named("shop.test") }];
     let ports = vec![model::PortSpec { target, ..port(Some(published)) }];
-    ServiceSpec { routes, ports, ..web(3, UpdateOrder::StopFirst) }
+    let endpoints = vec![format!("name=front,port=80:{target}").parse().unwrap()];
+    ServiceSpec { routes, ports, endpoints, ..web(3, UpdateOrder::StopFirst) }
 }
 
 fn endpoint(world: &TestCluster, key: &str) -> ServiceEndpoint {
@@ -252,6 +253,7 @@ fn traffic_always_reaches_tasks_on_their_own_port() {
             for backend in endpoint.backends.iter().filter(|backend| backend.is_serving) {
                 let own = if world.state.tasks[&backend.task].spec_version == 1 { 8000 } else { 3000 };
                 assert_eq!([endpoint.routes[0].target, endpoint.ports[0].target], [own; 2]);
+                assert_eq!(endpoint.named[0].ports[0].target, own);
             }
             world.run_agents();
         }

@@ -71,6 +71,7 @@ impl Draft<'_> {
         model::check_port_count(spec.ports.len()).map_err(too_many)?;
         self.check_attachments(spec)?;
         self.check_routes(spec)?;
+        spec.validate_endpoints().map_err(|reason| ApplyError::Invalid { kind: "service", name: service(), reason })?;
         if fixed_addresses(&spec.network).next().is_some() && is_many {
             return Err(many("a fixed address"));
         }

@@ -22,7 +22,7 @@ impl Draft<'_> {
 
         let others = network.leases.iter().filter(|(other, _)| **other != node).flat_map(|(_, blocks)| blocks);
         let others: Vec<&IpSubnet> = others.collect();
-        let vips: Vec<Vip> = self.vips_on(network.id).map(|(_, vip)| vip).collect();
+        let vips: Vec<&Vip> = self.vips_on(network.id).map(|(_, vip)| vip).collect();
         for (index, block) in blocks.iter().enumerate() {
             if !network.subnets.iter().any(|subnet| subnet.covers(block)) {
                 return Err(unavailable(block, "it is outside the network's subnets"));
@@ -59,7 +59,7 @@ impl Draft<'_> {
             };
             let mut others = self.vips_on(network.id).filter(|(other, _)| other.id != service.id);
             let is_same = |other: &Vip| other.address == vip.address;
-            if others.any(|(_, other)| is_same(&other)) || endpoint.vips[..index].iter().any(is_same) {
+            if others.any(|(_, other)| vip.conflicts_with(other)) || endpoint.vips[..index].iter().any(is_same) {
                 return Err(unavailable(range, "it is already a service VIP"));
             }
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
@@ -90,12 +90,12 @@ impl Draft<'_> {
         }
     }
 
-    fn vips_on(&self, network: NetworkId) -> impl Iterator<Item = (&Service, Vip)> {
+    fn vips_on(&self, network: NetworkId) -> impl Iterator<Item = (&Service, &Vip)> {
         let vips = self
             .state
             .services
             .values()
-            .flat_map(|service| service.endpoint.vips.iter().map(move |vip| (service, *vip)));
+            .flat_map(|service| service.endpoint.vips.iter().map(move |vip| (service, vip)));
         vips.filter(move |(_, vip)| vip.network == network)
     }
 }
@@ -131,7 +131,8 @@ mod tests {
 
     fn set_vips(world: &mut TestCluster, key: &str, addresses: &[&str]) -> Result<(), ApplyError> {
         let network = world.state.network_named(NET).unwrap().id;
-        let vips = addresses.iter().map(|address| Vip { network, address: address.parse().unwrap() }).collect();
+        let vips =
+            addresses.iter().map(|address| Vip { network, address: address.parse().unwrap(), key: None }).collect();
         let service = world.service(key).clone();
         let endpoint = Endpoint { vips, ports: Vec::new() };
         world

@@ -197,5 +197,6 @@ fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
 }
 
 fn aliases(spec: &ServiceSpec) -> BTreeSet<&str> {
-    spec.network.attachments().iter().flat_map(|on| &on.aliases).map(String::as_str).collect()
+    let of_endpoints = spec.endpoints.iter().flat_map(|endpoint| &endpoint.names);
+    spec.network.attachments().iter().flat_map(|on| &on.aliases).chain(of_endpoints).map(String::as_str).collect()
 }

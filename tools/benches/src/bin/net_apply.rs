@@ -37,6 +37,7 @@ fn plan() -> NodePlan {
     };
 
     let vip = |service| VipPlan {
+        ports: Vec::new(),
         network: network.id,
         address: address(2 + service).into(),
         backends: (0..BACKENDS).map(|task| address(0x1000 + service * BACKENDS + task).into()).collect(),

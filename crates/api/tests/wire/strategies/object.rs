@@ -73,8 +73,8 @@ fn firewall() -> impl Strategy<Value = Firewall> {
 }
 
 prop_compose! {
-    fn vip()(network in id(NetworkId::from_random), address in any::<IpAddr>()) -> Vip {
-        Vip { network, address }
+    fn vip()(network in id(NetworkId::from_random), address in any::<IpAddr>(), key in maybe(text())) -> Vip {
+        Vip { network, address, key }
     }
 }
 
@@ -368,7 +368,8 @@ prop_compose! {
         network in id(NetworkId::from_random), vips in few(any::<IpAddr>()), aliases in texts(),
         internal: bool, bypasses_host: bool,
     ) -> EndpointNetwork {
-        EndpointNetwork { network, vips, aliases, internal, bypasses_host }
+        let named_vips = vips.iter().copied().zip(aliases.clone()).collect();
+        EndpointNetwork { network, vips, named_vips, aliases, internal, bypasses_host }
     }
 }
 
@@ -380,9 +381,9 @@ prop_compose! {
         attachments in few(attachment()),
         is_serving in any::<bool>(),
         hostname in maybe(text()),
-        (is_canary, is_unready) in any::<(bool, bool)>(),
+        (is_canary, is_unready, slot) in any::<(bool, bool, Option<u32>)>(),
     ) -> Backend {
-        Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready }
+        Backend { task, name, slot, hostname, node, attachments, is_serving, is_canary, is_unready }
     }
 }
 
@@ -394,7 +395,7 @@ prop_compose! {
         mode in endpoint_mode(),
         networks in few(endpoint_network()),
         ports in few(port_spec()),
-        backends in few(backend()),
+        (backends, starting, named) in (few(backend()), few(backend()), super::service::named_endpoints()).boxed(),
         orphaned_addresses in few(any::<IpAddr>()),
         (balancing, may_be_idle, revised, route_state) in
             (balancing(), any::<bool>(), any::<i64>(), super::route::route_state()),
@@ -403,6 +404,7 @@ prop_compose! {
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
+            starting, named,
             granted_ports: ports.iter().filter_map(|port| port.choose_from).collect(),
             canary, routes, serving_labels, may_be_idle, route_state, revised_at: model::Timestamp(revised),
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,

@@ -190,7 +190,7 @@ prop_compose! {
         container_name in maybe(text()),
         (container_prefix, autoscale) in (maybe(text()), maybe(autoscale())),
         network in network_mode(),
-        (ports, routes) in (few(port_spec()), few(super::route::route_spec())),
+        (ports, routes, endpoints) in (few(port_spec()), few(super::route::route_spec()), named_endpoints()),
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
         (depends_on, volume_policies) in
             (btree_map(text(), dependency(), 0..3), super::volume_policy::volume_policies()),
@@ -201,10 +201,30 @@ prop_compose! {
         ServiceSpec {
             schedule, routes, autoscale, min_available, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
-            balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim,
+            balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim, endpoints,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
         }
     }
+}
+
+pub fn named_endpoints() -> BoxedStrategy<Vec<NamedEndpoint>> {
+    let port = (port_spec(), any::<u16>()).prop_map(|(spec, port)| EndpointPort {
+        name: spec.name,
+        port,
+        target: spec.target,
+        protocol: spec.protocol,
+    });
+    let endpoint = (texts(), vec(port, 0..3), any::<[bool; 3]>(), maybe(text())).prop_map(
+        |(names, ports, [headless, include_unready, affinity], external)| NamedEndpoint {
+            names,
+            ports,
+            headless,
+            include_unready,
+            affinity,
+            external,
+        },
+    );
+    vec(endpoint, 0..3).boxed()
 }
 
 pub fn service_spec() -> BoxedStrategy<ServiceSpec> {

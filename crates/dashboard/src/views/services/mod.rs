@@ -93,7 +93,7 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
 
     // No node serves a VIP on the default bridge.
     let bridge = snapshot.networks().find(|network| network.spec.name == "bridge").map(|it| it.id);
-    let vips = service.endpoint.vips.iter().filter(|vip| Some(vip.network) != bridge);
+    let vips = service.endpoint.own_vips().filter(|vip| Some(vip.network) != bridge);
     Ok(ServiceDetail {
         summary: ServiceSummary::new(snapshot, service),
         image_reference: service.spec.container.image.clone(),

@@ -114,7 +114,7 @@ fn port() -> PortSpec {
 }
 
 fn endpoint() -> Endpoint {
-    Endpoint { vips: vec![Vip { network: NETWORK, address: [10, 4, 0, 1].into() }], ports: vec![port()] }
+    Endpoint { vips: vec![Vip { network: NETWORK, address: [10, 4, 0, 1].into(), key: None }], ports: vec![port()] }
 }
 
 fn status() -> TaskStatus {
