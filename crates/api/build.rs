@@ -72,6 +72,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.types.v1.AlertTarget",
         "orca.types.v1.KeyedCertificate",
         "orca.image.v1.Credentials",
+        "orca.image.v1.TaskCredentials",
         "orca.types.v1.RootCa",
         "orca.types.v1.RootRotation",
         "orca.log.v1.UserCa",
@@ -101,6 +102,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".orca.store.v1")
         .btree_map(".")
         .boxed(".orca.log.v1.CertificateChange.change.put")
+        // An empty member would otherwise take kilobytes of memory for two bytes of a request.
+        .boxed(".orca.types.v1.GroupMember.container")
         .skip_debug(secret)
         .compile_fds(descriptors)?;
     Ok(())

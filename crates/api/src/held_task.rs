@@ -48,15 +48,14 @@ impl HeldTask {
 
 /// Returns the local volumes and the host paths that a task may write to.
 pub fn written_by(task: &Task) -> impl Iterator<Item = &str> + Clone {
-    let mounts = &task.spec.container.mounts;
     let is_read_only = move |volume: &str| {
         let is_source =
             |source: &MountSource| matches!(source, MountSource::Volume { name: Some(it), .. } if it == volume);
-        mounts.iter().filter(|mount| is_source(&mount.source)).map(|mount| mount.read_only).min() == Some(true)
+        task.spec.mounts().filter(|mount| is_source(&mount.source)).map(|mount| mount.read_only).min() == Some(true)
     };
 
     let volumes = task.volumes.keys().map(String::as_str).filter(move |name| !is_read_only(name));
-    volumes.chain(mounts.iter().filter_map(model::Mount::writable_path))
+    volumes.chain(task.spec.mounts().filter_map(model::Mount::writable_path))
 }
 
 /// Returns the report of a node with these assignments.

@@ -52,6 +52,7 @@ pub mod removal;
 mod route_status;
 pub mod scope;
 pub mod tables;
+pub mod task_credentials;
 pub mod tls;
 pub mod tunnel;
 pub mod version;

@@ -26,7 +26,7 @@ pub struct Assignments {
     pub secrets: BTreeMap<SecretId, SecretData>,
     /// The payloads of the configs that the node's tasks reference.
     pub configs: BTreeMap<ConfigId, Arc<Vec<u8>>>,
-    /// The encoded registry credentials with which a task may pull its image. They are as sensitive as `secrets`.
+    /// The packed registry credentials with which a task may pull its images. They are as sensitive as `secrets`.
     pub pull_credentials: BTreeMap<TaskId, SecretData>,
     /// The WireGuard endpoints of the other nodes.
     pub peers: BTreeMap<NodeId, WireGuardEndpoint>,

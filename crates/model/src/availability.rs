@@ -46,7 +46,7 @@ impl ServiceSpec {
             || self.network == NetworkMode::Host
             || self.network.attachments().iter().any(|on| on.mac_address.is_some())
             || self.ports.iter().any(|port| port.mode == PublishMode::Host)
-            || self.container.mounts.iter().any(|mount| !mount.read_only && is_shared(mount))
+            || self.mounts().any(|mount| !mount.read_only && is_shared(mount))
     }
 
     /// Returns the order in which tasks are replaced if `requested` is configured.

@@ -1,16 +1,17 @@
 //! Compares two service specs and reports the changes by Compose key. Adding a spec field without mapping it to a key
 //! is a compile error.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::changed_keys::changed_keys;
-use crate::{BackupPolicy, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
+use crate::{BackupPolicy, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec, TaskGroup};
 
 /// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldDiff {
-    /// The key as written in a Compose file.
-    pub key: &'static str,
+    /// The key as written in a Compose file. For a sidecar or an init step it is `MEMBER.KEY`.
+    pub key: Cow<'static, str>,
     /// The old and new value. Set only for a few keys, such as the image, because other values may be secret.
     pub values: Option<(String, String)>,
 }
@@ -18,7 +19,7 @@ pub struct FieldDiff {
 impl FieldDiff {
     /// Creates a diff that names the key but omits its values.
     pub fn key_only(key: &'static str) -> Self {
-        Self { key, values: None }
+        Self { key: key.into(), values: None }
     }
 }
 
@@ -34,7 +35,7 @@ impl ServiceSpec {
             min_available: "deploy.x-orca-min-available",
             depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
-            container, network, placement, balancing, verbatim, volume_policies
+            container, group, network, placement, balancing, verbatim, volume_policies
         );
 
         // The image label only repeats the image.
@@ -60,10 +61,11 @@ impl ServiceSpec {
                 _ => None,
             };
             if !found.iter().any(|known| known.key == key) {
-                found.push(FieldDiff { key, values });
+                found.push(FieldDiff { key: key.into(), values });
             }
         }
 
+        found.extend(members(&self.group, &after.group));
         found.extend(policies(self, after, crate::BACKUP_ATTRIBUTE));
         found.extend(policies(self, after, crate::STANDBY_ATTRIBUTE));
         found
@@ -74,11 +76,50 @@ fn autoscaling(spec: &ServiceSpec) -> String {
     spec.autoscale.map_or_else(|| "none".into(), |autoscale| autoscale.to_string())
 }
 
+/// Lists the members that are removed, added or changed.
+fn members(before: &TaskGroup, after: &TaskGroup) -> Vec<FieldDiff> {
+    let mut found = Vec::new();
+    let mut add = |key: String, values: Option<(&str, &str)>| {
+        found.push(FieldDiff { key: key.into(), values: values.map(|(old, new)| (old.to_owned(), new.to_owned())) });
+    };
+
+    for old in before.members().filter(|old| after.member(&old.name).is_none()) {
+        add(old.describe(), Some((old.container.image.as_str(), "none")));
+    }
+    for new in after.members() {
+        let Some(old) = before.member(&new.name) else {
+            add(new.describe(), Some(("none", new.container.image.as_str())));
+            continue;
+        };
+
+        let mut keys = old.container.changed_keys(&new.container);
+        keys.dedup();
+        keys.extend((old.role != new.role).then_some("x-orca-init-step"));
+        for key in keys {
+            let images = (old.container.image.as_str(), new.container.image.as_str());
+            add(format!("{}.{key}", new.name), (key == "image").then_some(images));
+        }
+    }
+
+    if start_order(before, after) != start_order(after, before) {
+        add("start order".into(), None);
+    }
+    found
+}
+
+/// Lists the containers of `own` that `other` has too, and whether their health is awaited. The main one has no name.
+fn start_order<'a>(own: &'a TaskGroup, other: &TaskGroup) -> Vec<(&'a str, bool)> {
+    let mut order = Vec::from_iter(own.members().map(|member| (member.name.as_str(), member.is_health_awaited)));
+    order.insert(own.before.len(), ("", own.awaits_main_health));
+    order.retain(|(name, _)| name.is_empty() || other.member(name).is_some());
+    order
+}
+
 /// Compares the settings of the volumes under the Compose key `attribute`.
 fn policies(before: &ServiceSpec, after: &ServiceSpec, attribute: &'static str) -> Option<FieldDiff> {
     let [old, new] = [before, after].map(|spec| policy_settings(spec, attribute));
     let values = (changed_settings(&old, &new), changed_settings(&new, &old));
-    (old != new).then(|| FieldDiff { key: attribute, values: (values.0 != values.1).then_some(values) })
+    (old != new).then(|| FieldDiff { key: attribute.into(), values: (values.0 != values.1).then_some(values) })
 }
 
 /// Keys and values, by volume name.
@@ -140,7 +181,7 @@ mod tests {
         after.placement.max_replicas = 1;
 
         let found = before.differences(&after);
-        let keys: Vec<&str> = found.iter().map(|difference| difference.key).collect();
+        let keys: Vec<&str> = found.iter().map(|difference| &*difference.key).collect();
         assert_eq!(keys, ["deploy.replicas", "image", "environment", "deploy.placement"]);
         assert_eq!(found[0].values, Some(("1".into(), "3".into())));
         assert!(!format!("{found:?}").contains("tiger"));

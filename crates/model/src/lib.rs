@@ -136,7 +136,7 @@ pub use dns::*;
 pub use endpoint_options::*;
 pub use error_text::*;
 pub use firewall::*;
-pub use group::{GroupMember, MemberRole, MemberStatuses, TaskGroup};
+pub use group::{GROUP_MEMBER_LABEL, GroupMember, MemberRole, MemberStatuses, TaskGroup};
 pub use handover::*;
 pub use health::*;
 pub use htpasswd::*;

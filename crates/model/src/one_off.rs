@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    CACHE_VOLUME_LABEL, Constraint, ContainerSpec, EndpointMode, MountSource, NetworkMode, RestartPolicy, STACK_LABEL,
-    Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, TemplateContext, UpdateConfig,
+    CACHE_VOLUME_LABEL, Constraint, ContainerSpec, EndpointMode, GroupMember, MountSource, NetworkMode, RestartPolicy,
+    STACK_LABEL, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, TaskGroup, TemplateContext, UpdateConfig,
 };
 
 /// The container label of a one-off task. Its value is the ID of the service that the task is derived from.
@@ -71,6 +71,7 @@ impl OneOff {
             name: format!("{}-run-{random:08x}", serving.name),
             labels,
             mode: MODE,
+            group: self.group(origin, &mut container),
             container,
             network: without_identity(serving.network.clone()),
             endpoint_mode: EndpointMode::Dnsrr,
@@ -80,11 +81,40 @@ impl OneOff {
         }
     }
 
-    fn container(&self, origin: &Service) -> ContainerSpec {
-        let mut base = expanded_container(origin);
-        base.unset_env.retain(|name| !self.env.contains_key(name));
-        base.env.extend(self.env.clone());
+    /// Derives the task's init steps and sidecars. A member that would lose a volume, or its write access, is left out:
+    /// it would fail, or would take an empty directory for the service's data.
+    fn group(&self, origin: &Service, main: &mut ContainerSpec) -> TaskGroup {
+        let serving = &origin.serving_spec().group;
+        let derive = |members: &[GroupMember]| Vec::from_iter(members.iter().filter_map(|it| self.member(origin, it)));
+        let mut group =
+            TaskGroup { before: derive(&serving.before), after: derive(&serving.after), awaits_main_health: false };
 
+        let omitted = Vec::from_iter(serving.members().filter(|it| group.member(&it.name).is_none()));
+        for container in group.members_mut().map(|member| &mut member.container).chain([main]) {
+            container.stop_sharing_with(|key| omitted.iter().any(|member| member.name == key));
+        }
+        group
+    }
+
+    fn member(&self, origin: &Service, member: &GroupMember) -> Option<GroupMember> {
+        let mut container = expanded_container(origin, &member.container);
+        let declared = container.mounts.clone();
+        self.limit_mounts(&mut container);
+
+        container.labels = inherited_labels(&container.labels);
+        container.labels.extend(origin.spec.owning_stack().map(|stack| (STACK_LABEL.to_owned(), stack.to_owned())));
+
+        // A sidecar's checks may test the service's server, unless the server itself waits for them.
+        let starts_first = origin.serving_spec().group.before.iter().any(|it| it.name == member.name);
+        let is_health_awaited = member.is_health_awaited && starts_first;
+        if !is_health_awaited {
+            container.healthcheck.get_or_insert_default().test = Some(crate::HealthTest::Disabled);
+            container.probes.retain(|kind, _| starts_first && *kind == crate::ProbeKind::Startup);
+        }
+        (container.mounts == declared).then(|| GroupMember { container, is_health_awaited, ..member.clone() })
+    }
+
+    fn limit_mounts(&self, base: &mut ContainerSpec) {
         base.mounts.retain_mut(|mount| {
             let is_private = matches!(
                 mount.source,
@@ -93,6 +123,13 @@ impl OneOff {
             mount.read_only |= !is_private && self.volumes == VolumeAccess::ReadOnly;
             is_private || self.volumes != VolumeAccess::None
         });
+    }
+
+    fn container(&self, origin: &Service) -> ContainerSpec {
+        let mut base = expanded_container(origin, &origin.serving_spec().container);
+        base.unset_env.retain(|name| !self.env.contains_key(name));
+        base.env.extend(self.env.clone());
+        self.limit_mounts(&mut base);
 
         let mut labels = inherited_labels(&base.labels);
         labels.insert(ORIGIN_LABEL.into(), origin.id.to_string());
@@ -120,8 +157,8 @@ impl OneOff {
     }
 }
 
-/// Returns the serving container, with the placeholders for the service expanded as in its first replica.
-fn expanded_container(origin: &Service) -> ContainerSpec {
+/// Returns a serving container, with the placeholders for the service expanded as in its first replica.
+fn expanded_container(origin: &Service, declared: &ContainerSpec) -> ContainerSpec {
     let serving = origin.serving_spec();
     let task_slot = match origin.spec.mode.slots() {
         None => "{{.Node.ID}}".to_owned(),
@@ -141,9 +178,9 @@ fn expanded_container(origin: &Service) -> ContainerSpec {
     };
 
     // Only the node can evaluate template functions in the environment, because they may read its values.
-    let mut container = ContainerSpec { env: BTreeMap::new(), ..serving.container.clone() };
+    let mut container = ContainerSpec { env: BTreeMap::new(), ..declared.clone() };
     context.expand_spec(&mut container);
-    container.env = serving.container.env.iter().map(|(name, value)| (name.clone(), context.expand(value))).collect();
+    container.env = declared.env.iter().map(|(name, value)| (name.clone(), context.expand(value))).collect();
     container
 }
 

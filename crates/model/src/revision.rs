@@ -35,7 +35,7 @@ impl Revision {
 impl ServiceSpec {
     /// Returns the images that the revision runs or mounts.
     pub fn images(&self) -> impl Iterator<Item = &str> {
-        self.container.images()
+        self.containers().flat_map(|container| container.images())
     }
 }
 

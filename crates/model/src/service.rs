@@ -198,7 +198,7 @@ impl ServiceSpec {
             _ if self.placement.node.is_some() || !self.is_swarm() => {
                 Some("it is pinned to the node where it was deployed")
             }
-            _ if self.container.mounts.iter().any(is_local_volume) => Some("it uses node-local volumes"),
+            _ if self.mounts().any(is_local_volume) => Some("it uses node-local volumes"),
             _ if self.has_exclusive_volume() => Some("it writes to a plugin volume, so it would have to stop first"),
             _ if self.singleton => Some("it is a singleton, so its container would have to stop first"),
             _ if self.container_name.is_some()

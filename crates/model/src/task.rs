@@ -160,13 +160,14 @@ impl Task {
         let has_exited = self.status.container.as_ref().is_some_and(|container| {
             container.phase == ContainerPhase::Exited && container.restarts_done >= self.intent.restarts
         });
+        let has_exited = has_exited && !self.status.has_active_member();
         self.status.state.is_terminal() || self.intent.stopped || self.status.state == TaskState::Running && has_exited
     }
 
     /// Returns the resources that the scheduler reserves for the task. As in Docker, a container of a Compose project
     /// reserves nothing: its memory reservation is only a soft limit.
-    pub fn reservations(&self) -> Option<&crate::Reservations> {
-        (!self.is_compose_container()).then_some(&self.spec.container.resources.reservations)
+    pub fn reservations(&self) -> Option<crate::Reservations> {
+        (!self.is_compose_container()).then(|| self.spec.reservations())
     }
 
     /// Returns whether the task's replacement must run on the same node, because it has local volumes or its service is
@@ -345,11 +346,12 @@ impl TaskStatus {
             })
     }
 
-    /// Returns whether the container has been restarted repeatedly, and its last run is less than ten seconds old.
+    /// Returns whether a container has been restarted repeatedly, and its last run is less than ten seconds old.
     /// After that time, Docker also resets its restart backoff.
     pub fn is_crash_looping(&self, now: Timestamp) -> bool {
         let is_recent = now.since(self.at) < std::time::Duration::from_secs(10);
-        is_recent && self.container.as_ref().is_some_and(|container| container.restart_count > 1)
+        let members = self.members.values().filter(|member| member.phase != ContainerPhase::Exited);
+        is_recent && self.container.iter().chain(members).any(|container| container.restart_count > 1)
     }
 
     /// Returns whether the container has been started.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::volume_access::is_per_task;
 use crate::{
-    ContainerSpec, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
+    Mount, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
 };
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
@@ -116,31 +116,31 @@ impl<'a> SlotVolume<'a> {
     /// Global services and Compose projects have none, because their tasks cannot change nodes. Caches, volumes that
     /// are not local and volumes that are named after a single task are also excluded.
     pub fn of_task(service: &'a Service, task: &'a Task) -> impl Iterator<Item = Self> {
-        Self::mounted(service, service.spec_for(task.spec_version), &task.spec.container, task.slot)
+        Self::mounted(service, service.spec_for(task.spec_version), task.spec.mounts(), task.slot)
     }
 
     /// Like [`of_task`](Self::of_task), for both revisions. A volume that both mount is returned twice.
     pub fn of_slot(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
         let revisions = [&service.spec].into_iter().chain(service.serving().map(|serving| &serving.spec));
-        revisions.flat_map(move |revision| Self::mounted(service, revision, &revision.container, slot))
+        revisions.flat_map(move |revision| Self::mounted(service, revision, revision.mounts(), slot))
     }
 
     /// Like [`of_slot`](Self::of_slot), with the volumes of the older revision that a rollback would restore.
     pub fn needed_by(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
         let older = service.previous.iter().filter(|previous| previous.spec_version < service.spec_version);
-        let older = older.flat_map(move |it| Self::mounted(service, &it.spec, &it.spec.container, slot));
+        let older = older.flat_map(move |it| Self::mounted(service, &it.spec, it.spec.mounts(), slot));
         Self::of_slot(service, slot).chain(older)
     }
 
     fn mounted(
         service: &'a Service,
         revision: &'a ServiceSpec,
-        container: &'a ContainerSpec,
+        mounts: impl Iterator<Item = &'a Mount>,
         slot: u32,
     ) -> impl Iterator<Item = Self> {
         let is_cache =
             |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
-        container.mounts.iter().filter_map(move |mount| {
+        mounts.filter_map(move |mount| {
             let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
             let can_move = !service.spec.mode.is_global() && revision.placement.node.is_none();
             let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&revision.labels);

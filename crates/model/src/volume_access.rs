@@ -68,7 +68,7 @@ impl Mount {
 impl ServiceSpec {
     /// Returns whether a task must stop before its replacement starts, because both would write to one volume.
     pub fn has_exclusive_volume(&self) -> bool {
-        !has_shared_label(&self.labels) && self.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some())
+        !has_shared_label(&self.labels) && self.mounts().any(|mount| mount.exclusive_volume().is_some())
     }
 }
 
@@ -101,7 +101,7 @@ pub fn volume_name(service: &Service, revision: &ServiceSpec, template: &str, sl
 /// Returns the unexpanded names of the local volumes of `service` that are not caches.
 pub fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
     let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
-    service.container.mounts.iter().filter_map(move |mount| {
+    service.mounts().filter_map(move |mount| {
         let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
         (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
     })

@@ -171,7 +171,7 @@ impl crate::ServiceSpec {
         let mut standbys = self.volume_policies.values().filter_map(|policy| policy.standby);
         standbys.any(|it| it.failover == Failover::Auto)
             && !self.mode.is_job()
-            && self.container.mounts.iter().any(|mount| mount.writable_volume().is_some())
+            && self.mounts().any(|mount| mount.writable_volume().is_some())
     }
 
     /// Returns whether the container mounts the volume with this unexpanded name.

@@ -152,6 +152,7 @@ enums! {
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }
+    MemberRole { Sidecar, InitStep }
     OverlapPolicy { Skip, Queue, Replace }
     Failover { Manual, Auto }
     RunState { Queued, Running, Succeeded, Failed, TimedOut, Cancelled, Missed }

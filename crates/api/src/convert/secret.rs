@@ -55,6 +55,7 @@ redact_debug!(
     crate::log::UserCa,
     crate::log::PrivateKey,
     crate::log::PullCredentials,
+    crate::image::TaskCredentials,
     crate::backup::S3Access,
     crate::backup::CreateTargetRequest,
     crate::backup::CreateTargetResponse,

@@ -14,6 +14,7 @@ messages! {
         autoscale: Optional<Message>,
         schedule: Optional<Message>,
         container: Required,
+        group: OmitDefault,
         container_name,
         container_prefix,
         network: Required,
@@ -33,6 +34,10 @@ messages! {
         singleton,
         verbatim,
     }
+
+    TaskGroup as "group" { before: List<Message>, after: List<Message>, awaits_main_health }
+
+    GroupMember as "group_member" { name, role: Enum, is_health_awaited, container: Boxed }
 
     StackMember as "stack_member" { stack, key }
 
@@ -66,6 +71,19 @@ messages! {
         external_networks,
         secrets: List<Message>,
         configs: List<Message>,
+    }
+}
+
+/// A required container that is boxed in its message.
+struct Boxed;
+
+impl Encoding<model::ContainerSpec, Option<Box<types::ContainerSpec>>> for Boxed {
+    fn encode(value: model::ContainerSpec) -> Option<Box<types::ContainerSpec>> {
+        Some(Box::new(value.into()))
+    }
+
+    fn decode(field: &'static str, wire: Option<Box<types::ContainerSpec>>) -> Result<model::ContainerSpec, Error> {
+        super::required(wire.map(|boxed| *boxed), field)
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use model::{ServiceId, TaskSpec, TaskState};
 
-use super::encoding::{Encoding, Enum, List, Map, Message, Narrow, Optional, Required, Same, Text, Time, messages};
+use super::encoding::{
+    Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Required, Same, Text, Time, messages,
+};
 use super::volume::Claim;
 use super::{or_default, parse_field, parse_optional, required};
 use crate::{Error, types};
@@ -13,6 +15,7 @@ use crate::{Error, types};
 messages! {
     TaskSpec as "task_spec" {
         container: Required,
+        group: OmitDefault,
         network: Required,
         has_own_endpoint,
         ports: List<Message>,
@@ -26,6 +29,7 @@ messages! {
         message,
         error & public_error,
         container: Optional<Message>,
+        members: Map<Same, Message>,
         volumes: Map<Same, Text>,
         has_anonymous_volume,
     }

@@ -183,6 +183,7 @@ pub fn service_spec() -> ServiceSpec {
         stack: member(),
         mode: ServiceMode::Replicated { replicas: 3 },
         container: container(HealthTest::Shell(text("curl -f localhost"))),
+        group: Default::default(),
         container_name: some("web"),
         container_prefix: None,
         network: NetworkMode::Networks(vec![attachment]),
@@ -252,6 +253,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             message: text("ended"),
             error: Some("exit code 137".into()),
             container: Some(container),
+            members: Default::default(),
             has_anonymous_volume: false,
         },
     }

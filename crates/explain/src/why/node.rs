@@ -116,7 +116,7 @@ fn short_name(task: &Task) -> &str {
 /// Describes the reserved resources of a node. If at least 90% of a resource is reserved, also lists the tasks that
 /// reserve the most.
 fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
-    let reserved = |task: &Task| task.reservations().cloned().unwrap_or_default();
+    let reserved = |task: &Task| task.reservations().unwrap_or_default();
     let cpus = |task: &Task| reserved(task).nano_cpus;
     let memory = |task: &Task| reserved(task).memory;
     let all_cpus = node.description.nano_cpus;

@@ -241,7 +241,7 @@ impl ServiceSpec {
             Some("a canary cannot share the host's network or ports with the stable tasks")
         } else if self.ports.iter().any(|port| port.mode == PublishMode::Host) {
             Some("a canary cannot share a host-mode port with the stable tasks")
-        } else if self.container.mounts.iter().any(belongs_to_slot) {
+        } else if self.mounts().any(belongs_to_slot) {
             Some("a canary cannot use the data of another replica, in a node-local volume or a per-slot mount")
         } else {
             None

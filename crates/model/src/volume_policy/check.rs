@@ -85,7 +85,7 @@ impl ServiceSpec {
     }
 
     pub(super) fn volume_mounts(&self) -> impl Iterator<Item = (&str, &VolumeSpec)> {
-        self.container.mounts.iter().filter_map(|mount| match &mount.source {
+        self.mounts().filter_map(|mount| match &mount.source {
             MountSource::Volume { name: Some(name), spec, .. } => Some((name.as_str(), spec)),
             _ => None,
         })

@@ -139,5 +139,5 @@ fn diff_shows_the_changed_settings_without_commands() {
     after.volume_policies.entry("data".into()).or_default().backup = Some(changed);
 
     let values = Some(("data keep_daily=14".into(), "data keep_daily=1 before=<redacted> timeout=10m0s".into()));
-    assert_eq!(before.differences(&after), [crate::FieldDiff { key: BACKUP_ATTRIBUTE, values }]);
+    assert_eq!(before.differences(&after), [crate::FieldDiff { key: BACKUP_ATTRIBUTE.into(), values }]);
 }

@@ -302,7 +302,8 @@ prop_compose! {
         volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
         has_anonymous_volume in any::<bool>(),
     ) -> TaskStatus {
-        TaskStatus { state, revision, at, message, error, container, volumes, has_anonymous_volume }
+        let members = container.iter().map(|status| (message.clone(), status.clone())).collect();
+        TaskStatus { state, revision, at, message, error, container, members, volumes, has_anonymous_volume }
     }
 }
 
@@ -330,6 +331,7 @@ prop_compose! {
             id, meta, service, slot, name, spec_version, node, desired, run: fencing_token.map(|token| !token),
             spec: TaskSpec {
                 required_ports: ports.iter().map(|port| port.target).collect(),
+                group: super::service::group_of(&container),
                 container, network, has_own_endpoint, ports,
             }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,

@@ -198,11 +198,13 @@ prop_compose! {
         (update, rollback, force_update, singleton) in
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
+        let group = group_of(&container);
         ServiceSpec {
             schedule, routes, autoscale, min_available, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim, endpoints,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
+            group,
         }
     }
 }
@@ -225,6 +227,21 @@ pub fn named_endpoints() -> BoxedStrategy<Vec<NamedEndpoint>> {
         },
     );
     vec(endpoint, 0..3).boxed()
+}
+
+/// Derives a group from the random settings of a container, because generating further containers is slow.
+pub fn group_of(container: &ContainerSpec) -> TaskGroup {
+    let member = |role| GroupMember {
+        name: container.image.clone(),
+        role,
+        is_health_awaited: container.read_only,
+        container: container.clone(),
+    };
+    TaskGroup {
+        before: Vec::from_iter(container.init.then(|| member(MemberRole::InitStep))),
+        after: Vec::from_iter(container.tty.then(|| member(MemberRole::Sidecar))),
+        awaits_main_health: container.open_stdin,
+    }
 }
 
 pub fn service_spec() -> BoxedStrategy<ServiceSpec> {
