@@ -94,7 +94,7 @@ fn network_assignments<'a>(
 
 /// Returns the IDs of the secrets and configs that `tasks` use. The data behind an ID never changes.
 fn secret_and_config_ids(tasks: &BTreeMap<TaskId, Arc<Task>>) -> (BTreeSet<SecretId>, BTreeSet<ConfigId>) {
-    let containers = || tasks.values().map(|task| &task.spec.container);
+    let containers = || tasks.values().flat_map(|task| task.spec.containers());
     let secrets = containers().flat_map(|container| &container.secrets).filter_map(|file| file.id);
     let configs = containers().flat_map(|container| &container.configs).filter_map(|file| file.id);
     (secrets.collect(), configs.collect())
@@ -112,7 +112,7 @@ fn secrets_and_configs(
 }
 
 fn pull_credentials(state: &State, tasks: &BTreeMap<TaskId, Arc<Task>>) -> BTreeMap<TaskId, SecretData> {
-    tasks.values().filter_map(|task| Some((task.id, state.credentials_of_task(task)?.clone()))).collect()
+    tasks.values().filter_map(|task| Some((task.id, state.credentials_of_task(task)?))).collect()
 }
 
 /// Returns the node's assignment for `network` without remote prefixes, or `None` if the node has no lease in it.

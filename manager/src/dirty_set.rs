@@ -173,12 +173,11 @@ impl DirtySet {
             // Removing a task frees nothing if its service references the same objects. The spec version proves that
             // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
             let is_declared = |service: &Service| {
-                let declared = &service.spec.container;
-                let own = &task.spec.container;
                 service.spec_version == task.spec_version
                     && (service.spec.is_swarm()
-                        || (&declared.secrets, &declared.configs, &service.spec.network)
-                            == (&own.secrets, &own.configs, &task.spec.network))
+                        || service.spec.network == task.spec.network
+                            && service.spec.secret_files().eq(task.spec.secret_files())
+                            && service.spec.config_files().eq(task.spec.config_files()))
             };
             if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
                 self.needs_gc = true;

@@ -70,7 +70,7 @@ pub fn fencing_delay(lease: Duration, grace: Duration) -> Duration {
 /// Returns the time until which a singleton may still run on a lease from before a restore, if that is after `now`.
 pub fn fenced_by_restore(state: &State, service: &model::Service, now: Timestamp) -> Option<Timestamp> {
     let at = Some(state.restore.at).filter(|at| at.is_set() && service.spec.needs_lease())?;
-    let until = at.plus(fencing_delay(longest_lease(state, at), service.spec.container.stop_grace()));
+    let until = at.plus(fencing_delay(longest_lease(state, at), service.spec.stop_grace()));
     (at..until).contains(&now).then_some(until)
 }
 

@@ -347,6 +347,11 @@ pub fn service(key: &str) -> ServiceSpec {
     spec
 }
 
+/// Returns a sidecar with default settings.
+pub fn sidecar(name: &str) -> model::GroupMember {
+    model::GroupMember { name: name.into(), container: service(name).container, ..Default::default() }
+}
+
 /// The name of the test stack's network.
 pub const NET: &str = "shop_default";
 

@@ -174,7 +174,7 @@ fn stale_standbys(spec: &ServiceSpec) -> impl Iterator<Item = String> {
 /// Warns that `failover: auto` makes a service depend on the managers (ADR 119).
 fn failover_lease(state: &State, service: &Service) -> Option<String> {
     let name = &service.spec.name;
-    if !state.needs_failover_lease(service, &service.spec.container) {
+    if !state.needs_failover_lease(service, service.spec.mounts()) {
         return None;
     }
 
@@ -213,7 +213,7 @@ fn lacks_lease(state: &State, service: &Service) -> bool {
         && !service.retiring
         && !service.spec.mode.is_job()
         && kept.any(|task| !task.volumes.is_empty() && task.fencing_token.is_none())
-        && state.needs_failover_lease(service, &service.spec.container)
+        && state.needs_failover_lease(service, service.spec.mounts())
 }
 
 /// Warns if the host cannot forward the service's published ports to any of its networks.
@@ -251,7 +251,7 @@ fn no_granted_node(state: &State, service: &Service) -> Option<String> {
 fn kept_reservation(before: &State, retiring: &Service) -> Option<String> {
     let name = &retiring.spec.name;
     let is_new = before.services.get(&retiring.id).is_some_and(|old| !old.retiring);
-    (is_new && retiring.spec.container.resources.reservations != Default::default()).then(|| {
+    (is_new && retiring.spec.reservations() != Default::default()).then(|| {
         format!(
             "service {name} keeps its reserved resources until the release has succeeded; if new tasks wait for them, \
              run `orca service rm {name}`"
@@ -268,14 +268,14 @@ fn overlap(spec: &ServiceSpec) -> Option<String> {
     }
 
     let name = &spec.name;
-    if let Some(volume) = spec.container.mounts.iter().find_map(Mount::exclusive_volume) {
+    if let Some(volume) = spec.mounts().find_map(Mount::exclusive_volume) {
         return Some(format!(
             "service {name} uses stop-first instead of start-first, because two containers would write to volume \
              {volume}; if that is safe, give the volume the label {SHARED_VOLUME_LABEL}=true"
         ));
     }
 
-    let files = spec.container.mounts.iter().filter(|mount| !mount.read_only).find_map(unprotected_files)?;
+    let files = spec.mounts().filter(|mount| !mount.read_only).find_map(unprotected_files)?;
     Some(format!(
         "service {name} uses start-first, so its old and new containers both write to {files}; use stop-first, or if \
          that overlap is safe, give the service the label {SHARED_VOLUME_LABEL}=true"
@@ -298,7 +298,7 @@ fn foreign_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
 
 fn written_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let writes = spec.has_exclusive_volume() && spec.max_slots() != Some(0);
-    spec.container.mounts.iter().filter(move |_| writes).filter_map(Mount::exclusive_volume)
+    spec.mounts().filter(move |_| writes).filter_map(Mount::exclusive_volume)
 }
 
 /// Names the source of a mount for which nodes do not enforce one writer.

@@ -233,11 +233,10 @@ impl Executor {
         blocking("looking up an image", check).await
     }
 
-    /// Returns the credentials of `task`, if `reference` is the image for which the managers sent them.
+    /// Returns the credentials of `task`, if `reference` is an image for which the managers sent them.
     pub(crate) fn pull_credentials(&self, task: TaskId, reference: &str) -> Option<Credentials> {
         let assigned = self.contents.borrow();
-        assigned.tasks.get(&task).filter(|task| task.spec.container.image == reference)?;
-        decode_credentials(assigned.pull_credentials.get(&task)?)
+        decode_credentials(&api::task_credentials::find(assigned.pull_credentials.get(&task)?, reference)?)
     }
 
     /// Looks up a task's image. If the image is missing and `reference` includes a digest, pulls the image from other

@@ -174,9 +174,10 @@ fn unbound_copies(state: &State, service: &Service, task: &Task) -> Vec<Source> 
     let Some(node) = node.and_then(|node| state.nodes.get(&node)) else { return Vec::new() };
 
     let mut sources = Vec::new();
-    for mount in &task.spec.container.mounts {
+    let mut seen = std::collections::BTreeSet::new();
+    for mount in task.spec.mounts() {
         let MountSource::Volume { name: Some(template), .. } = &mount.source else { continue };
-        let Some(policy) = service.backup_policy(template) else { continue };
+        let Some(policy) = service.backup_policy(template).filter(|_| seen.insert(template)) else { continue };
         let name = model::volume_name(service, service.spec_for(task.spec_version), template, task.slot, node);
 
         // The node does not list a volume that it cannot back up. The attempt then records the reason.

@@ -171,7 +171,7 @@ fn service_to_proto(diff: ServiceDiff) -> ServicePlan {
 /// Converts a field difference to protobuf.
 pub fn diff_to_proto(FieldDiff { key, values }: FieldDiff) -> WireDifference {
     let (before, after) = values.unzip();
-    WireDifference { key: key.to_owned(), before, after }
+    WireDifference { key: key.into_owned(), before, after }
 }
 
 fn action_to_proto(action: Action) -> i32 {

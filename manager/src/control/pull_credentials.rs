@@ -1,6 +1,6 @@
 //! Adds the registry credentials of a request to its change (ADR 101).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::image::Credentials;
 use model::SecretData;
@@ -33,7 +33,7 @@ pub fn with_credentials(command: Command, by_registry: &BTreeMap<String, Credent
     Ok(commands)
 }
 
-/// Returns the names of the swarm services that `command` declares, by the registry of their image.
+/// Returns the names of the swarm services that `command` declares, by the registries of their images.
 fn services_by_registry(command: &Command) -> BTreeMap<String, Vec<String>> {
     let specs = match command {
         Command::ApplyStack(apply) => apply.stack.services.as_slice(),
@@ -43,8 +43,9 @@ fn services_by_registry(command: &Command) -> BTreeMap<String, Vec<String>> {
 
     let mut names = BTreeMap::<String, Vec<String>>::new();
     for spec in specs.iter().filter(|spec| spec.is_swarm()) {
-        if let Ok(image) = spec.container.image.parse::<Reference>() {
-            names.entry(image.domain().to_owned()).or_default().push(spec.name.clone());
+        let images = spec.container_images().filter_map(|image| image.parse::<Reference>().ok());
+        for registry in BTreeSet::from_iter(images.map(|image| image.domain().to_owned())) {
+            names.entry(registry).or_default().push(spec.name.clone());
         }
     }
     names

@@ -37,6 +37,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
         schedule.validate().map_err(|error| invalid(error.to_string()))?;
     }
     spec.validate_volume_policies().map_err(invalid)?;
+    spec.validate_group().map_err(invalid)?;
 
     let preferences = spec.placement.preferences.len();
     if preferences > PREFERENCES_MAX {
@@ -50,14 +51,22 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
         return Ok(());
     }
 
+    validate_container(&spec.container, &spec.network).map_err(invalid)?;
+    spec.group.members().try_for_each(|member| {
+        validate_container(&member.container, &spec.network)
+            .map_err(|reason| invalid(format!("{}: {reason}", member.describe())))
+    })
+}
+
+fn validate_container(container: &ContainerSpec, network: &model::NetworkMode) -> Result<(), String> {
     // The other forms of an image ID are also valid references.
-    let image = &spec.container.image;
+    let image = &container.image;
     if format!("sha256:{image}").parse::<oci::Digest>().is_err() {
-        image.parse::<oci::Reference>().map_err(|error| invalid(error.to_string()))?;
+        image.parse::<oci::Reference>().map_err(|error| error.to_string())?;
     }
 
-    spec.container.validate_unexpanded(&spec.network).map_err(|error| invalid(error.to_string()))?;
-    conflicting_targets(&spec.container).map_or(Ok(()), |reason| Err(invalid(reason)))
+    container.validate_unexpanded(network).map_err(|error| error.to_string())?;
+    conflicting_targets(container).map_or(Ok(()), Err)
 }
 
 /// Describes a target that is used twice. Swarm is stricter about this than Docker is with containers.

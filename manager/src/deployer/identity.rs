@@ -28,7 +28,8 @@ pub fn check(state: &State, before: Option<&ServiceSpec>, spec: &ServiceSpec, st
     }
 
     let of_interfaces = spec.network.attachments().iter().flat_map(|on| on.sysctls.keys());
-    let has_proxy_arp = spec.container.sysctls.keys().chain(of_interfaces).any(|name| name.contains("proxy_arp"));
+    let of_containers = spec.containers().flat_map(|container| container.sysctls.keys());
+    let has_proxy_arp = of_containers.chain(of_interfaces).any(|name| name.contains("proxy_arp"));
     forbid([(
         has_proxy_arp && state.is_on_shared_link(&spec.network),
         "sysctls,networks",

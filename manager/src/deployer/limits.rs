@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use model::confinement::PIDS_MAX;
-use model::{Schedule, ServiceSpec, VolumePolicy};
+use model::{ContainerSpec, Schedule, ServiceSpec, VolumePolicy};
 
-use super::{Verdict, forbid};
+use super::{Verdict, forbid, group};
 
 /// The longest wait for a task to stop, and for its replacement. It is also the default progress deadline.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -19,10 +19,19 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
     check_waits(spec)?;
     spec.volume_policies.values().try_for_each(check_volume_policy)?;
 
-    let limits = &spec.container.resources.limits;
+    group::for_each(&spec.container, &spec.group, check_sizes)?;
+    forbid([(
+        spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
+        "deploy.x-orca-schedule",
+        "a schedule with more than one run in a minute",
+    )])
+}
+
+fn check_sizes(container: &ContainerSpec) -> Verdict {
+    let limits = &container.resources.limits;
     let memory = limits.memory.unwrap_or(0);
     let adds_swap = |total: i64| memory > 0 && (total < 0 || total.unsigned_abs() > memory.saturating_mul(2));
-    let buffer = spec.container.log.options.get("max-buffer-size").and_then(|it| model::size::parse(it.trim()).ok());
+    let buffer = container.log.options.get("max-buffer-size").and_then(|it| model::size::parse(it.trim()).ok());
     forbid([
         (
             limits.pids.is_some_and(|pids| pids > PIDS_MAX),
@@ -31,26 +40,23 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
         ),
         (limits.memory_swap.is_some_and(adds_swap), "memswap_limit", "more swap than memory"),
         (buffer.is_some_and(|bytes| bytes > LOG_BUFFER_MAX_BYTES), "logging.options", "a log buffer above 8 MiB"),
-        (
-            spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
-            "deploy.x-orca-schedule",
-            "a schedule with more than one run in a minute",
-        ),
     ])
 }
 
 /// Removals, drains, shutdowns and fencing wait for these durations. The deadline also overrides `min_available`.
 fn check_waits(spec: &ServiceSpec) -> Verdict {
     // Each hook gets the grace period too, or 10 seconds if that is zero.
-    let steps = u32::try_from(spec.container.pre_stop.len() + 1).unwrap_or(u32::MAX);
-    let stop = spec.container.stop_grace().max(Duration::from_secs(10)).saturating_mul(steps);
+    let stop = Duration::from_nanos(spec.peak(|container| {
+        let grace = container.stop_grace().max(Duration::from_secs(10));
+        u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX).saturating_mul(container.pre_stop.len() as u64 + 1)
+    }));
     let mut configs = spec.update_config().into_iter().chain(spec.rollback);
 
     forbid([
         (
             stop > WAIT_MAX,
             "stop_grace_period,pre_stop",
-            "more than 10 minutes to stop (stop_grace_period, and the same again for each pre_stop hook)",
+            "more than 10 minutes to stop (each stop_grace_period, and the same again for each pre_stop hook)",
         ),
         (
             configs.any(|config| config.progress_deadline > WAIT_MAX),

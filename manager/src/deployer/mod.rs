@@ -5,6 +5,7 @@
 
 mod container;
 mod grants;
+mod group;
 mod identity;
 mod images;
 mod limits;
@@ -278,7 +279,7 @@ impl<'a> Change<'a> {
         let service = task.and_then(|task| self.after.services.get(&task.service));
         let (task, service) = task.zip(service).ok_or(Refusal::AdminOnly)?;
         let stack = self.scope.stack_of(&service.spec)?;
-        container::check(&task.spec.container, stack)
+        group::check(&task.spec.container, &task.spec.group, stack)
             .and_then(|()| network::check_mode(&task.spec.network))
             .map_err(|setting| Refusal::AdminService { object: service.spec.describe(), setting })
     }

@@ -182,7 +182,7 @@ fn limit_and_reservation(Resources { limits, reservations }: &Resources, resourc
     }
 }
 
-/// Sums `cost` over the tasks that `service` has, or may get without another request.
+/// Sums `cost` over the containers that `service` has, or may get without another request.
 fn of_tasks(state: &State, service: &Service, resource: Resource, cost: impl Fn(&Resources) -> u64) -> u64 {
     let count = |spec: &ServiceSpec| match spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } if resource != Resource::Replicas => {
@@ -193,12 +193,13 @@ fn of_tasks(state: &State, service: &Service, resource: Resource, cost: impl Fn(
     };
     // The serving revision runs with the newest replica count.
     let newest = count(&service.spec);
-    let declared = active_specs(service).map(|it| count(it).max(newest).saturating_mul(cost(&it.container.resources)));
+    let declared = active_specs(service)
+        .map(|it| count(it).max(newest).saturating_mul(it.peak(|container| cost(&container.resources))));
 
     // A deployer chooses how long its tasks take to stop, so they count until they have.
     let existing = |is_counted: fn(&Task) -> bool| {
         let placed = state.tasks_of(service.id).filter(|it| it.node.is_some() && !it.status.state.is_terminal());
-        sum(placed.filter(|it| is_counted(it)).map(|it| cost(&it.spec.container.resources)))
+        sum(placed.filter(|it| is_counted(it)).map(|it| it.spec.peak(|container| cost(&container.resources))))
     };
     let running = existing(|task| task.desired == TaskState::Running);
     declared.fold(running, u64::max).saturating_add(existing(|task| !task.is_live()))

@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
-use super::{Forbidden, Refusal, Verdict, container, forbid, limits, network, template};
+use super::{Forbidden, Refusal, Verdict, forbid, group, limits, network, template};
 use crate::state::{BRIDGE, State};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
@@ -19,10 +19,10 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
         min_available: _, autoscale: _,
         container_prefix: _, schedule: _, verbatim: _,
-        labels, container, network, placement, kind,
+        labels, container, group, network, placement, kind,
     } = spec;
 
-    container::check(container, stack)?;
+    group::check(container, group, stack)?;
     network::check_mode(network)?;
     template::check(spec)?;
     limits::check(spec)?;
@@ -71,13 +71,13 @@ pub fn check_rollback_target(before: &State, spec: &ServiceSpec, stack: &str) ->
 /// Checks that `stack` may use the secrets, configs and networks of `spec`.
 fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
     // Tasks use the ID, and a later update resolves the name again, so both must be allowed.
-    for file in &spec.container.secrets {
+    for file in spec.secret_files() {
         let found = [file.id.and_then(|id| state.secret(id)), state.secret_named(&file.secret)];
         found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
     }
 
     check_route_secrets(state, spec, stack)?;
-    for file in &spec.container.configs {
+    for file in spec.config_files() {
         let found = [file.id.and_then(|id| state.config(id)), state.config_named(&file.config)];
         found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
     }
@@ -100,14 +100,14 @@ pub fn check_route_secrets(state: &State, spec: &ServiceSpec, stack: &str) -> Re
 fn check_unconfined(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     let is_confined = |spec: &ServiceSpec| spec.labels.contains_key(CONFINED_LABEL);
     let mut by_admins = state.service_specs().chain(state.release_specs()).filter(|known| !is_confined(known));
-    if is_confined(spec) || by_admins.any(|it| it.container == spec.container) {
+    if is_confined(spec) || by_admins.any(|it| it.has_same_containers(spec)) {
         return Ok(());
     }
     Err(Refusal::Unconfined { object: spec.describe() })
 }
 
 fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &VolumeSpec)> {
-    spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+    spec.mounts().filter_map(|mount| match &mount.source {
         MountSource::Volume { name: Some(name), spec, .. } => Some((name.as_str(), spec)),
         _ => None,
     })

@@ -15,9 +15,9 @@ const NAME_MAX: usize = 255;
 
 /// Checks the fields that [`model::TemplateContext::expand_spec`] expands.
 pub fn check(spec: &ServiceSpec) -> Verdict {
-    let mut names = Vec::from_iter(&spec.container.hostname);
-    let mut texts = Vec::from_iter(spec.container.env.values());
-    for mount in &spec.container.mounts {
+    let mut names = Vec::from_iter(spec.containers().filter_map(|container| container.hostname.as_ref()));
+    let mut texts = Vec::from_iter(spec.containers().flat_map(|container| container.env.values()));
+    for mount in spec.mounts() {
         texts.push(&mount.target);
         if let MountSource::Volume { name, spec, .. } = &mount.source {
             names.extend(name);

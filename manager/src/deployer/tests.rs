@@ -1,4 +1,5 @@
 mod granted;
+mod groups;
 
 use model::confinement::SHARED_WITH_LABEL;
 use model::{

@@ -141,7 +141,7 @@ impl Machines {
 /// Returns how long the node's singletons may outlast the last lease of a machine that is only cut off.
 fn lease_delay(state: &State, node: NodeId) -> Duration {
     let leased = state.leased_tasks_on(node);
-    let grace = leased.map(|task| task.spec.container.stop_grace()).max();
+    let grace = leased.map(|task| task.spec.stop_grace()).max();
     grace.map_or(Duration::ZERO, |grace| fencing_delay(longest_lease(state, store::now()), grace))
 }
 

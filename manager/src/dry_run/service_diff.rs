@@ -122,7 +122,7 @@ fn add_schedule_values(differences: &mut Vec<FieldDiff>, old: Option<&Service>, 
     let [before, after] = [old, Some(new)].map(|it| it.and_then(times).unwrap_or_else(|| "none".into()));
     if before != after {
         differences.retain(|known| known.key != key);
-        differences.push(FieldDiff { key, values: Some((before, after)) });
+        differences.push(FieldDiff { key: key.into(), values: Some((before, after)) });
     }
 }
 
@@ -136,7 +136,7 @@ fn canary_release(service: &Service) -> Option<FieldDiff> {
         Some(steps) => format!("up to {count} extra {tasks} with {steps}% of requests{duration} each"),
         None => format!("{count} extra {tasks} with {}% of requests{duration}", config.weight),
     };
-    Some(FieldDiff { key: "canary", values: Some((first, format!("{} promotion", config.promote))) })
+    Some(FieldDiff { key: "canary".into(), values: Some((first, format!("{} promotion", config.promote))) })
 }
 
 /// Returns the newest live task in each slot.
@@ -227,7 +227,7 @@ mod tests {
     fn summarize(world: &TestCluster, command: Command) -> Vec<String> {
         let result = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
         let text = |diff: &ServiceDiff| {
-            let keys: Vec<&str> = diff.differences.iter().map(|difference| difference.key).collect();
+            let keys: Vec<&str> = diff.differences.iter().map(|difference| &*difference.key).collect();
             let places = |id: Option<NodeId>| (1..9).find(|number| id == Some(node(*number))).unwrap_or_default();
             let change =
                 |change: &TaskChange| format!("{:?} {}-{}", change.action, places(change.from), places(change.to));

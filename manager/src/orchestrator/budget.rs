@@ -3,7 +3,7 @@
 use model::{Service, SlotKey, Task, Timestamp};
 
 use super::slots::Slot;
-use super::task::{is_complete, progressed_at, restart_count};
+use super::task::{is_complete, progressed_at};
 
 /// The number of available replicas that may still be stopped.
 pub struct Budget<'a> {
@@ -21,7 +21,7 @@ impl<'a> Budget<'a> {
         let is_done = |slot: &Slot<'_>| slot.live().any(|task| is_complete(service, task));
         let down = || slots.iter().filter(|slot| !slot.is_available && !is_done(slot));
         let is_first_start =
-            |task: &&Task| task.node.is_some() && task.failed_attempts == 0 && restart_count(task) == 0;
+            |task: &&Task| task.node.is_some() && task.failed_attempts == 0 && task.status.restart_count() == 0;
         let starting = down().flat_map(Slot::live).filter(is_first_start);
 
         Self {

@@ -19,14 +19,14 @@ pub fn is_exceeded_by(state: &State, node: &Node, task: &Task) -> bool {
     older.sort_by_key(|task| age(task));
     let total = Reservations { nano_cpus: total.nano_cpus, memory: total.memory, generic: total.generic.clone() };
     let reserved = older.into_iter().filter_map(scheduled_reservations);
-    subtract(&reserved.fold(total, |free, other| subtract(&free, other).unwrap_or(free)), wanted).is_none()
+    subtract(&reserved.fold(total, |free, other| subtract(&free, &other).unwrap_or(free)), &wanted).is_none()
 }
 
 /// Returns the reservations of an active task. A task that a user restarted in place was not placed by the scheduler,
 /// so it neither evicts others nor is evicted.
-fn scheduled_reservations(task: &Task) -> Option<&Reservations> {
+fn scheduled_reservations(task: &Task) -> Option<Reservations> {
     let is_active = task.is_live() && !task.status.state.is_terminal() && task.predecessor.is_none();
-    task.reservations().filter(|reserved| is_active && **reserved != Reservations::default())
+    task.reservations().filter(|reserved| is_active && *reserved != Reservations::default())
 }
 
 /// Returns what remains of `free`, or `None` if it does not cover `wanted`.

@@ -97,7 +97,7 @@ pub fn have_succeeded(state: &State, job: &Service) -> bool {
 }
 
 fn volumes(spec: &ServiceSpec) -> BTreeSet<&String> {
-    let names = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+    let names = spec.mounts().filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => name.as_ref(),
         _ => None,
     });

@@ -4,7 +4,6 @@ use model::{Node, NodeId, Service, Task};
 
 use crate::scheduler;
 use crate::state::State;
-use crate::state::running::restart_count;
 
 /// Returns whether the task's node is shutting down, and another node can take the task over.
 pub(super) fn must_leave(state: &State, service: &Service, task: &Task) -> bool {
@@ -16,7 +15,7 @@ pub(super) fn must_leave(state: &State, service: &Service, task: &Task) -> bool 
 /// Returns whether `node` is shutting down and should wait, because one of its replicas is still moving.
 pub fn is_in_progress(state: &State, node: NodeId) -> bool {
     let is_starting = |task: &Task| {
-        let has_failed = task.status.state.is_terminal() || task.failed_attempts > 0 || restart_count(task) > 0;
+        let has_failed = task.status.state.is_terminal() || task.failed_attempts > 0 || task.status.restart_count() > 0;
         !has_failed && !task.status.is_serving()
     };
     // A stopping node starts nothing.
@@ -44,7 +43,7 @@ fn is_movable(state: &State, service: &Service, task: &Task) -> bool {
 
 /// Returns whether a replacement on another node would start without data that the task has written.
 pub(super) fn leaves_data_behind(task: &Task) -> bool {
-    let writes_to_host = task.spec.container.mounts.iter().any(|mount| mount.writable_path().is_some());
+    let writes_to_host = task.spec.mounts().any(|mount| mount.writable_path().is_some());
     task.status.has_anonymous_volume || writes_to_host
 }
 

@@ -104,7 +104,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
         let lease = liveness.max_lease(now.saturating_sub(silence));
         let reboot_grace = REBOOT_GRACE + liveness.silence_in_outage(node.id).unwrap_or_default();
         for task in state.tasks_on(node.id).filter(|task| can_orphan(state, node, task)) {
-            let leased = task.fencing_token.map(|_| fencing_delay(lease, task.spec.container.stop_grace()));
+            let leased = task.fencing_token.map(|_| fencing_delay(lease, task.spec.stop_grace()));
             let reasons = [
                 leased.map(|wait| (wait, DelayReason::Leased)),
                 mass_failure.map(|mass_failure| (MASS_FAILURE_TIMEOUTS * liveness.timeout(), mass_failure)),
@@ -158,7 +158,7 @@ fn leave_failed_disk(state: &State, node: &Node, task: &Task) -> Option<Command>
 /// Returns whether the task is a singleton, or writes data that its replacement may open.
 fn must_not_overlap(task: &Task) -> bool {
     let is_data = |mount: &Mount| matches!(mount.source, MountSource::Volume { .. } | MountSource::Bind { .. });
-    task.fencing_token.is_some() || task.spec.container.mounts.iter().any(|mount| !mount.read_only && is_data(mount))
+    task.fencing_token.is_some() || task.spec.mounts().any(|mount| !mount.read_only && is_data(mount))
 }
 
 /// Detects whether most nodes were just lost. Nodes that fail together are marked down one by one, so a node counts as

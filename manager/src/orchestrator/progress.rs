@@ -5,7 +5,7 @@ use model::{ErrorText, Node, Service, Task, Timestamp, UpdateState};
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::slots::{self, Slot};
-use super::task::{is_running_migration, may_run, progressed_at, restart_count};
+use super::task::{is_running_migration, may_run, progressed_at};
 use super::{Plan, update};
 use crate::scheduler;
 use crate::state::State;
@@ -45,12 +45,12 @@ pub fn check(
 
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
     let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
-    let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && restart_count(task) == 0);
+    let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && task.status.restart_count() == 0);
     let last_progress = first_attempts.map(progressed_at).fold(status.started_at, Timestamp::max);
 
     let mut deadline = config.progress_deadline;
     if stalled.iter().any(|slot| slot.has_stopping_task) {
-        deadline = deadline.saturating_add(service.serving_spec().container.stop_grace());
+        deadline = deadline.saturating_add(service.serving_spec().stop_grace());
     }
     if plan.has_elapsed(last_progress, deadline, now) {
         let blocker = misfit.unwrap_or_else(|| blocker(state, service, &stalled));

@@ -63,13 +63,16 @@ struct References<'a> {
 }
 
 impl<'a> References<'a> {
-    /// Adds the objects that a container references. A reference without an ID resolves to the object that currently
+    /// Adds the objects that containers reference. A reference without an ID resolves to the object that currently
     /// has that name.
-    fn add(&mut self, state: &State, container: &ContainerSpec, network: &'a NetworkMode) {
+    fn add(&mut self, state: &State, containers: impl Iterator<Item = &'a ContainerSpec>, network: &'a NetworkMode) {
         self.networks.extend(network.attachments().iter().map(|attachment| attachment.network.as_str()));
-        let secrets = container.secrets.iter();
-        self.secrets.extend(secrets.filter_map(|file| file.id.or_else(|| Some(state.secret_named(&file.secret)?.id))));
-        self.add_configs(state, container);
+        for container in containers {
+            let secrets = container.secrets.iter();
+            self.secrets
+                .extend(secrets.filter_map(|file| file.id.or_else(|| Some(state.secret_named(&file.secret)?.id))));
+            self.add_configs(state, container);
+        }
     }
 
     fn add_configs(&mut self, state: &State, container: &ContainerSpec) {
@@ -97,15 +100,15 @@ impl<'a> References<'a> {
 pub fn reap_unused(state: &State, plan: &mut Plan) {
     let mut used = References::default();
     // Also keep the objects that a rollback would need.
-    state.service_specs().for_each(|spec| used.add(state, &spec.container, &spec.network));
+    state.service_specs().for_each(|spec| used.add(state, spec.containers(), &spec.network));
     for spec in state.release_specs() {
-        let secrets = spec.container.secrets.iter().filter_map(|file| state.secret_named(&file.secret));
+        let secrets = spec.secret_files().filter_map(|file| state.secret_named(&file.secret));
         used.secrets.extend(secrets.map(|secret| secret.id));
-        used.add_configs(state, &spec.container);
+        spec.containers().for_each(|container| used.add_configs(state, container));
     }
 
     for former in state.former_services.values() {
-        used.add(state, &former.spec.container, &NetworkMode::None);
+        used.add(state, former.spec.containers(), &NetworkMode::None);
         used.secrets.extend(former.spec.route_secrets().filter_map(|name| Some(state.secret_named(name)?.id)));
     }
 
@@ -117,7 +120,7 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
     // unreferenced.
     if !used.remove_unreferenced(state).is_empty() {
-        state.tasks.values().for_each(|task| used.add(state, &task.spec.container, &task.spec.network));
+        state.tasks.values().for_each(|task| used.add(state, task.spec.containers(), &task.spec.network));
         plan.commands.extend(used.remove_unreferenced(state));
     }
 }

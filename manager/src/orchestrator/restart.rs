@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Health, RestartCondition, Service, Task, TaskState};
+use model::{ContainerPhase, ContainerStatus, Health, RestartCondition, Service, Task, TaskState};
 
 use crate::scheduler;
 use crate::state::State;
@@ -51,6 +51,10 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         (Ready | Running, Running) => should_leave_node(state, service, task).then_some(Duration::ZERO),
         (Ready | Running, Rejected) => may_retry.then_some(backoff),
 
+        (Running, Failed) if has_exhausted_step(task) => {
+            (restarts && is_swarm && has_missed_dependency(state, service, task)).then_some(after_exit)
+        }
+
         // What a start lacks, such as a disk, may come later. As in Compose, a failed hook of a project is final.
         (Ready | Running, Failed) if !is_swarm && !task.status.failed_to_start() && has_failed_hook(task) => None,
         (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
@@ -95,21 +99,33 @@ fn has_missed_dependency(state: &State, service: &Service, task: &Task) -> bool 
     };
 
     let mut tasks = needed.flat_map(|other| state.tasks_of(other.id));
-    let has_exited = task.status.error.is_none() && !state.is_one_off(service);
+    let has_exited = (task.status.error.is_none() || has_exhausted_step(task)) && !state.is_one_off(service);
     has_exited && tasks.any(|other| other.is_live() && other.status.is_serving() && is_newer(other))
+}
+
+/// Returns whether an init step has failed as often as the restart policy allows. The node counts each failure as an
+/// exit of the main container.
+fn has_exhausted_step(task: &Task) -> bool {
+    let mut steps = task.member_statuses().filter(|(member, _)| !member.is_sidecar());
+    let restarts = u64::from(super::task::restart_count(task));
+    steps.any(|(_, step)| step.started_at.is_set() && step.exit_code != Some(0))
+        && task.spec.container.restart.max_attempts.is_some_and(|limit| restarts >= limit)
 }
 
 /// Returns whether the task keeps crashing on its node, would be restarted there forever, and could run elsewhere.
 fn should_leave_node(state: &State, service: &Service, task: &Task) -> bool {
-    let Some(container) = &task.status.container else { return false };
-    let keeps_crashing = container.phase == ContainerPhase::Restarting
-        && container.exit_code != Some(0)
-        && container.restart_count >= CRASHES_PER_NODE << task.failed_attempts.min(MAX_DOUBLINGS)
-        && last_run(task) < STABLE_RUN;
+    let keeps_crashing = |container: &ContainerStatus| {
+        container.phase == ContainerPhase::Restarting
+            && container.exit_code != Some(0)
+            && container.restart_count >= CRASHES_PER_NODE << task.failed_attempts.min(MAX_DOUBLINGS)
+            && container.finished_at.since(container.started_at) < STABLE_RUN
+            && task.spec.container.restart.may_restart_forever(container.restart_count)
+    };
+    // A sidecar must not interrupt a job, or make it run twice.
+    let has_crashing_member = task.status.members.values().any(keeps_crashing) && !state.is_one_off(service);
 
-    keeps_crashing
+    (task.status.container.as_ref().is_some_and(keeps_crashing) || has_crashing_member)
         && service.spec.is_swarm()
-        && task.spec.container.restart.may_restart_forever(container.restart_count)
         && !task.is_tied_to_node()
         && scheduler::fits_elsewhere(state, task)
 }
@@ -133,7 +149,9 @@ fn was_unhealthy(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
 }
 
-/// Returns whether the task ended in a `post_start` hook. An ordinary exit carries no error.
+/// Returns whether the task ended in a `post_start` hook, or because a sidecar could not start. An ordinary exit
+/// carries no error.
 fn has_failed_hook(task: &Task) -> bool {
-    !task.spec.container.post_start.is_empty() && task.status.error.is_some() && !was_unhealthy(task)
+    let has_later_steps = !task.spec.container.post_start.is_empty() || task.spec.group.sidecars().next().is_some();
+    has_later_steps && task.status.error.is_some() && !was_unhealthy(task)
 }

@@ -60,7 +60,7 @@ fn is_stopped_by_user(task: &Task) -> bool {
     has_ended
         || task.intent.stopped
         || task.desired == TaskState::Remove
-        || task.status.state == TaskState::Running && has_exited
+        || task.status.state == TaskState::Running && has_exited && !task.status.has_active_member()
 }
 
 struct Job<'a> {

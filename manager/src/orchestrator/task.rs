@@ -117,14 +117,14 @@ pub fn is_complete(service: &Service, task: &Task) -> bool {
 /// If other services wait for the task to complete, as with a migration, a restart alone is not a failure as long as
 /// the restart policy limits the number of attempts.
 pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
-    let is_unhealthy = task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy);
+    let is_unhealthy = task.status.containers().any(|container| container.health == Health::Unhealthy);
     let has_ended = match task.status.state {
         TaskState::Shutdown => task.desired == TaskState::Running,
         TaskState::Orphaned => replacement_delay(state, service, task).is_none(),
         other => other.is_terminal() && !is_complete(service, task),
     };
     let may_restart = || !restarts_forever(task) && state.has_completion_dependents(service);
-    has_ended || (is_unhealthy || restart_count(task) > 0) && !may_restart()
+    has_ended || (is_unhealthy || task.status.restart_count() > 0) && !may_restart()
 }
 
 /// Returns when the task last got closer to serving. Readiness can come and go forever, so losing it does not count.
@@ -144,22 +144,32 @@ pub fn is_earlier_migration(state: &State, service: &Service, task: &Task) -> bo
 /// Returns the last among the `tasks` of a slot that may have written to a volume, if `serving` has an exclusive one.
 /// Another volume counts too, because the data may have been copied there.
 pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Task> + Clone) -> Option<&'a Task> {
-    let writes = |task: &&Task| task.spec.container.mounts.iter().any(|mount| mount.writable_volume().is_some());
+    let writes = |task: &&Task| task.spec.mounts().any(|mount| mount.writable_volume().is_some());
     let tasks = serving.has_exclusive_volume().then_some(tasks)?.filter(writes);
 
     let age = |task: &&Task| (task.meta.created_at, task.id);
-    let was_started = |task: &&Task| {
-        // A failed restart leaves no start time, but a container that has never run has not exited either.
-        let phase = task.status.container.as_ref().map(|it| it.phase);
-        let has_exited = matches!(phase, Some(model::ContainerPhase::Exited | model::ContainerPhase::Restarting));
-        task.status.has_run() || has_exited || task.predecessor.is_some() || task.is_live() && may_run(task)
-    };
+    let was_started =
+        |task: &&Task| has_started_writer(task) || task.predecessor.is_some() || task.is_live() && may_run(task);
     let known = tasks.clone().filter(was_started).max_by_key(age);
 
     // Once that task had stopped, the next one may have started just before its node was lost.
     let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned;
     let had_stopped = known.is_none_or(|task| is_terminated(task) && !is_lost(&task));
     tasks.filter(is_lost).filter(|_| had_stopped).chain(known).max_by_key(age)
+}
+
+/// Returns whether the main container has run, or a member that can write to a volume.
+fn has_started_writer(task: &Task) -> bool {
+    use model::ContainerPhase::{Exited, Restarting};
+
+    let is_writable = |mount: &model::Mount| {
+        mount.writable_volume().is_some() || matches!(mount.source, model::MountSource::VolumesOf { .. })
+    };
+    let members = task.member_statuses().filter(|(member, _)| member.container.mounts.iter().any(is_writable));
+    let mut writers = members.map(|(_, status)| status).chain(&task.status.container);
+
+    // A failed restart leaves no start time, but a container that has never run has not exited either.
+    writers.any(|it| it.started_at.is_set() || matches!(it.phase, Exited | Restarting))
 }
 
 /// Returns whether the task is not running and never will.
@@ -176,7 +186,7 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
 /// of failed attempts is reset.
 pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
-    let is_crashing = service.has_candidate() && restart_count(task) > 0 && !task.status.is_serving();
+    let is_crashing = service.has_candidate() && task.status.restart_count() > 0 && !task.status.is_serving();
     let has_failed = is_crashing || task.status.state.is_terminal() && !is_complete(service, task);
     has_failed && service.update.as_ref().is_some_and(is_older)
 }
@@ -309,11 +319,13 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
 
     // The label is on the service, so that adding it does not replace running tasks.
     if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
-        container.labels.insert(CONFINED_LABEL.into(), stack.clone());
+        for container in spec.containers_mut() {
+            container.labels.insert(CONFINED_LABEL.into(), stack.clone());
 
-        // With raw sockets, a container could answer ARP requests for its neighbours.
-        if state.is_on_shared_link(&service.spec.network) {
-            container.cap_drop.push("NET_RAW".into());
+            // With raw sockets, a container could answer ARP requests for its neighbours.
+            if state.is_on_shared_link(&service.spec.network) {
+                container.cap_drop.push("NET_RAW".into());
+            }
         }
     }
     spec

@@ -164,7 +164,7 @@ pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: 
 
 /// Describes why a task failed.
 pub fn failure_reason(task: &Task) -> ErrorText {
-    task.status.error.clone().unwrap_or_else(|| match &task.status.container {
+    task.status.error.clone().or_else(|| member_failure(task)).unwrap_or_else(|| match &task.status.container {
         Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
         _ if task.status.state == TaskState::Complete => {
             "it exited with code 0 (a service that should end needs `mode: replicated-job`)".into()
@@ -174,6 +174,18 @@ pub fn failure_reason(task: &Task) -> ErrorText {
         }
         _ => ErrorText::public(format!("it is {}", task.status.state)),
     })
+}
+
+fn member_failure(task: &Task) -> Option<ErrorText> {
+    let (member, status) = task.failing_member()?;
+    let what = match status.exit_code {
+        _ if status.health == Health::Unhealthy => "failed its health check".to_owned(),
+        Some(code) if code != 0 || status.phase == model::ContainerPhase::Restarting => {
+            format!("exited with code {code}")
+        }
+        _ => "had to be restarted".to_owned(),
+    };
+    Some(ErrorText::public(format!("its {} {what}", member.describe())))
 }
 
 /// Returns the command that stores the status of the service's update.

@@ -76,8 +76,11 @@ pub fn rejection_reason(
 
     // A project has no other node, and its container reports the driver's own error.
     if placement.is_none_or(|placement| placement.node.is_none())
-        && let Some(driver) =
-            task.spec.container.volume_plugins().find(|it| !node.description.volume_plugins.contains(*it))
+        && let Some(driver) = task
+            .spec
+            .containers()
+            .flat_map(|it| it.volume_plugins())
+            .find(|it| !node.description.volume_plugins.contains(*it))
     {
         return Some(format!("volume driver {driver} is missing or does not respond"));
     }

@@ -272,7 +272,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         let mut last_failures: BTreeMap<NodeId, Timestamp> = BTreeMap::new();
         for task in state.tasks_of(service) {
             let Some(node) = task.node else { continue };
-            let has_crashed = !task.is_live() && task.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+            let has_crashed = !task.is_live() && task.status.restart_count() > 0;
             if has_crashed || matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                 let last = last_failures.entry(node).or_default();
                 *last = task.status.at.max(*last);

@@ -49,8 +49,8 @@ impl<'a> AvailableResources<'a> {
         }
 
         let has_too_few = |(kind, count): &(&String, &u64)| {
-            let taken = self.active_tasks().filter_map(|task| task.reservations()?.generic.get(*kind));
-            let taken = taken.fold(0u64, |sum, count| sum.saturating_add(*count));
+            let taken = self.active_tasks().filter_map(|task| task.reservations()?.generic.remove(*kind));
+            let taken = taken.fold(0u64, |sum, count| sum.saturating_add(count));
             described.generic.get(*kind).copied().unwrap_or_default().saturating_sub(taken) < **count
         };
         wanted.generic.iter().find(has_too_few).map(|(kind, _)| kind.clone())

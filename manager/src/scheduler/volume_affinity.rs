@@ -28,7 +28,9 @@ const CHOICES_WITH_DATA: &str = "change the service or that node so that the tas
 pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<VolumeAffinity> {
     let wanted = SlotVolume::of_task(service, task);
     let placement = service.placement_for(task.spec_version);
-    let each = wanted.filter_map(|wanted| {
+    // Several containers of a group may mount the same volume.
+    let mut seen = BTreeSet::new();
+    let each = wanted.filter(|wanted| seen.insert(wanted.name())).filter_map(|wanted| {
         contested(state, volumes, placement, &wanted.name()).or_else(|| match volumes.bound(&wanted) {
             Some(volume) => Some(later_use(state, volumes, volume, &wanted)),
             None => first_use(state, volumes, service, placement, &wanted),

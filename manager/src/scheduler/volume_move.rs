@@ -70,7 +70,7 @@ pub fn prepare(
                     source: source.id,
                     target: node.id,
                     volumes,
-                    images: moving.iter().map(|task| task.spec.container.image.clone()).collect(),
+                    images: moving.iter().flat_map(|task| task.spec.container_images()).map(str::to_owned).collect(),
                     confined_stacks: moving
                         .iter()
                         .filter_map(|task| task.spec.container.labels.get(CONFINED_LABEL).cloned())
@@ -103,7 +103,7 @@ pub(super) fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<Strin
         ..TemplateContext::new(task, None, &node.description.hostname, &node.description.architecture)
     };
 
-    let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+    let sources = task.spec.mounts().filter_map(|mount| match &mount.source {
         MountSource::Bind { path, create: false, .. } => Some(names.expand(path)),
         _ => None,
     });

@@ -269,7 +269,7 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
         changes.record("image", &old.spec.container.image, &new.spec.container.image);
         changes.record("replicas", old.spec.mode.display_replicas(), new.spec.mode.display_replicas());
         let differences = old.spec.differences(&new.spec);
-        changes.record_names(&differences.iter().map(|difference| difference.key).collect::<Vec<_>>());
+        changes.record_names(&differences.iter().map(|difference| &*difference.key).collect::<Vec<_>>());
     } else if old.spec_version != new.spec_version {
         changes.record_names(&["force"]);
     }

@@ -98,7 +98,7 @@ impl Load {
 }
 
 /// The indexed properties of a task. Most task updates do not change them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskKeys {
     service: ServiceId,
     slot: SlotKey,
@@ -108,6 +108,7 @@ pub struct TaskKeys {
     is_unassigned: bool,
     has_static_ip: bool,
     container: Option<ContainerId>,
+    members: Vec<ContainerId>,
 }
 
 impl TaskKeys {
@@ -124,6 +125,7 @@ impl TaskKeys {
             is_unassigned: task.node.is_none() && task.is_live(),
             has_static_ip: is_active && attachments.iter().any(is_static),
             container: task.status.container.as_ref().map(|container| container.id),
+            members: task.status.members.values().map(|member| member.id).collect(),
         }
     }
 }
@@ -179,7 +181,7 @@ impl Index {
         if at.has_static_ip {
             self.static_ip.insert(id);
         }
-        if let Some(container) = at.container {
+        for &container in at.container.iter().chain(&at.members) {
             self.containers.insert((container, id));
         }
     }
@@ -201,7 +203,7 @@ impl Index {
         if at.has_static_ip {
             self.static_ip.remove(&id);
         }
-        if let Some(container) = at.container {
+        for &container in at.container.iter().chain(&at.members) {
             self.containers.remove(&(container, id));
         }
     }

@@ -315,9 +315,7 @@ impl State {
 
     /// Returns the move that keeps `task` from starting on `node`.
     pub fn blocking_move(&self, task: &Task, node: NodeId) -> Option<&VolumeMove> {
-        if task.spec.container.mounts.is_empty() {
-            return None;
-        }
+        task.spec.mounts().next()?;
         let service = self.services.get(&task.service)?;
         let host = self.nodes.get(&node)?;
         let mut names = SlotVolume::of_task(service, task).map(|it| it.name_on(host));

@@ -17,11 +17,11 @@ pub(super) fn is_external_copy(stack: &Stack, owner: Option<&str>) -> bool {
 }
 
 fn secret_names(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
-    spec.container.secrets.iter().map(|file| &file.secret).chain(spec.route_secrets())
+    spec.secret_files().map(|file| &file.secret).chain(spec.route_secrets())
 }
 
 fn config_names(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
-    spec.container.configs.iter().map(|file| &file.config)
+    spec.config_files().map(|file| &file.config)
 }
 
 impl State {
@@ -45,8 +45,8 @@ impl State {
 
             for task in self.tasks_of(service.id) {
                 kept.put_task(task.clone());
-                secrets.extend(task.spec.container.secrets.iter().map(|file| &file.secret));
-                configs.extend(task.spec.container.configs.iter().map(|file| &file.config));
+                secrets.extend(task.spec.secret_files().map(|file| &file.secret));
+                configs.extend(task.spec.config_files().map(|file| &file.config));
             }
         }
 

@@ -28,12 +28,12 @@ impl PullCredentials {
 }
 
 impl State {
-    /// Returns the credentials that the node of `task` needs for the task's image.
-    pub fn credentials_of_task(&self, task: &Task) -> Option<&SecretData> {
-        let container = &task.spec.container;
-        let is_confined = container.labels.contains_key(CONFINED_LABEL);
-        self.usable_credentials(task.service, &container.image, is_confined)
-            .filter(|_| !task.status.state.is_terminal())
+    /// Returns the credentials that the node of `task` needs for the task's images, as [`api::task_credentials`].
+    pub fn credentials_of_task(&self, task: &Task) -> Option<SecretData> {
+        let is_confined = task.spec.container.labels.contains_key(CONFINED_LABEL);
+        let images = task.spec.container_images().filter(|_| !task.status.state.is_terminal());
+        let usable = images.filter_map(|it| Some((it, self.usable_credentials(task.service, it, is_confined)?)));
+        api::task_credentials::pack(usable)
     }
 
     /// Returns the credentials with which a user may resolve `image` for the named service. `stacks` holds the stacks

@@ -50,6 +50,8 @@ fn field_cost(message: Option<&str>) -> usize {
     match message {
         // The managers keep a record of each task's volumes.
         Some("types.v1.Mount") => OBJECT_BYTES,
+        // A member holds a whole container spec, and has a status in each task.
+        Some("types.v1.GroupMember") => 2 * OBJECT_BYTES,
         // Ports are small, and their number has its own limit.
         Some("types.v1.PortSpec") => 0,
         Some(_) => ENTRY_BYTES,

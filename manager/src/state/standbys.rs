@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{
-    Availability, ContainerSpec, Failover, MovePhase, Node, NodeId, NodeState, Service, SlotVolume, Standby, Task,
-    VolumeMove,
+    Availability, Failover, Mount, MovePhase, Node, NodeId, NodeState, Service, SlotVolume, Standby, Task, VolumeMove,
 };
 
 use super::State;
 
-fn writes_to_volumes(container: &ContainerSpec) -> bool {
-    container.mounts.iter().any(|mount| mount.writable_volume().is_some())
+fn writes_to_volumes<'a>(mut mounts: impl Iterator<Item = &'a Mount>) -> bool {
+    mounts.any(|mount| mount.writable_volume().is_some())
 }
 
 fn uses(standby: &Standby, task: &Task) -> bool {
@@ -20,7 +19,7 @@ fn uses(standby: &Standby, task: &Task) -> bool {
 
 /// Returns whether `task` would keep writing to the volumes of `standby` if its node were cut off.
 pub(super) fn is_unleased_writer(standby: &Standby, task: &Task) -> bool {
-    task.fencing_token.is_none() && uses(standby, task) && writes_to_volumes(&task.spec.container)
+    task.fencing_token.is_none() && uses(standby, task) && writes_to_volumes(task.spec.mounts())
 }
 
 impl State {
@@ -112,8 +111,8 @@ impl State {
 
     /// Returns whether a task of `service` needs a lease, because it writes to volumes that fail over automatically.
     /// The policy may be on another volume of the group, and in another service.
-    pub fn needs_failover_lease(&self, service: &Service, container: &ContainerSpec) -> bool {
-        if !writes_to_volumes(container) {
+    pub fn needs_failover_lease<'a>(&self, service: &Service, mounts: impl Iterator<Item = &'a Mount>) -> bool {
+        if !writes_to_volumes(mounts) {
             return false;
         }
 

@@ -18,7 +18,10 @@ impl State {
         // Ignore what the two services have already been sharing.
         let known = new.serving().map(|serving| claims(&serving.spec)).unwrap_or_default();
         let held = &claims(&old.spec) | &claims(old.serving_spec());
-        let wanted = &claims(&new.spec) - &known;
+        let mut wanted = &claims(&new.spec) - &known;
+        if let Some(member) = new.spec.group.member(old.spec.key()).filter(|_| is_same_stack) {
+            wanted.extend(storage_of(&new.spec, &member.container).map(|(source, _)| Claim::Storage(source)));
+        }
         held.intersection(&wanted).any(|claim| is_same_stack || matches!(claim, Claim::Storage(_)))
     }
 
@@ -39,12 +42,18 @@ impl State {
         let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
         others
             .filter(|other| !other.removing && !other.retiring && other.spec.name != spec.name)
-            .filter(move |other| are_alike(&other.spec.container, &spec.container) && self.tasks_of(other.id).any(runs))
-            .filter_map(|other| {
-                let mut common = storage(spec).filter(|own| storage(&other.spec).any(|it| it == *own));
-                common.find(|(source, _)| !source.contains("{{")).map(|(source, _)| (other, source))
-            })
+            .filter_map(|other| Some((other, twin_storage(spec, &other.spec)?)))
+            .filter(move |(other, _)| self.tasks_of(other.id).any(runs))
     }
+}
+
+/// Returns a volume or host path that similar containers of the two services mount at the same target.
+fn twin_storage<'a>(spec: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a str> {
+    spec.containers().find_map(|own| {
+        let twins = other.containers().filter(|twin| are_alike(twin, own));
+        let held = BTreeSet::from_iter(twins.flat_map(|twin| storage_of(other, twin)));
+        storage_of(spec, own).find(|it| held.contains(it) && !it.0.contains("{{")).map(|(source, _)| source)
+    })
 }
 
 /// Returns whether two containers probably run the same software: their images have the same repository, or they are
@@ -76,7 +85,12 @@ enum Claim<'a> {
 
 /// Returns the source and target of each writable volume or host path that is not marked as shared.
 fn storage(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
-    spec.container.mounts.iter().filter(|_| !has_shared_label(&spec.labels)).filter_map(|mount| {
+    spec.containers().flat_map(move |container| storage_of(spec, container))
+}
+
+/// Like [`storage`], for one container of `spec`.
+fn storage_of<'a>(spec: &'a ServiceSpec, container: &'a ContainerSpec) -> impl Iterator<Item = (&'a str, &'a str)> {
+    container.mounts.iter().filter(|_| !has_shared_label(&spec.labels)).filter_map(|mount| {
         let source = match &mount.source {
             MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
             MountSource::Volume { spec, .. } if has_shared_label(&spec.labels) => None,

@@ -30,13 +30,26 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     }
 
     // Destructure without `..`, so that adding a field fails to compile until it is validated here.
-    let TaskStatus { state: reached, revision, at, message, error, mut container, mut volumes, has_anonymous_volume } =
-        status;
+    let TaskStatus {
+        state: reached,
+        revision,
+        at,
+        message,
+        error,
+        mut container,
+        mut members,
+        mut volumes,
+        has_anonymous_volume,
+    } = status;
     volumes.retain(|name, _| task.volumes.contains_key(name));
+    members.retain(|name, _| task.spec.group.member(name).is_some());
+    members.values_mut().for_each(|member| member.attachments = Vec::new());
+
+    let is_foreign = |id| state.tasks_with_container(id).any(|other| other.node != task.node);
+    if sender.is_worker() && container.iter().chain(members.values()).any(|it| is_foreign(it.id)) {
+        return None;
+    }
     if let Some(container) = container.as_mut().filter(|_| sender.is_worker()) {
-        if state.tasks_with_container(container.id).any(|other| other.node != task.node) {
-            return None;
-        }
         container.attachments = own_attachments(state, task, &container.attachments);
     }
 
@@ -44,7 +57,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     let error = error.map(ErrorText::into_parts).map(|(full, public)| {
         ErrorText::from_parts(sanitize_multiline(&full, ERROR_MAX), sanitize_multiline(&public, MESSAGE_MAX))
     });
-    Some(TaskStatus { state: reached, revision, at, message, error, container, volumes, has_anonymous_volume })
+    Some(TaskStatus { state: reached, revision, at, message, error, container, members, volumes, has_anonymous_volume })
 }
 
 fn own_attachments(state: &State, task: &Task, reported: &[Attachment]) -> Vec<Attachment> {

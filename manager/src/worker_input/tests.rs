@@ -431,3 +431,29 @@ fn state_and_assignment_size_stay_bounded_with_many_workers() {
     assert_eq!(neighbours.len(), 254, "every node keeps a share");
     assert!(neighbours.values().flatten().map(crate::assignment::attached_size).sum::<usize>() <= 2 << 20);
 }
+
+#[test]
+fn worker_reports_only_declared_members_with_its_own_containers() {
+    let mut world = cluster(vec![on(NET)]);
+    world.update("web", |spec| spec.group.before.push(crate::test_fixture::sidecar("log")));
+    world.converge();
+    let report = |main: u8, member: u8| {
+        let member = ContainerStatus {
+            id: ContainerId::from_random([member; 32]),
+            ..container(ContainerPhase::Running, Health::None)
+        };
+        let members = ["log", "forged"].map(|name| (name.to_owned(), member.clone())).into();
+        TaskStatus { members, ..running(main, Vec::new()) }
+    };
+
+    let task = task_on(&world, 1);
+    let valid = validate_status(&world.state, worker(1), task.id, report(1, 2)).unwrap();
+    assert_eq!(valid.members.len(), 1);
+    assert!(valid.members["log"].attachments.is_empty());
+    world.report(&task, TaskState::Running, |status| status.members = valid.members);
+
+    let is_accepted = |status| validate_status(&world.state, worker(2), task_on(&world, 2).id, status).is_some();
+    assert!(is_accepted(report(3, 4)));
+    assert!(!is_accepted(report(3, 2)));
+    assert!(!is_accepted(report(2, 4)));
+}

@@ -111,6 +111,11 @@ fn hide_container_values(spec: &mut types::ContainerSpec) {
     }
 }
 
+fn hide_member_values(group: &mut types::TaskGroup) {
+    let members = group.before.iter_mut().chain(&mut group.after);
+    members.filter_map(|member| member.container.as_deref_mut()).for_each(hide_container_values);
+}
+
 /// A command that dumps a database often contains its password.
 fn hide_backup_commands(policy: &mut types::BackupPolicy) {
     let commands = policy.hooks.iter_mut().flat_map(|hooks| [&mut hooks.before, &mut hooks.after]);
@@ -121,6 +126,7 @@ impl Redact for types::ServiceSpec {
     fn redact(&mut self, reader: &Principal) {
         if !owns_service(reader, self) {
             self.container.iter_mut().for_each(hide_container_values);
+            self.group.iter_mut().for_each(hide_member_values);
             self.verbatim.clear();
             self.volume_policies.values_mut().filter_map(|it| it.backup.as_mut()).for_each(hide_backup_commands);
         }
@@ -161,6 +167,7 @@ fn redact_tasks(
             continue;
         }
         container.into_iter().for_each(hide_container_values);
+        task.spec.iter_mut().filter_map(|spec| spec.group.as_mut()).for_each(hide_member_values);
         if let Some(status) = &mut task.status {
             drop_optional_private(&mut status.error, status.public_error.as_deref());
         }

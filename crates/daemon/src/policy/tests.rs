@@ -105,8 +105,11 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
     let hooks = Some(message!(types::BackupHooks { before: CANARY.into(), after: CANARY.into() }));
     let policy = message!(types::VolumePolicy { backup: Some(message!(types::BackupPolicy { hooks })) });
+    let members = vec![message!(types::GroupMember { container: container.clone().map(Box::new) })];
+    let group = Some(message!(types::TaskGroup { before: members.clone(), after: members }));
     let spec = Some(message!(types::ServiceSpec {
         stack,
+        group: group.clone(),
         container: container.clone(),
         volume_policies: BTreeMap::from([("data".to_owned(), policy)]),
         verbatim: CANARY.into()
@@ -122,7 +125,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let runs = Some(message!(types::JobRuns { history: vec![run] }));
     let services = vec![message!(types::Service { former: spec.clone(), spec, previous, update, runs })];
     let status = Some(message!(types::TaskStatus { error: error.clone() }));
-    let spec = Some(message!(types::TaskSpec { container: container.clone() }));
+    let spec = Some(message!(types::TaskSpec { container: container.clone(), group }));
     let tasks = vec![message!(types::Task { spec, status })];
     let waiting = BTreeMap::from([(String::new(), probe)]);
     let public_waiting = BTreeMap::from([(String::new(), "db has failed".to_owned())]);

@@ -137,7 +137,8 @@ impl Search<'_> {
         let up = state.nodes.values().filter(|node| node.state != NodeState::Down).map(|node| node.id);
         let mut nodes = Vec::from_iter(up.filter(|node| reference.contains('@') || !state.is_worker(*node)));
         nodes.sort_by_cached_key(|node| {
-            let has_task = state.tasks_on(*node).any(|task| task.spec.container.image == reference);
+            let has_task =
+                state.tasks_on(*node).any(|task| task.spec.container_images().any(|image| image == reference));
             (*node != self.runner.store.node(), state.is_worker(*node), !has_task)
         });
 

@@ -100,7 +100,7 @@ fn volume_status(state: &State, copy: &ClusterVolume, has_destination: bool) -> 
 }
 
 fn mounts(state: &State) -> impl Iterator<Item = &Mount> {
-    state.services.values().flat_map(|service| &service.spec.container.mounts)
+    state.services.values().flat_map(|service| service.spec.mounts())
 }
 
 /// Returns the volumes on shared storage that services write to. A rehearsal would write to the original's data.

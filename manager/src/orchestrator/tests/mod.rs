@@ -8,6 +8,7 @@ mod depends;
 mod eviction;
 mod fallback;
 mod global;
+mod groups;
 mod handover;
 mod interim_rules;
 mod jobs;

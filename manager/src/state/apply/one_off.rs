@@ -1,7 +1,7 @@
 //! The jobs of one-off tasks. They have the label of their stack, but are not members, so releases ignore them.
 
 use model::one_off::{MODE, ORIGIN_LABEL};
-use model::{SHARED_VOLUME_LABEL, Service, ServiceId, ServiceSpec};
+use model::{ContainerSpec, GroupMember, SHARED_VOLUME_LABEL, Service, ServiceId, ServiceSpec};
 
 use super::{ApplyError, Draft};
 
@@ -10,6 +10,10 @@ pub(super) const RUNS_ONCE: &str = "a one-off task runs only once; start another
 
 fn invalid(spec: &ServiceSpec, reason: String) -> ApplyError {
     ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason }
+}
+
+fn has_same_inputs(one: &ContainerSpec, other: &ContainerSpec) -> bool {
+    one.image == other.image && one.secrets == other.secrets && one.configs == other.configs
 }
 
 impl Draft<'_> {
@@ -40,9 +44,11 @@ impl Draft<'_> {
         let service = found.ok_or_else(|| ApplyError::NotFound { kind: "service", name: origin.to_string() })?;
 
         // The names may already refer to the secrets and configs of a candidate, so they are not resolved again.
-        let serving = &service.serving_spec().container;
-        let own = &job.container;
-        if (&own.image, &own.secrets, &own.configs) != (&serving.image, &serving.secrets, &serving.configs) {
+        let serving = service.serving_spec();
+        let is_derived = |own: &GroupMember| {
+            serving.group.member(&own.name).is_some_and(|it| has_same_inputs(&own.container, &it.container))
+        };
+        if !has_same_inputs(&job.container, &serving.container) || !job.group.members().all(is_derived) {
             let reason = "it has just been updated; try again";
             return Err(ApplyError::CannotRun { service: service.spec.name.clone(), reason });
         }

@@ -33,7 +33,11 @@ impl Draft<'_> {
         let adds_migration = added.any(|service| self.state.is_one_off(service) && !service.is_scheduled());
 
         for orphan in orphans {
-            let prune = is_pruned(&orphan.spec);
+            // The file still has a service that has become a sidecar or an init step, and it must not run twice.
+            let has_joined = |spec: &ServiceSpec| {
+                spec.is_swarm() == orphan.spec.is_swarm() && spec.group.member(orphan.spec.key()).is_some()
+            };
+            let prune = is_pruned(&orphan.spec) || specs.iter().any(has_joined);
             if prune || adds_migration {
                 check_not_migrating(before, &orphan)?;
             }
@@ -94,7 +98,7 @@ fn is_same_stack(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 }
 
 fn is_exclusive(spec: &ServiceSpec, volume: &str) -> bool {
-    spec.container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume))
+    spec.mounts().any(|mount| mount.exclusive_volume() == Some(volume))
 }
 
 fn check_no_twin(
@@ -135,7 +139,7 @@ pub(super) fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
     let runs = service.may_have_containers() && service.spec.is_swarm();
     let writers =
         [&service.spec, service.serving_spec()].into_iter().filter(|spec| runs && spec.has_exclusive_volume());
-    writers.flat_map(|spec| &spec.container.mounts).filter_map(Mount::exclusive_volume).collect()
+    writers.flat_map(|spec| spec.mounts()).filter_map(Mount::exclusive_volume).collect()
 }
 
 /// Rejects the removal or replacement of a stack's running migration.

@@ -83,8 +83,9 @@ impl<'a> Release<'a> {
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
-        let container = |spec: &ServiceSpec| ContainerSpec { labels: Default::default(), ..spec.container.clone() };
-        let is_only_renamed = container(old.serving_spec()) == container(&successor.spec);
+        let unlabelled = |spec: &ContainerSpec| ContainerSpec { labels: Default::default(), ..spec.clone() };
+        let is_only_renamed =
+            old.serving_spec().containers().map(unlabelled).eq(successor.spec.containers().map(unlabelled));
         let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other));
         let unproven = other.or(Some(successor).filter(|_| !is_only_renamed))?;
 
@@ -127,7 +128,13 @@ impl<'a> Release<'a> {
     }
 
     fn moved_volume(&self, service: &Service) -> Option<String> {
-        let kept = BTreeSet::from_iter(service.spec.container.mounts.iter().filter_map(Mount::writable_volume));
+        // A sidecar that becomes a service gives up its volumes, even if the rest of its group keeps them.
+        let sidecars = service.serving_spec().group.sidecars();
+        let leaving = sidecars.filter(|sidecar| self.others(service).any(|other| other.spec.key() == sidecar.name));
+        let given_up =
+            BTreeSet::from_iter(leaving.flat_map(|it| &it.container.mounts).filter_map(Mount::writable_volume));
+        let kept = &BTreeSet::from_iter(service.spec.mounts().filter_map(Mount::writable_volume)) - &given_up;
+
         let stays = !service.removing && !service.retiring && !service.is_scheduled();
         let dropped = Some(&exclusive_volumes(service) - &kept).filter(|dropped| stays && !dropped.is_empty())?;
 

@@ -281,7 +281,7 @@ impl Draft<'_> {
         let mut released = releases.into_iter().flatten().filter(|it| it.converged).flat_map(|it| &it.services);
         let mut tasks = before.tasks_of(service.id).filter(|it| it.spec_version == service.serving_version());
 
-        released.any(|it| it.name == serving.name && it.container == serving.container && it.routes == serving.routes)
+        released.any(|it| it.name == serving.name && it.has_same_containers(serving) && it.routes == serving.routes)
             || tasks.any(|it| it.status.is_serving() && it.meta.created_at.plus(VACANCY) <= self.now)
     }
 
@@ -359,7 +359,7 @@ impl Draft<'_> {
 fn former_sibling_routes<'a>(state: &'a State, service: &Service) -> Vec<&'a RouteSpec> {
     let spec = &service.spec;
     let Some(stack) = spec.owning_stack() else { return Vec::new() };
-    let is_same = |it: &ServiceSpec| it.name == spec.name && it.container == spec.container && it.routes == spec.routes;
+    let is_same = |it: &ServiceSpec| it.name == spec.name && it.has_same_containers(spec) && it.routes == spec.routes;
     let releases = || state.releases.get(stack).into_iter().flatten();
     let is_released = releases().any(|it| it.services.iter().any(is_same));
 
@@ -411,6 +411,7 @@ fn revision_digest(service: &Service, route: &RouteSpec) -> String {
     let content = ServiceSpec {
         name: service.spec.name.clone(),
         container: service.serving_spec().container.clone(),
+        group: service.serving_spec().group.clone(),
         routes: vec![route.clone()],
         ..ServiceSpec::default()
     };

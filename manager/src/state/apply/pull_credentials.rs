@@ -20,9 +20,9 @@ impl Draft<'_> {
         }
 
         // An admin who only refreshes the credentials does not approve the image that a deployer has set.
-        let image = &service.spec.container.image;
-        if !new.by_deployer && before.services.get(&id).is_none_or(|old| old.spec.container.image != *image) {
-            new.admin_images.insert(image.clone());
+        if !new.by_deployer {
+            let is_new = |image: &&str| before.services.get(&id).is_none_or(|old| !runs(&old.spec, image));
+            new.admin_images.extend(service.spec.container_images().filter(is_new).map(str::to_owned));
         }
 
         stored.insert(0, new);
@@ -50,15 +50,19 @@ impl Draft<'_> {
     }
 }
 
+fn runs(spec: &ServiceSpec, image: &str) -> bool {
+    spec.container_images().any(|own| own == image)
+}
+
 fn sync(state: &mut State, id: ServiceId) {
     let Some(mut stored) = state.pull_credentials.get(&id).cloned() else { return };
     let specs = state.services.get(&id).map(|service| revisions(state, service)).unwrap_or_default();
-    stored.retain(|credentials| specs.iter().any(|spec| credentials.is_for(&spec.container.image)));
+    stored.retain(|credentials| specs.iter().flat_map(|spec| spec.container_images()).any(|it| credentials.is_for(it)));
 
     for credentials in stored.iter_mut().filter(|it| !it.by_deployer) {
         let unconfined = specs.iter().filter(|spec| !spec.labels.contains_key(CONFINED_LABEL));
-        credentials.admin_images.retain(|image| specs.iter().any(|spec| spec.container.image == *image));
-        credentials.admin_images.extend(unconfined.map(|spec| spec.container.image.clone()));
+        credentials.admin_images.retain(|image| specs.iter().any(|spec| runs(spec, image)));
+        credentials.admin_images.extend(unconfined.flat_map(|spec| spec.container_images()).map(str::to_owned));
     }
 
     if stored.is_empty() {

@@ -169,7 +169,7 @@ fn copies(saved: &State) -> Vec<(ClusterVolume, bool)> {
     let mut copies = Vec::from_iter(saved.volumes.values().map(|copy| (copy.clone(), is_needed(copy))));
 
     // These are caches or leftovers, unless a slot is bound to them.
-    let mounts = saved.services.values().flat_map(|service| &service.spec.container.mounts);
+    let mounts = saved.services.values().flat_map(|service| service.spec.mounts());
     let mounted = BTreeSet::from_iter(mounts.filter_map(|mount| mount.writable_volume()));
 
     for node in saved.nodes.values().filter(|node| !saved.has_left(node)) {

@@ -135,9 +135,11 @@ impl Draft<'_> {
             let id = current.map_or(ServiceId::from_random(0), |current| current.id);
 
             let mut regained = spec.clone();
-            let kept = current.iter().flat_map(|current| &current.serving_spec().container.mounts);
+            let kept = current.iter().flat_map(|current| current.serving_spec().mounts());
             let kept = BTreeSet::from_iter(kept.filter_map(Mount::writable_volume));
-            regained.container.mounts.retain(|mount| mount.writable_volume().is_some_and(|name| !kept.contains(name)));
+            for container in regained.containers_mut() {
+                container.mounts.retain(|mount| mount.writable_volume().is_some_and(|name| !kept.contains(name)));
+            }
 
             if let Some(volume) = self.state.missing_volume(&Service::new(id, self.new_meta(), regained, false)) {
                 return Err(ApplyError::ReleaseVolumeGone { service: spec.name.clone(), volume });
@@ -190,7 +192,7 @@ impl Draft<'_> {
         ids: &mut IdSource,
     ) -> Result<Option<ServiceId>, ApplyError> {
         let mut spec = spec.clone();
-        for file in &mut spec.container.secrets {
+        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
             if let Some(secret) = self.state.secret_named(&file.secret) {
                 (file.id, file.template) = (Some(secret.id), secret.spec.template);
             }
@@ -198,7 +200,7 @@ impl Draft<'_> {
         let before = self.state.service_named(&spec.name).cloned();
         keep_replicas(&mut spec, before.as_ref(), scaled);
         // The data may have moved since that release.
-        let has_same_mounts = |now: &&Service| now.serving_spec().container.mounts == spec.container.mounts;
+        let has_same_mounts = |now: &&Service| now.serving_spec().mounts().eq(spec.mounts());
         let excluded = before.iter().filter(has_same_mounts).flat_map(|now| {
             self.state.excluded_data_nodes(now, &spec).filter(|node| now.serving_spec().placement.unmet(node).is_none())
         });

@@ -94,8 +94,7 @@ impl Draft<'_> {
         let has_revision = service.has_started() || service.has_candidate();
         if next.schedule.is_some() {
             let is_ready = has_revision || service.spec.depends_on.is_empty();
-            let awaits_others =
-                !next.depends_on.is_empty() || service.serving_spec().container.mounts != next.container.mounts;
+            let awaits_others = !next.depends_on.is_empty() || service.serving_spec().mounts().ne(next.mounts());
             return service.is_scheduled() && !service.removing && is_ready && awaits_others;
         }
 
@@ -165,7 +164,7 @@ impl Draft<'_> {
             return Ok(());
         }
 
-        for volume in spec.container.mounts.iter().filter_map(model::Mount::exclusive_volume) {
+        for volume in spec.mounts().filter_map(model::Mount::exclusive_volume) {
             let mut allowed = self.state.nodes.values().filter(|node| spec.placement.unmet(node).is_none());
             let has_copy = |node: &Node| {
                 node.description.volumes.contains(volume) || self.state.volumes.get(volume, node.id).is_some()
@@ -256,7 +255,7 @@ fn may_lose_volume(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     };
     after.labels.contains_key(CONFINED_LABEL)
         && !before.labels.contains_key(CONFINED_LABEL)
-        && after.container.mounts.iter().any(is_foreign)
+        && after.mounts().any(is_foreign)
 }
 
 /// Returns the revision that a rollback of `after` restores. While `after` is a candidate, that is the serving one.

@@ -96,7 +96,7 @@ macro_rules! contents {
             fn $users(&self, object: &$object) -> Vec<String> {
                 let id = Some(object.id);
                 let uses = |spec: &ServiceSpec| {
-                    let mut files = spec.container.$all.iter();
+                    let mut files = spec.containers().flat_map(|container| &container.$all);
                     files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
                 };
                 let by_route = |it: &model::Service| {
@@ -131,14 +131,15 @@ macro_rules! contents {
                 let is_named = !object.superseded;
                 let by_route = |spec: &ServiceSpec| is_named && is_route_secret(spec.routes.iter(), $kind, named);
                 let uses = |spec: &ServiceSpec| {
-                    let mut files = spec.container.$all.iter();
+                    let mut files = spec.containers().flat_map(|container| &container.$all);
                     files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
                         || by_route(spec)
                 };
                 self.check_unused($kind, id, expected_version, uses)?;
                 // Releases refer to a config by ID and to a secret by name.
                 let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
-                if self.state.release_specs().any(|spec| spec.container.$all.iter().any(is_meant) || by_route(spec)) {
+                let has_file = |spec: &ServiceSpec| spec.containers().flat_map(|it| &it.$all).any(is_meant);
+                if self.state.release_specs().any(|spec| has_file(spec) || by_route(spec)) {
                     return Err(ApplyError::Stale {
                         kind: $kind,
                         id: id.to_string(),
@@ -197,12 +198,12 @@ impl Draft<'_> {
     /// Pins each secret and config reference in `spec` to the object that currently has that name. If no object has the
     /// name, the reference keeps its ID, which must still exist.
     pub(super) fn pin_secrets_and_configs(&self, spec: &mut ServiceSpec) -> Result<(), ApplyError> {
-        for file in &mut spec.container.secrets {
+        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
             if let Some(secret) = self.state.secret_named(&file.secret) {
                 (file.id, file.template) = (Some(secret.id), secret.spec.template);
             }
         }
-        for file in &mut spec.container.configs {
+        for file in spec.containers_mut().flat_map(|container| &mut container.configs) {
             if let Some(config) = self.state.config_named(&file.config) {
                 (file.id, file.template) = (Some(config.id), config.spec.template);
             }
@@ -213,14 +214,14 @@ impl Draft<'_> {
     /// Checks that every secret and config referenced by `spec` exists under the given name.
     pub(super) fn check_secrets_and_configs(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         let missing = |kind, name: &str| Err(ApplyError::NotFound { kind, name: name.to_owned() });
-        for file in &spec.container.secrets {
+        for file in spec.secret_files() {
             let found = file.id.and_then(|id| self.state.secret(id)).or(self.state.secret_named(&file.secret));
             if found.is_none_or(|secret| secret.spec.name != file.secret) {
                 return missing("secret", &file.secret);
             }
         }
 
-        for file in &spec.container.configs {
+        for file in spec.config_files() {
             let found = file.id.and_then(|id| self.state.config(id)).or(self.state.config_named(&file.config));
             if found.is_none_or(|config| config.spec.name != file.config) {
                 return missing("config", &file.config);

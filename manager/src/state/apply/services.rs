@@ -101,7 +101,7 @@ impl Draft<'_> {
         // Restarting or tuning the version that serves does not wait for the migration of a failed release.
         let skips_dependencies = before.has_started()
             && !spec.depends_on.is_empty()
-            && before.spec.container.image == spec.container.image
+            && before.spec.container_images().eq(spec.container_images())
             && spec.stack.as_ref().is_some_and(|member| !self.state.has_converged(&member.stack));
 
         let mut after = self.with_new_spec(before, spec, recreate);

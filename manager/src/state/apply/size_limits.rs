@@ -244,16 +244,23 @@ fn spec_copies(state: &State, service: &Service) -> u64 {
     let runs = service.spec.schedule.as_ref().map_or(1, |schedule| u64::from(schedule.history) + 1);
     worst_case(service, |spec, replicas| {
         let copies = replicas.saturating_mul(runs);
-        let each = charged(size::of_service(spec).saturating_add(template_growth(spec)));
+        let growth = template_growth(spec).saturating_add(member_credentials(state, service, spec));
+        let each = charged(size::of_service(spec).saturating_add(growth));
         let surplus = |(held, index): (&u64, u64)| if index < copies { held.saturating_sub(each) } else { *held };
         slots.values().zip(0_u64..).map(surplus).fold(copies.saturating_mul(each), u64::saturating_add)
     })
 }
 
+/// Estimates how many bytes of registry credentials each task gets for its sidecars and init steps.
+fn member_credentials(state: &State, service: &Service, spec: &ServiceSpec) -> usize {
+    let stored = state.pull_credentials.get(&service.id).into_iter().flatten();
+    stored.map(|it| it.data.reveal().len()).max().unwrap_or(0) * spec.group.members().count()
+}
+
 /// Estimates how many bytes the templates in a spec insert for each task.
 fn template_growth(spec: &ServiceSpec) -> usize {
-    let mut texts = Vec::from_iter(spec.container.env.values());
-    for mount in &spec.container.mounts {
+    let mut texts = Vec::from_iter(spec.containers().flat_map(|container| container.env.values()));
+    for mount in spec.mounts() {
         texts.push(&mount.target);
         if let MountSource::Volume { name, spec: volume, .. } = &mount.source {
             texts.extend(name.iter().chain(volume.labels.values()));
@@ -275,7 +282,10 @@ fn file_copies(state: &State, service: &Service) -> u64 {
 }
 
 fn files_of(state: &State, spec: &ServiceSpec) -> usize {
-    let container = &spec.container;
+    spec.containers().map(|container| files_of_container(state, spec, container)).fold(0, usize::saturating_add)
+}
+
+fn files_of_container(state: &State, spec: &ServiceSpec, container: &model::ContainerSpec) -> usize {
     let secrets = container.secrets.iter().filter_map(|file| state.secret(file.id?)).map(|it| it.spec.size());
     let configs = container.configs.iter().filter_map(|file| state.config(file.id?)).map(|it| it.spec.size());
 

@@ -233,8 +233,8 @@ impl Draft<'_> {
         }
 
         self.check_mode(&before, &spec)?;
-        let declared_labels = spec.container.labels.clone();
-        copy_descriptive_labels(&mut spec.container, &before.spec.container);
+        let declared_labels = Vec::from_iter(spec.containers().map(|container| container.labels.clone()));
+        spec.containers_mut().zip(before.spec.containers()).for_each(|(to, from)| copy_descriptive_labels(to, from));
         let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
         let (current, outdated) = self.partition_tasks(&before, &spec, &apply.stale_tasks);
         let recreate = match apply.recreate {
@@ -248,7 +248,7 @@ impl Draft<'_> {
         let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
         let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
         if recreate {
-            spec.container.labels = declared_labels;
+            spec.containers_mut().zip(declared_labels).for_each(|(container, labels)| container.labels = labels);
         }
 
         let id = before.id;
@@ -288,7 +288,8 @@ impl Draft<'_> {
             !stale.contains(&task.id)
                 && task.spec.network == spec.network
                 && task.spec.ports == spec.container_ports().unwrap_or_default()
-                && is_same_container(&task.spec.container, &spec.container)
+                && task.spec.containers().count() == spec.containers().count()
+                && task.spec.containers().zip(spec.containers()).all(|(own, declared)| is_same_container(own, declared))
         })
     }
 
@@ -454,8 +455,8 @@ impl ChangedObjects {
     /// Returns whether the service's containers use any of the changed objects.
     pub(super) fn affects(&self, spec: &ServiceSpec) -> bool {
         spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
-            || spec.container.secrets.iter().any(|file| self.secrets.contains(&file.secret))
-            || spec.container.configs.iter().any(|file| self.configs.contains(&file.config))
+            || spec.secret_files().any(|file| self.secrets.contains(&file.secret))
+            || spec.config_files().any(|file| self.configs.contains(&file.config))
     }
 }
 
@@ -478,6 +479,7 @@ fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) -> bool {
     spec.placement.clone_from(&before.placement);
     if spec.is_swarm() {
         spec.container.clone_from(&before.container);
+        spec.group.clone_from(&before.group);
         spec.network.clone_from(&before.network);
     }
     spec.is_swarm()
@@ -496,12 +498,17 @@ fn copy_descriptive_labels(to: &mut ContainerSpec, from: &ContainerSpec) {
 
 /// Returns whether a task that has the definition in `after` can move to the new spec version without being replaced.
 fn can_keep(task: &Task, before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    let of_task = ServiceSpec {
-        container: ContainerSpec { labels: after.container.labels.clone(), ..task.spec.container.clone() },
+    let mut of_task = ServiceSpec {
+        container: task.spec.container.clone(),
+        group: task.spec.group.clone(),
         network: task.spec.network.clone(),
         ports: task.spec.ports.clone(),
         ..before.clone()
     };
+    of_task
+        .containers_mut()
+        .zip(after.containers())
+        .for_each(|(own, declared)| own.labels.clone_from(&declared.labels));
     !of_task.needs_recreate(after)
 }
 

@@ -14,17 +14,27 @@ use crate::state::{BRIDGE, Event, IdSource, IntentAction};
 /// Returns `next`, which still shows an exited container if a swarm task has run and then fails to start. Its node may
 /// have lost the record of that run, but its volumes keep what it wrote.
 fn with_earlier_run(task: &Task, next: &TaskStatus) -> TaskStatus {
-    if !task.status.has_run() || !next.failed_to_start() || task.is_compose_container() {
-        return next.clone();
+    let mut next = next.clone();
+    if !next.failed_to_start() || task.is_compose_container() {
+        return next;
     }
 
-    let container = next.container.clone().or(task.status.container.clone()).map(|last| model::ContainerStatus {
+    let exited = |last: model::ContainerStatus| model::ContainerStatus {
         phase: model::ContainerPhase::Exited,
         pid: None,
         started_at: model::Timestamp::NEVER,
         ..last
-    });
-    TaskStatus { container, ..next.clone() }
+    };
+    if task.status.has_run() {
+        next.container = next.container.or(task.status.container.clone()).map(exited);
+    }
+    for (name, earlier) in task.status.members.iter().filter(|(_, it)| it.started_at.is_set()) {
+        if next.members.get(name).is_none_or(|now| !now.started_at.is_set()) {
+            let last = next.members.remove(name).unwrap_or_else(|| earlier.clone());
+            next.members.insert(name.clone(), exited(last));
+        }
+    }
+    next
 }
 
 impl Draft<'_> {
@@ -119,7 +129,7 @@ impl Draft<'_> {
         let service = self.state.services.get(&task.service);
         let is_leased = service.is_some_and(|service| {
             service.spec_for(task.spec_version).needs_lease()
-                || self.state.needs_failover_lease(service, &task.spec.container)
+                || self.state.needs_failover_lease(service, task.spec.mounts())
         });
         let fencing_token = is_leased.then_some(self.version);
         let volumes = self.bind_volumes(&task, node)?;

@@ -33,7 +33,10 @@ pub(super) fn check_members(stack: &Stack) -> Result<(), ApplyError> {
     check_unique("secret", stack.secrets.iter().map(|secret| secret.name.as_str()))?;
     check_unique("config", stack.configs.iter().map(|config| config.name.as_str()))?;
     check_unique("service", stack.services.iter().map(|service| service.name.as_str()))?;
-    check_unique("service key", stack.services.iter().map(|service| service.key()))
+
+    let members = stack.services.iter().flat_map(|service| service.group.members());
+    let members = BTreeSet::from_iter(members.map(|member| member.name.as_str()));
+    check_unique("service key", stack.services.iter().map(|service| service.key()).chain(members))
 }
 
 fn check_unique<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) -> Result<(), ApplyError> {

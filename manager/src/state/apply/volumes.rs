@@ -34,7 +34,7 @@ impl Draft<'_> {
             let Some(volume) = self.state.volumes.get(name, node).filter(|it| it.id.is_none()).cloned() else {
                 continue;
             };
-            let has_started = status.container.as_ref().is_some_and(|container| container.started_at.is_set());
+            let has_started = status.containers().any(|container| container.started_at.is_set());
 
             // The last report of an earlier task must not bring back an identity that was given up.
             let abandoned = self.state.volumes.abandoned(name, node).and_then(|it| it.id).filter(|_| !task.is_live());

@@ -126,6 +126,7 @@ fn status() -> TaskStatus {
         message: "unpacking".into(),
         error: Some("slow disk".into()),
         container: None,
+        members: Default::default(),
         has_anonymous_volume: false,
     }
 }
