@@ -135,7 +135,7 @@ impl World {
     /// must still fill every slot that the candidate has not taken.
     fn serving_divergence(&self, service: &Service) -> Option<String> {
         let serving =
-            service.without_candidate().filter(|it| it.spec.container.mounts.is_empty() && !it.spec.singleton)?;
+            service.without_candidate().filter(|it| it.spec.mounts().next().is_none() && !it.spec.singleton)?;
         let fills_slot = |task: &Task| {
             if task.spec_version == serving.spec_version {
                 return self.task_divergence(&serving, task).is_none();

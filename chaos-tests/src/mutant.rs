@@ -141,6 +141,8 @@ pub enum Mutant {
     ReclaimsHosts,
     /// An update ends the maintenance of its service. Only [`crate::hosts`] detects this.
     EndsMaintenance,
+    /// A group continues after its init step has failed. Only [`crate::recovery::simulate_groups`] detects this.
+    IgnoresFailedStep,
     /// Every node gets the registry credentials of all tasks. Only [`crate::pull_credentials`] detects this.
     BroadcastsCredentials,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
@@ -223,7 +225,7 @@ impl Mutant {
                 let spec = &service.spec;
                 node.description.conditions.disk_pressure
                     && spec.ports.is_empty()
-                    && spec.container.mounts.is_empty()
+                    && spec.mounts().next().is_none()
                     && spec.placement == model::Placement::default()
                     && spec.container.resources.reservations == model::Reservations::default()
             }),
@@ -381,7 +383,7 @@ impl Mutant {
     pub fn mutate_credentials(self, state: &State, assigned: &mut model::Assignments) {
         if self == Self::BroadcastsCredentials {
             let tasks = state.services.keys().flat_map(|service| state.tasks_of(*service));
-            let all = tasks.filter_map(|task| Some((task.id, state.credentials_of_task(task)?.clone())));
+            let all = tasks.filter_map(|task| Some((task.id, state.credentials_of_task(task)?)));
             assigned.pull_credentials.extend(all);
         }
     }
@@ -439,6 +441,9 @@ impl Mutant {
             }
             task::Event::Probed(probe) if self == Self::IgnoresHealth => {
                 Some(task::Event::Probed(agent::health::Probe { exit_code: 0, ..probe }))
+            }
+            task::Event::Main(task::MainEvent::StepFailed { .. }) if self == Self::IgnoresFailedStep => {
+                Some(task::Event::Main(task::MainEvent::StepPassed(0)))
             }
             task::Event::SetDesiredState(goal) => Some(task::Event::SetDesiredState(self.mutate_goal(goal))),
             event => Some(event),

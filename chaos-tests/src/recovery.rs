@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
 use model::{
-    AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, NetworkMode, NetworkSpec,
-    RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig,
-    UpdateOrder,
+    AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, GroupMember, MemberRole, NetworkMode,
+    NetworkSpec, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember,
+    UpdateConfig, UpdateOrder,
 };
 use testkit::Random;
 
@@ -31,12 +31,28 @@ const LONG_OUTAGE: Duration = Duration::from_secs(75);
 /// # Errors
 /// Returns the violated invariant or the reason for not converging, with the last events.
 pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
-    simulate_with(Some("recovery"), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
+    simulate_stack("recovery", run, application)
+}
+
+/// Like [`simulate`], with init steps and sidecars.
+///
+/// # Errors
+/// Returns the violated invariant or the reason for not converging, with the last events.
+pub fn simulate_groups(run: RunConfig) -> Result<Summary, Failure> {
+    simulate_stack("groups", run, |random| {
+        let mut stack = application(random);
+        stack.services.iter_mut().for_each(|service| add_group(service, random));
+        stack
+    })
+}
+
+fn simulate_stack(name: &'static str, run: RunConfig, generate: fn(&mut Random) -> Stack) -> Result<Summary, Failure> {
+    simulate_with(Some(name), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
         world.disable_chaos();
         world.run_until(Duration::from_secs(1));
         crate::malicious::init_swarm(world);
 
-        let stack = application(&mut world.random);
+        let stack = generate(&mut world.random);
         deploy(world, stack.clone());
         converge(world, World::divergence)?;
 
@@ -127,11 +143,33 @@ fn service(key: &str, random: &mut Random) -> ServiceSpec {
     spec
 }
 
+/// Gives a service an init step and sidecars. They mount its volumes, which the main container may give up.
+fn add_group(service: &mut ServiceSpec, random: &mut Random) {
+    let [mut init, mut proxy, shipper] = ["init", "proxy", "shipper"].map(|name| {
+        let mut member = GroupMember { name: format!("{}-{name}", service.key()), ..GroupMember::default() };
+        member.container.image.clone_from(&service.container.image);
+        member.container.mounts.clone_from(&service.container.mounts);
+        member.container.stop_grace_period = Some(Duration::from_secs(1));
+        member
+    });
+
+    init.role = MemberRole::InitStep;
+    init.container.command = Some(Behaviour::Finishes.command());
+    proxy.is_health_awaited = random.chance(50);
+    proxy.container.healthcheck = proxy.is_health_awaited.then(healthcheck);
+
+    service.group.before = vec![init, proxy];
+    service.group.after.extend(random.chance(50).then_some(shipper));
+    if random.chance(50) {
+        service.container.mounts.clear();
+    }
+}
+
 /// Returns a correct release, which has new images and listens on a new port.
 fn release(stack: &Stack, number: u16) -> Stack {
     let mut next = stack.clone();
     for service in &mut next.services {
-        service.container.image = format!("image:{number}");
+        service.containers_mut().for_each(|container| container.image = format!("image:{number}"));
         service.routes.iter_mut().for_each(|route| route.target += number);
     }
     next
@@ -146,6 +184,10 @@ fn random_release(stack: &Stack, number: u16, random: &mut Random) -> Stack {
             0 | 1 => service.container.command = Some(Behaviour::Fails.command()),
             2 if !service.mode.is_global() => service.placement.constraints.extend("node.labels.typo==1".parse().ok()),
             3 if !service.routes.is_empty() => service.mode = ServiceMode::Replicated { replicas: 0 },
+            4 if !service.group.is_empty() && !service.mode.is_job() => {
+                let member = usize::from(random.chance(50));
+                service.group.before[member].container.command = Some(Behaviour::Fails.command());
+            }
             _ => {}
         }
     }

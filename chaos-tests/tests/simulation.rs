@@ -242,6 +242,15 @@ fn last_good_release_comes_back_without_an_operator() {
 }
 
 #[test]
+fn groups_start_in_order_and_recover_without_an_operator() {
+    let run = |seed, mutant| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(12, |seed| run(seed, None)));
+
+    let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::IgnoresFailedStep)));
+    assert!(failures.any(|failure| failure.reason.contains("before its turn")));
+}
+
+#[test]
 fn quarantined_service_keeps_its_tasks_until_it_is_changed_or_removed() {
     let run = |seed, mutant| chaos_tests::quarantine::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(4, |seed| run(seed, None)));

@@ -99,7 +99,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
-    ("chaos-tests", &["model", "manager", "agent", "net", "testkit"]),
+    ("chaos-tests", &["model", "api", "manager", "agent", "net", "testkit"]),
     ("benches", &["model", "api", "agent", "compose-spec", "net"]),
     (
         "fuzz",

@@ -34,7 +34,7 @@ fn check_placement(state: &State, task: &Task, node: &Node) -> Result<(), String
     // The same plan may roll the service back.
     let fits_anywhere = task.spec_version == service.spec_version
         && task.failed_attempts == 0
-        && task.spec.container.mounts.is_empty()
+        && task.spec.mounts().next().is_none()
         && task.spec.container.resources.reservations == model::Reservations::default()
         && service.spec.ports.is_empty()
         && service.spec.placement.max_replicas == 0;

@@ -71,7 +71,7 @@ impl Invariant for Dependencies {
 
 impl Dependencies {
     fn record(&mut self, world: &World, node: usize, container: &ContainerId, update: impl FnOnce(&mut History)) {
-        if let Some(record) = world.nodes[node].containers.get(container) {
+        if let Some(record) = world.nodes[node].containers.get(container).filter(|it| it.member_name().is_none()) {
             update(self.met.entry(record.service).or_default());
         }
     }

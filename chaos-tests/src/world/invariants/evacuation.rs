@@ -34,7 +34,7 @@ impl Invariant for Evacuation {
 /// Checks the decision to evict `task` against the `state` that the leader saw.
 fn check_eviction(state: &State, task: &Task) -> Result<(), String> {
     // Every simulated mount holds local data.
-    if task.pinned_node.is_some() || !task.spec.container.mounts.is_empty() {
+    if task.pinned_node.is_some() || task.spec.mounts().next().is_some() {
         return Err(format!("{} was evicted although it is bound to its node", task.name));
     }
 

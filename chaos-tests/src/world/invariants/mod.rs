@@ -12,6 +12,7 @@ mod deployed;
 mod drained_before_stop;
 mod durability;
 mod evacuation;
+mod group_order;
 mod hosts;
 mod jobs;
 mod maintenance;
@@ -71,6 +72,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
         Box::new(evacuation::Evacuation),
+        Box::new(group_order::GroupOrder::default()),
         Box::new(monotonic::Monotonic),
         Box::new(moves::Moves::default()),
         Box::new(jobs::Jobs::default()),

@@ -74,8 +74,8 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let may_stay = node.spec.availability != Availability::Drain && service.may_run_on(node);
     let is_alone = || state.tasks_of(service.id).all(|other| other.id == task.id || other.slot_key() != key);
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
-    let container = task.status.container.as_ref();
-    let keeps_crashing = container.is_some_and(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
+    let keeps_crashing =
+        task.status.containers().any(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
 
     task.is_live()
         && !(keeps_crashing && service.spec.is_swarm())

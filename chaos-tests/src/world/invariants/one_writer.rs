@@ -26,7 +26,9 @@ impl Invariant for OneWriter {
         let Observation::Started { node, container } = *observation else { return Ok(()) };
         let Some(new) = world.nodes[node].containers.get(&container) else { return Ok(()) };
         for volume in named_volumes(&new.spec, new.slot) {
-            for (id, old) in world.nodes[node].running().filter(|(id, _)| *id != container) {
+            for (id, old) in
+                world.nodes[node].running().filter(|(id, old)| *id != container && !old.shares_group_with(new))
+            {
                 let precedes = old.service == new.service && old.slot == new.slot || self.0.contains(&(container, id));
                 if precedes && named_volumes(&old.spec, old.slot).any(|name| name == volume) {
                     return Err(format!("volume {volume} has two writers: {} and {}", old.name, new.name));

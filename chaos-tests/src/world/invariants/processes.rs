@@ -51,7 +51,9 @@ impl Invariant for Processes {
             }
 
             let other = slots.insert((record.service, record.slot), record);
-            if let Some(other) = other.filter(|other| !is_reschedule(world, other, record)) {
+            if let Some(other) =
+                other.filter(|other| !other.shares_group_with(record) && !is_reschedule(world, other, record))
+            {
                 return Err(format!("node {index}: {} and {} are running in the same slot", other.name, record.name));
             }
         }

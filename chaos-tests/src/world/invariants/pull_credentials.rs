@@ -33,8 +33,9 @@ fn check_sent(world: &World, node: NodeId, sent: &Assignments) -> Result<(), Str
         let task = task.ok_or_else(|| format!("node {node} has registry credentials without their task"))?;
 
         let registry = task.spec.container.image.split('/').next().unwrap_or_default();
+        let data = api::task_credentials::find(data, &task.spec.container.image);
         let mut stored = state.pull_credentials.get(&task.service).into_iter().flatten();
-        if !stored.any(|it| it.registry == registry && it.data == *data) {
+        if !stored.any(|it| it.registry == registry && Some(&it.data) == data.as_ref()) {
             return Err(format!("task {} has outdated credentials, or those of another registry", task.name));
         }
     }

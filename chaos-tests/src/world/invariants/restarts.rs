@@ -12,7 +12,9 @@ impl Invariant for Restarts {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Started { node, container } = observation else { return Ok(()) };
         let Some(record) = world.nodes[*node].containers.get(container) else { return Ok(()) };
-        if record.spec.restart.condition == RestartCondition::No && record.runs > 1 + record.requested_runs {
+        // A member has no restart policy, because its group restarts it.
+        let runs_once = record.member_name().is_none() && record.spec.restart.condition == RestartCondition::No;
+        if runs_once && record.runs > 1 + record.requested_runs {
             return Err(format!("{} was restarted without a restart policy or a user request", record.name));
         }
         if world.state().tasks.get(&record.task).is_some_and(|task| task.desired < TaskState::Running) {

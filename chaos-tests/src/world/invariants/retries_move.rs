@@ -15,7 +15,7 @@ impl Invariant for RetriesMove {
         for (task, node) in observation.assigned_tasks(world) {
             let has_failed = |state: &State, node: &Node| {
                 let failed = |it: &Task| {
-                    let has_crashed = it.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+                    let has_crashed = it.status.containers().any(|it| it.restart_count > 0);
                     matches!(it.status.state, TaskState::Failed | TaskState::Rejected) || has_crashed && !it.is_live()
                 };
                 state.tasks_of(task.service).any(|it| it.node == Some(node.id) && failed(it))
@@ -26,7 +26,7 @@ impl Invariant for RetriesMove {
             let is_better =
                 |other: &Node| states.iter().all(|it| !has_failed(it, other) && placement::fits(it, other, task));
             if task.failed_attempts > 0
-                && task.spec.container.mounts.is_empty()
+                && task.spec.mounts().next().is_none()
                 && states.iter().all(|state| has_failed(state, node))
                 && base_state.nodes.values().any(is_better)
             {

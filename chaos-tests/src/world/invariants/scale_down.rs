@@ -20,7 +20,7 @@ impl Invariant for ScaleDown {
             else {
                 continue;
             };
-            if to >= from || !new.spec.is_swarm() || !new.spec.container.mounts.is_empty() {
+            if to >= from || !new.spec.is_swarm() || new.spec.mounts().next().is_some() {
                 continue;
             }
 

@@ -52,16 +52,26 @@ fn works(spec: &ContainerSpec) -> bool {
     Behaviour::from_spec(spec) == Behaviour::Serves
 }
 
+fn all_work(task: &Task) -> bool {
+    works(&task.spec.container) && task.spec.containers().all(|spec| Behaviour::from_spec(spec) != Behaviour::Fails)
+}
+
+fn volumes_of(task: &Task) -> impl Iterator<Item = String> {
+    task.spec.containers().flat_map(|container| named_volumes(container, task.slot))
+}
+
 /// Returns whether the task has a working process, and the managers know it.
 fn serves(world: &World, task: &Task) -> bool {
     let mut running = usable_nodes(world).flat_map(Node::running);
-    task.status.is_serving() && running.any(|(_, record)| record.task == task.id && works(&record.spec))
+    task.status.is_serving()
+        && all_work(task)
+        && running.any(|(_, record)| record.task == task.id && record.member_name().is_none() && works(&record.spec))
 }
 
 /// Returns whether the task's status blames a volume, and no usable node has that volume's data.
 fn awaits_volume(world: &World, task: &Task) -> bool {
     let state = world.state();
-    named_volumes(&task.spec.container, task.slot).any(|name| {
+    volumes_of(task).any(|name| {
         let has_data = |node: &Node| {
             state
                 .volumes
@@ -79,9 +89,9 @@ fn awaits_rollback(world: &World, service: &Service, task: &Task) -> bool {
     let placement = service.placement_for(task.spec_version);
     let fits_nowhere =
         world.state().nodes.values().all(|node| placement.unmet(node).or(service.unmet_grant(node)).is_some());
-    let is_broken = fits_nowhere || !works(&task.spec.container);
+    let is_broken = fits_nowhere || !all_work(task);
 
     let serving = &service.serving_spec().container.image;
     let is_written = |name: String| world.last_writers.get(&name).is_some_and(|image| image != serving);
-    service.is_paused() && is_broken && named_volumes(&task.spec.container, task.slot).any(is_written)
+    service.is_paused() && is_broken && volumes_of(task).any(is_written)
 }
