@@ -11,6 +11,7 @@
 //! | `pipeline::include`, `pipeline::extends`, [`merge`] | merge multiple files and extended services into one model |
 //! | [`schema`] | checks keys and value types |
 //! | [`canonical`] | expands short syntax to long syntax |
+//! | `groups` | finds the sidecars and init steps of each service |
 //! | [`paths`], [`normalize`] | resolve paths and add defaults, names and implied dependencies |
 //! | [`typed`] | converts each attribute to a single representation |
 //! | [`profiles`], [`validate`], [`environment`] | select services, check consistency and read their env files |
@@ -31,6 +32,7 @@ mod env;
 mod environment;
 mod error;
 mod files;
+mod groups;
 mod interpolate;
 mod key_path;
 mod load;

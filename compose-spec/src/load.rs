@@ -10,6 +10,7 @@ use crate::env::Env;
 use crate::environment;
 use crate::error::{Error, Errors, Warning};
 use crate::files::{Files, RecordingFiles, path_string};
+use crate::groups;
 use crate::interpolate;
 use crate::node::{Node, Span, Value};
 use crate::normalize;
@@ -123,8 +124,9 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
     let MergedModel { mut model, name, .. } = model.map_err(|errors| errors.with_file_names(&sources))?;
     if !options.no_normalize {
         normalize::default_absent_keys(&mut model, &name);
+        let mains = groups::find(&model, options.is_stack);
         // Pass an empty environment, so that variables without a value remain unset.
-        normalize::normalize(&mut model, &Env::default());
+        normalize::normalize(&mut model, &Env::default(), &mains);
         if let Some(map) = model.as_map_mut() {
             map.insert("name".into(), Node::string(name, Span::default()));
         }
@@ -161,8 +163,9 @@ fn assemble_model(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) ->
 
 fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Result<Project, Errors> {
     let MergedModel { mut model, name, files, directory, env } = assemble_model(options, plan, loader)?;
+    let mains = groups::find(&model, options.is_stack);
     if options.is_stack {
-        stack::ignore_namespace_modes(&mut model, &mut loader.warnings);
+        stack::ignore_namespace_modes(&mut model, &mains, &mut loader.warnings);
     }
     if !options.no_normalize {
         normalize::default_absent_keys(&mut model, &name);
@@ -174,7 +177,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         normalize::default_create_host_path(&mut model, true);
     }
     if !options.no_normalize {
-        normalize::normalize(&mut model, &env);
+        normalize::normalize(&mut model, &env, &mains);
     }
 
     let mut project = Project::from_model(model, name, directory, env.to_map(), Default::default());
@@ -182,6 +185,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         project.separator = '_';
     }
 
+    project.mains = mains;
     project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();

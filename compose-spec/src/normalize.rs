@@ -2,6 +2,7 @@
 
 use crate::canonical::volume;
 use crate::env::Env;
+use crate::groups::Mains;
 use crate::node::{Map, Node, Span, Value};
 
 /// Adds default values to the model of one set of files. Runs before paths are resolved.
@@ -93,10 +94,10 @@ pub fn copy_scale_to_replicas<'a>(services: impl Iterator<Item = &'a mut Node>) 
 }
 
 /// Normalizes a typed model: adds implied dependencies and hook images, and fills in variables from the environment.
-pub fn normalize(model: &mut Node, env: &Env) {
-    for service in model.values_mut("services") {
+pub fn normalize(model: &mut Node, env: &Env, mains: &Mains) {
+    for (name, service) in model.entries_mut("services") {
         if let Some(service) = service.as_map_mut() {
-            self::service(service, env);
+            self::service(service, env, mains.get(name).map(String::as_str));
         }
     }
 }
@@ -130,7 +131,7 @@ fn add_default_network(model: &mut Node) {
     }
 }
 
-fn service(service: &mut Map, env: &Env) {
+fn service(service: &mut Map, env: &Env, main: Option<&str>) {
     if let Some(Node { value: Value::String(policy), .. }) = service.get_mut("pull_policy")
         && policy == "if_not_present"
     {
@@ -163,7 +164,7 @@ fn service(service: &mut Map, env: &Env) {
         }
     }
 
-    add_implied_dependencies(service);
+    add_implied_dependencies(service, main);
     let image = service.get("image").cloned();
     for hook in list(service, "pre_start") {
         if let Some(image) = &image {
@@ -202,7 +203,8 @@ fn fill_from_environment(variables: &mut Node, env: &Env) {
 }
 
 /// Adds the `depends_on` entries implied by `links`, shared namespaces and `volumes_from`.
-fn add_implied_dependencies(service: &mut Map) {
+/// A member of the group of `main` can use the network and the volumes of `main` before that starts.
+fn add_implied_dependencies(service: &mut Map, main: Option<&str>) {
     let mut implied: Vec<(String, bool, Span)> = Vec::new();
     for link in list(service, "links") {
         let text = link.as_str().unwrap_or_default();
@@ -214,7 +216,7 @@ fn add_implied_dependencies(service: &mut Map) {
     }
 
     for key in ["network_mode", "ipc", "pid", "uts", "cgroup"] {
-        if let Some(node) = service.get(key)
+        if let Some(node) = service.get(key).filter(|_| key != "network_mode" || main.is_none())
             && let Some(name) = node.as_str().and_then(|mode| mode.strip_prefix("service:"))
         {
             implied.push((name.to_owned(), true, node.span));
@@ -223,7 +225,7 @@ fn add_implied_dependencies(service: &mut Map) {
 
     for item in list(service, "volumes_from") {
         let text = item.as_str().unwrap_or_default();
-        if !text.starts_with("container:") {
+        if !text.starts_with("container:") && text.split(':').next() != main {
             implied.push((text.split(':').next().unwrap_or_default().to_owned(), false, item.span));
         }
     }

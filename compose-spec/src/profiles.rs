@@ -9,8 +9,10 @@ use crate::service::Service;
 /// Activates `profiles` and moves the services that they do not enable to `disabled`.
 pub fn activate(project: &mut Project, profiles: &[String]) {
     let all: Services = project.services.drain(..).chain(std::mem::take(&mut project.disabled)).collect();
+    let inactive = all.iter().filter(|&(name, node)| !Service { name, node }.is_enabled(profiles));
+    let inactive: HashSet<String> = inactive.map(|(name, _)| name.clone()).collect();
     for (name, node) in all {
-        let enabled = Service { name: &name, node: &node }.is_enabled(profiles);
+        let enabled = !inactive.contains(&name) && project.main_of(&name).is_none_or(|main| !inactive.contains(main));
         let target = if enabled { &mut project.services } else { &mut project.disabled };
         target.insert(name, node);
     }
@@ -18,6 +20,7 @@ pub fn activate(project: &mut Project, profiles: &[String]) {
 }
 
 /// Keeps only the named services and, optionally, their dependencies. Naming a service activates its profiles.
+/// A group is selected as a whole.
 ///
 /// # Errors
 /// Returns [`Error::NoSuchService`] if a named or required service does not exist.
@@ -26,7 +29,10 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
         return Ok(());
     }
 
-    let names = &project.expand(names);
+    let mut names = project.expand(names);
+    let mains = Vec::from_iter(names.iter().filter_map(|name| project.main_of(name)).map(str::to_owned));
+    names.extend(mains);
+
     let mut profiles = project.profiles.clone();
     for name in names.iter().filter(|name| !project.services.contains_key(*name)) {
         let Some(node) = project.disabled.get(name) else { return Err(Error::NoSuchService { name: name.clone() }) };
@@ -43,7 +49,13 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
             }
             continue;
         };
-        if selected.insert(name.clone()) && with_dependencies {
+        if !selected.insert(name.clone()) {
+            continue;
+        }
+
+        let members = project.members_of(&name).into_iter().map(|member| member.name);
+        pending.extend(members.chain(project.main_of(&name)).map(|name| (name.to_owned(), true)));
+        if with_dependencies {
             pending.extend(service.dependencies().map(|(name, dependency)| (name.to_owned(), dependency.required)));
         }
     }

@@ -52,6 +52,8 @@ pub struct Project {
     pub needs_owned_images: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub(crate) env_contents: BTreeMap<(String, String), String>,
+    /// The main service of each sidecar and init step.
+    pub(crate) mains: BTreeMap<String, String>,
     pub(crate) sources: SourceFiles,
 }
 
@@ -109,6 +111,7 @@ impl Project {
             separator: '-',
             needs_owned_images: false,
             env_contents: BTreeMap::new(),
+            mains: BTreeMap::new(),
             sources,
         }
     }

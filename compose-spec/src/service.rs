@@ -84,7 +84,8 @@ impl<'a> Service<'a> {
     }
 }
 
-fn dependency(node: &Node) -> Dependency {
+/// Reads an entry of `depends_on`.
+pub(crate) fn dependency(node: &Node) -> Dependency {
     let flag = |key: &str, default: bool| node.get(key).and_then(Node::as_bool).unwrap_or(default);
     let condition = match node.get("condition").and_then(Node::as_str) {
         Some("service_healthy") => DependencyCondition::ServiceHealthy,

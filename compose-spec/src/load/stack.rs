@@ -2,22 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::{Error, Warning};
+use crate::error::Warning;
+use crate::groups::Mains;
 use crate::node::Node;
 use crate::project::Project;
-use crate::validate::dependency_order;
+use crate::validate::cyclic_dependency;
 
 /// Removes the namespace modes that a task cannot use. Must run before services get the default network.
-pub fn ignore_namespace_modes(model: &mut Node, warnings: &mut Vec<Warning>) {
+pub fn ignore_namespace_modes(model: &mut Node, mains: &Mains, warnings: &mut Vec<Warning>) {
+    let group = |name: &str| mains.get(name).cloned().unwrap_or_else(|| name.to_owned());
     for (name, service) in model.entries_mut("services") {
         for key in ["network_mode", "pid", "ipc"] {
             let Some(mode) = service.get(key).and_then(Node::as_str) else { continue };
             let has = |key| service.get(key).and_then(Node::as_list).is_some_and(|list| !list.is_empty());
             let has_networks = service.get("networks").and_then(Node::as_map).is_some_and(|map| !map.is_empty());
+            let other = mode.strip_prefix("service:").filter(|other| *other != name.as_str());
             let reason = match mode {
+                _ if key == "network_mode" && mains.contains_key(name) => continue,
+                _ if key != "network_mode" && other.is_some_and(|other| group(other) == group(name)) => continue,
+                _ if key == "network_mode" && has_networks => "networks takes precedence in a stack",
                 _ if mode.contains(':') => "the other container may run on another node",
                 _ if key != "network_mode" => continue,
-                _ if has_networks => "networks takes precedence in a stack",
                 "host" if has("ports") || has("links") || has("external_links") => "the service has ports or links",
                 "host" | "none" => continue,
                 _ => "use networks to attach a stack's service to a network",
@@ -69,16 +74,6 @@ fn overlap_reason(service: &Node) -> Option<&'static str> {
     }
     let order = deploy.get_path(&["update_config", "order"])?.as_str()?;
     (order == "start-first").then_some("a start-first update runs two containers")
-}
-
-/// Returns a service in a cycle and its dependency. Swarm accepts no conditions, so a cycle that consists only of
-/// stricter conditions than `service_started` remains an error.
-fn cyclic_dependency(project: &Project) -> Option<(String, String)> {
-    let Err(Error::DependencyCycle { chain, .. }) = dependency_order(project) else { return None };
-    chain.iter().zip(chain.iter().skip(1)).rev().find_map(|(name, other)| {
-        let (_, dependency) = project.service(name)?.dependencies().find(|(key, _)| key == other)?;
-        (dependency.condition == model::DependencyCondition::ServiceStarted).then(|| (name.clone(), other.clone()))
-    })
 }
 
 fn keys_of(service: &Node, key: &str) -> BTreeSet<String> {

@@ -24,7 +24,8 @@ pub fn add_to_service(project: &Project, service: Service, options: &TranslateOp
         format!("{name}:{condition}:{restart}")
     };
 
-    let mut dependencies: Vec<String> = service.map("depends_on").map(entry).collect();
+    let outer = service.map("depends_on").filter(|(name, _)| project.main_of(name).is_none());
+    let mut dependencies: Vec<String> = outer.map(entry).collect();
     dependencies.sort();
     let mut put = |key: &str, value: String| {
         spec.container.labels.insert(key.to_owned(), value);
@@ -48,7 +49,7 @@ pub fn add_to_resources(project: &Project, stack: &mut Stack) {
         let node = network.labels.get("com.docker.compose.network").and_then(|key| project.networks.get(key));
         network.labels.extend(node.map(hash::network_hash).into_iter().flat_map(of_resource));
     }
-    for mount in stack.services.iter_mut().flat_map(|service| &mut service.container.mounts) {
+    for mount in stack.services.iter_mut().flat_map(ServiceSpec::containers_mut).flat_map(|it| &mut it.mounts) {
         let MountSource::Volume { spec, .. } = &mut mount.source else { continue };
         let node = spec.labels.get("com.docker.compose.volume").and_then(|key| project.volumes.get(key));
         spec.labels.extend(node.map(hash::volume_hash).into_iter().flat_map(of_resource));
@@ -67,11 +68,19 @@ pub fn add_stack_namespace(stack: &mut Stack) {
             service.container.env.extend(hash.map(|hash| (SERVICE_HASH_VARIABLE.to_owned(), hash)));
         }
 
-        all.extend([&mut service.labels, &mut service.container.labels]);
-        all.extend(service.container.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
-            MountSource::Volume { name: Some(_), spec, .. } if !spec.external => Some(&mut spec.labels),
-            _ => None,
-        }));
+        for member in service.group.members_mut() {
+            member.container.labels.insert(label::SERVICE.into(), member.name.clone());
+        }
+
+        all.push(&mut service.labels);
+        for container in service.group.members_mut().map(|member| &mut member.container).chain([&mut service.container])
+        {
+            all.push(&mut container.labels);
+            all.extend(container.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
+                MountSource::Volume { name: Some(_), spec, .. } if !spec.external => Some(&mut spec.labels),
+                _ => None,
+            }));
+        }
     }
 
     all.extend(stack.networks.iter_mut().map(|network| &mut network.labels));

@@ -13,6 +13,7 @@ mod diagnostics;
 mod endpoints;
 mod fields;
 mod file_objects;
+mod groups;
 mod hooks;
 mod isolation;
 mod labels;
@@ -157,12 +158,20 @@ fn build_stack(
         return Err(Error::NoSuchService { name: name.clone() });
     }
 
+    if let Some((name, main)) = options.scale.keys().find_map(|name| Some((name, project.main_of(name)?))) {
+        let at = project.service(name).map(|service| service.span("network_mode")).unwrap_or_default();
+        let reason = format!("it runs once in each task of {main}, so scale {main} instead");
+        return Err(Error::invalid(at, format!("services.{name}"), reason));
+    }
+
+    let folded = groups::fold(project, options.is_stack, diagnostics);
+    let project: &Project = &folded;
     let mut stack = Stack { name: project.name.clone(), ..Stack::default() };
     networks::declare(project, options.is_stack, &mut stack, diagnostics);
     file_objects::declare(project, options, files, &mut stack, diagnostics);
     providers::check_models(project, options.has_model_runner, diagnostics);
     for name in dependency_order(project)? {
-        let Some(service) = project.service(name) else { continue };
+        let Some(service) = project.service(name).filter(|_| project.main_of(name).is_none()) else { continue };
         if providers::has_provider(project, name) {
             let fields = Fields::new(service.node, format!("services.{name}"));
             providers::check_provider(service, fields, diagnostics);
@@ -194,6 +203,7 @@ fn service_spec(
 ) -> ServiceSpec {
     let fields = Fields::new(service.node, format!("services.{}", service.name));
     check_untranslated(&fields, diagnostics);
+    groups::check_init_step(project, service, &fields, diagnostics);
     // dockerd prints container names with a leading slash, and accepts them in that form.
     let container_name = fields.text("container_name").map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned());
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {
@@ -211,6 +221,10 @@ fn service_spec(
         container: container::spec(project, service, &fields, options, files, diagnostics),
         ..ServiceSpec::default()
     };
+
+    groups::apply(project, service, &mut spec, diagnostics, |member, diagnostics| {
+        service_spec(project, member, options, files, stack, diagnostics).container
+    });
 
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
     if options.is_stack {

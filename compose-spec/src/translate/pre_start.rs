@@ -4,12 +4,14 @@
 //! Each hook becomes a service of the stack. Each hook depends on the previous one, and the owning service depends on
 //! the last. Hooks are therefore started, resumed, awaited and validated like any other service. A hook runs again when
 //! the configuration of its service changes.
+//!
+//! A hook with `per_replica` becomes an init step of the service's group instead.
 
 use std::collections::BTreeMap;
 
 use model::{
-    ContainerSpec, Dependency, DependencyCondition, HealthTest, Healthcheck, Mount, MountSource, NetworkMode,
-    ServiceMode, ServiceSpec, StackMember,
+    ContainerSpec, Dependency, DependencyCondition, GroupMember, HealthTest, Healthcheck, MemberRole, Mount,
+    MountSource, NetworkMode, ServiceMode, ServiceSpec, StackMember,
 };
 
 use super::diagnostics::Diagnostics;
@@ -41,6 +43,15 @@ pub fn hook_services(
             ));
         }
 
+        if hook.flag("per_replica") {
+            let container = container(project, service, &spec.container, &hook);
+            let step = GroupMember { name: key, role: MemberRole::InitStep, container, ..GroupMember::default() };
+            let position = spec.group.before.iter().take_while(|member| !member.is_sidecar()).count();
+            spec.group.before.insert(position, step);
+            hook.finish(diagnostics);
+            continue;
+        }
+
         let mut depends_on = spec.depends_on.clone();
         depends_on.extend(steps.last().map(|before| (before.key().to_owned(), completed())));
         steps.push(ServiceSpec {
@@ -48,7 +59,7 @@ pub fn hook_services(
             container_prefix: super::container_prefix(project, &key),
             stack: Some(StackMember { stack: project.name.clone(), key }),
             mode: hook_mode(spec.mode),
-            container: container(project, service, &spec.container, &hook, diagnostics),
+            container: container(project, service, &spec.container, &hook),
             network: network(&spec.network),
             endpoint_mode: spec.endpoint_mode,
             depends_on,
@@ -72,18 +83,7 @@ fn hook_mode(mode: ServiceMode) -> ServiceMode {
     ServiceMode::Replicated { replicas: mode.slots().unwrap_or(1).min(1) }
 }
 
-fn container(
-    project: &Project,
-    service: Service,
-    parent: &ContainerSpec,
-    hook: &Fields,
-    diagnostics: &mut Diagnostics,
-) -> ContainerSpec {
-    if hook.flag("per_replica") {
-        let hint = "a pre_start hook runs once per service; move per-container setup into the service's command";
-        hook.unsupported("per_replica", Some(hint), diagnostics);
-    }
-
+fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: &Fields) -> ContainerSpec {
     // The canonical form fills in the service's image if the hook does not specify one.
     let other_image = hook.text("image").filter(|image| Some(image.as_str()) != service.image());
     let user = hook.text("user").or_else(|| parent.user.clone().filter(|_| other_image.is_none()));

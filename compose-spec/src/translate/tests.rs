@@ -12,6 +12,7 @@ mod autoscale;
 mod canary;
 mod compose;
 mod endpoints;
+mod groups;
 mod probes;
 mod routes;
 mod schedule;
@@ -545,7 +546,6 @@ fn pre_start_hooks_become_services_that_their_owner_depends_on() {
         "services:\n  a: {image: x, pre_start: [{command: c, per_replica: true}]}\n  a-pre_start-0: {image: x}\n",
     );
     assert!(rendered.iter().any(|line| line.contains("name conflicts with service")), "{rendered:?}");
-    assert!(rendered.iter().any(|line| line.contains("per_replica")), "{rendered:?}");
 }
 
 #[test]

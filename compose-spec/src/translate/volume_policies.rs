@@ -11,7 +11,8 @@ use crate::suggest::{closest, did_you_mean};
 
 /// Gives `spec`, whose mounts and mode must already be translated, the policies of the volumes that it mounts.
 pub fn apply(project: &Project, service: Service, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
-    for (key, _) in service.volumes() {
+    let group = std::iter::once(service).chain(project.members_of(service.name));
+    for (key, _) in group.flat_map(|service| service.volumes()) {
         let Some(node) = project.volumes.get(key) else { continue };
         let volume = Fields::new(node, format!("volumes.{key}"));
         let Some(name) = volume.text("name") else { continue };

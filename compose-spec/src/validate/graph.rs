@@ -32,6 +32,16 @@ pub fn dependency_order(project: &Project) -> Result<Vec<&str>, Error> {
     Ok(order)
 }
 
+/// Returns a service in a cycle and its dependency. Swarm accepts no conditions, so a cycle that consists only of
+/// stricter conditions than `service_started` remains an error.
+pub fn cyclic_dependency(project: &Project) -> Option<(String, String)> {
+    let Err(Error::DependencyCycle { chain, .. }) = dependency_order(project) else { return None };
+    chain.iter().zip(chain.iter().skip(1)).rev().find_map(|(name, other)| {
+        let (_, dependency) = project.service(name)?.dependencies().find(|(key, _)| key == other)?;
+        (dependency.condition == model::DependencyCondition::ServiceStarted).then(|| (name.clone(), other.clone()))
+    })
+}
+
 /// Runs a depth-first search from `from`. Uses an explicit stack, because dependency chains can be long.
 fn visit<'a>(
     project: &'a Project,

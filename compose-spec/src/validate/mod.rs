@@ -6,6 +6,6 @@ mod structure;
 mod unmounted;
 
 pub use consistency::{check_consistency, check_container_names};
-pub use graph::dependency_order;
+pub use graph::{cyclic_dependency, dependency_order};
 pub use structure::check_structure;
 pub use unmounted::warn_about_unmounted_volumes;
