@@ -35,6 +35,22 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     Ok(docker_types::select::service(services, name)?)
 }
 
+/// Returns the services that `names` can refer to, for a command that only reads. Replaces the name of a sidecar or an
+/// init step with that of its service, and says so.
+pub async fn list_with_owners(client: &mut Client, names: &mut [String]) -> Result<Vec<Service>> {
+    let mut services = client::services::list_named(client, &*names).await?;
+    for name in names {
+        if find(&services, name).is_err()
+            && let Some((service, _)) = client::groups::find_member(client, name).await
+        {
+            eprintln!("{name} runs in the tasks of {}", service.spec.name);
+            name.clone_from(&service.spec.name);
+            services.push(service);
+        }
+    }
+    Ok(services)
+}
+
 /// Returns the cluster's networks, whose IDs and subnets appear in the descriptions of services and tasks.
 pub async fn networks(client: &mut Client) -> Result<Vec<Network>> {
     Ok(client.control.networks().await?)

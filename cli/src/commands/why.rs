@@ -36,6 +36,14 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
         return print_services(host, &mut client, &mut state, &[found]).await;
     }
 
+    let has_member = |service: &&Service| {
+        let key = service.spec.owning_stack().and_then(|stack| args.name.strip_prefix(stack)?.strip_prefix(['_', '-']));
+        key.is_some_and(|key| service.spec.group.member(key).is_some())
+    };
+    if let Some(found) = services.iter().find(has_member) {
+        return print_services(host, &mut client, &mut state, &[found]).await;
+    }
+
     if let Some(node) = state.find_node(&args.name).cloned() {
         let request = ListTasksRequest { nodes: vec![node.id.to_string()], whole_slots: true, ..Default::default() };
         add_tasks(&mut client, &mut state, request).await?;

@@ -237,6 +237,32 @@ fn pre_start_steps_run_once_before_replicas() {
 }
 
 #[test]
+fn compose_commands_know_init_steps() {
+    let node = Node::start().with_busybox();
+    let text = r#"
+name: steps
+services:
+  app: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, pre_start: [{command: echo each, per_replica: true}]}
+  setup: {image: busybox, command: sh -c 'echo locked; exit 3', network_mode: "service:app", x-orca-init-step: true}
+"#;
+
+    let file = node.file("compose.yml", text);
+    let file = file.to_str().unwrap();
+    let error = node.fails(1, &["up", "-d", "-f", file]);
+    assert!(error.contains("steps-app-1.setup | locked"), "{error}");
+
+    node.file("compose.yml", &text.replace("exit 3", "exit 0"));
+    node.ok(&["up", "-d", "-f", file]);
+    assert!(node.ok(&["compose", "-f", file, "logs", "setup"]).contains("locked"));
+    assert!(node.ok(&["compose", "-f", file, "logs", "app"]).contains("each"));
+    assert_eq!(node.ok(&["compose", "-f", file, "exec", "-T", "app", "echo", "main"]), "main\n");
+    assert!(node.fails(1, &["compose", "-f", file, "run", "-T", "setup"]).contains("init step of app"));
+
+    node.ok(&["down", "-f", file]);
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+}
+
+#[test]
 fn failing_pre_start_step_blocks_service() {
     let node = Node::start().with_busybox();
     let text = r#"
@@ -263,10 +289,6 @@ services:
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the step is fixed");
-    node.file("compose.yml", &text.replace("command: echo next", "command: echo next, per_replica: true"));
-    let error = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(error.contains("compose.yml:8:"), "{error}");
-    assert!(error.contains("pre_start[1].per_replica"), "{error}");
     node.ok(&["down", "-f", file]);
 }
 

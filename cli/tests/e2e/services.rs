@@ -213,6 +213,33 @@ fn placement_follows_constraints_and_global_mode() {
 }
 
 #[test]
+fn service_commands_reach_the_members_of_a_group() {
+    let cluster = start(1);
+    let host = cluster.host(1);
+    let text = r#"
+services:
+  web: {image: busybox, command: sleep 600, stop_signal: SIGKILL, deploy: {update_config: {monitor: 200ms}}}
+  proxy: {image: busybox, command: sleep 600, stop_signal: SIGKILL, network_mode: "service:web"}
+  setup: {image: busybox, command: echo prepared, network_mode: "service:web", x-orca-init-step: true}
+"#;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    host.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
+
+    assert_eq!(host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Members}}"]), "shop_web setup,proxy\n");
+    assert_eq!(host.ok(&["service", "logs", "--raw", "shop_setup"]), "prepared\n");
+    assert!(host.ok(&["service", "logs", "shop_web"]).contains(".setup@"));
+    assert_eq!(host.ok(&["service", "logs", "--member", "web", "shop_web"]), "");
+    let pretty = host.ok(&["service", "inspect", "--pretty", "shop_proxy"]);
+    assert!(pretty.contains("proxy (sidecar):\tbusybox:latest@sha256:"), "{pretty}");
+    assert!(host.fails(&["service", "scale", "shop_proxy=2"]).contains("runs in the tasks of shop_web"));
+
+    host.ok(&["service", "update", "--member", "proxy", "--env-add", "WHO=proxy", "shop_web"]);
+    assert_eq!(host.ok(&["exec", "shop_web.1.proxy", "sh", "-c", "echo $WHO"]), "proxy\n");
+    assert_eq!(host.ok(&["exec", "shop_web.1", "sh", "-c", "echo $WHO"]), "\n");
+}
+
+#[test]
 fn stack_deploy_reports_outcome_and_is_idempotent() {
     let cluster = start(1);
     let host = cluster.host(1);

@@ -26,6 +26,12 @@ pub enum Error {
     /// A command for swarm services was given a service of a Compose project.
     #[error("service {0} not found: it belongs to a Compose project; use `orca compose scale` or `orca up`")]
     ProjectService(String),
+    /// A command for services was given a sidecar or an init step.
+    #[error(
+        "service {name} not found: it runs in the tasks of {service}; change it with `orca service update --member \
+         {member} {service}`, or edit the stack file"
+    )]
+    GroupMember { name: String, service: String, member: String },
     /// A new swarm could not rotate to its external CA, for this reason.
     #[error("the swarm was initialized, but still uses its internal CA: {0}")]
     InternalCaKept(String),

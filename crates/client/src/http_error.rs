@@ -111,7 +111,7 @@ impl From<Error> for ApiError {
             Error::Request(status) => status.into(),
             Error::Lookup(error) => error.into(),
             Error::Filter(error) => error.into(),
-            Error::ProjectService(_) => Self::not_found(error),
+            Error::ProjectService(_) | Error::GroupMember { .. } => Self::not_found(error),
             other => Self::internal(other),
         }
     }

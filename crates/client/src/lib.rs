@@ -16,6 +16,7 @@ pub mod containers;
 pub mod disk_usage;
 mod error;
 pub mod grants;
+pub mod groups;
 pub mod http_error;
 pub mod images;
 pub mod layers;

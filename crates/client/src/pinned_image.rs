@@ -6,7 +6,7 @@ use api::client::Connection;
 use api::image::{Credentials, DistributeRequest, DistributeResponse, PinMode, PinRequest, PinResponse};
 use futures::{StreamExt, TryStreamExt, stream};
 use model::confinement::CONFINED_LABEL;
-use model::{STACK_IMAGE_LABEL, ServiceSpec};
+use model::{GROUP_MEMBER_LABEL, STACK_IMAGE_LABEL, ServiceSpec};
 use oci::Reference;
 use tonic::{Response, Status};
 
@@ -17,6 +17,7 @@ const MAX_CONCURRENT: usize = 8;
 
 /// Sets the images and platforms of `services` to those that the daemon chooses, and returns its warnings. `deployed`
 /// holds the current specs, which are matched by name. Nothing passes from a confined spec to an unconfined one.
+/// Only main containers are pinned, so [split](crate::groups::split) groups first.
 ///
 /// # Errors
 /// Fails if `credentials` does, or if a tag does not resolve and the mode is not [`PinMode::BestEffort`].
@@ -32,7 +33,8 @@ pub async fn pin<E: From<Status>>(
     // Services with the same image share a request.
     let mut groups = BTreeMap::<_, Vec<usize>>::new();
     for (index, service) in services.iter_mut().enumerate() {
-        let current = deployed.iter().find(|it| it.name == service.name && may_inherit(service, it, is_deployer));
+        let current =
+            deployed.iter().find(|it| is_same_container(it, service) && may_inherit(service, it, is_deployer));
         if let Some(current) = current.filter(|it| keeps_image(it, &service.container.image, mode)) {
             service.container.image.clone_from(&current.container.image);
             service.placement.platforms.clone_from(&current.placement.platforms);
@@ -78,13 +80,21 @@ pub async fn distribute(client: &Connection, request: DistributeRequest) -> Resu
 /// of the one in the stack file, so an image that leaves confinement must be what the file's name resolves to.
 ///
 /// # Errors
-/// Fails if the images differ, or cannot be compared.
+/// Fails if the images differ, or cannot be compared. Also fails if members would leave confinement, because such a
+/// client cannot see them.
 pub async fn check_kept_image(
     client: &Connection,
     service: &ServiceSpec,
     deployed: &ServiceSpec,
     credentials: Option<Credentials>,
 ) -> Result<(), Status> {
+    if !service.group.is_empty() && !may_inherit(service, deployed, false) {
+        return Err(Status::invalid_argument(format!(
+            "service {} would keep sidecars or init steps that a deployer chose; deploy it with `orca stack deploy`",
+            service.name
+        )));
+    }
+
     let kept = &deployed.container.image;
     let Some(named) = service.labels.get(STACK_IMAGE_LABEL) else { return Ok(()) };
     if service.container.image != *kept || may_inherit(service, deployed, false) {
@@ -105,6 +115,10 @@ pub async fn check_kept_image(
          `--resolve-image always`",
         service.name
     )))
+}
+
+fn is_same_container(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.name == other.name && one.labels.get(GROUP_MEMBER_LABEL) == other.labels.get(GROUP_MEMBER_LABEL)
 }
 
 fn is_confined(spec: &ServiceSpec) -> bool {

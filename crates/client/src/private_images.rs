@@ -23,7 +23,7 @@ pub fn registry_credentials<E>(
     services: &[ServiceSpec],
     lookup: impl Fn(&Reference) -> Result<Option<Credentials>, E>,
 ) -> Result<RegistryCredentials, E> {
-    let images = services.iter().filter_map(|spec| spec.container.image.parse::<Reference>().ok());
+    let images = services.iter().flat_map(ServiceSpec::containers).filter_map(|it| it.image.parse::<Reference>().ok());
     let registries = BTreeMap::from_iter(images.map(|image| (image.domain().to_owned(), image)));
 
     let mut found = RegistryCredentials::new();

@@ -44,6 +44,10 @@ pub async fn find_in_swarm(client: &Connection, mut services: Vec<Service>, name
         found => return Ok(found?.clone()),
     };
 
+    if let Some((service, member)) = crate::groups::find_member(client, name).await {
+        return Err(Error::GroupMember { name: name.to_owned(), service: service.spec.name.clone(), member });
+    }
+
     // In a swarm, the node's projects have their own manager.
     let mut projects = client.for_projects();
     let is_project = fetch(&mut projects, name).await.is_ok_and(|service| service.spec.belongs_to_node());

@@ -131,7 +131,8 @@ pub async fn create<H: Hooks>(
 
     foreign.hold(lifecycle, &mut holds).await?;
     networks.apply(lifecycle, project, &mut holds).await?;
-    let emptied = Vec::from_iter(BTreeSet::from_iter(volume_users.iter().map(|it| containers::service(it).to_owned())));
+    let users = volume_users.iter().map(|it| containers::service(it));
+    let emptied = Vec::from_iter(BTreeSet::from_iter(users.map(|key| project.main_of(key).unwrap_or(key).to_owned())));
     let emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
     lifecycle.hold_tasks(&emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
     volumes.apply(session).await?;
@@ -218,9 +219,9 @@ pub(crate) async fn prepare(
 
     // Skip the preflight check for images that would be pulled or built first.
     let mut checkable = foreign.without_held_ports(options.checkable(&stack));
-    checkable
-        .services
-        .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
+    checkable.services.retain(|service| {
+        ![&pulled, &built].iter().any(|images| service.containers().any(|it| images.contains(&it.image)))
+    });
     local_node::preflight(session, project, &checkable).await?;
 
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
@@ -260,8 +261,10 @@ async fn bind_to_node(
     Ok(changes)
 }
 
+/// Returns the keys of the services and of their init steps.
 fn service_keys(stack: &Stack) -> BTreeSet<&str> {
-    stack.services.iter().map(|service| service.key()).collect()
+    let members = stack.services.iter().flat_map(|service| service.group.members()).map(|it| it.name.as_str());
+    stack.services.iter().map(|service| service.key()).chain(members).collect()
 }
 
 /// Returns the outdated containers that scaling a service down removes. As in Compose, they go before the containers
@@ -402,8 +405,10 @@ impl CreateOptions<'_> {
         checkable.services.retain(|spec| spec.mode.slots() != Some(0));
         for spec in checkable.services.iter_mut().filter(|_| self.no_start) {
             spec.ports.clear();
-            spec.container.user = None;
-            spec.container.group_add.clear();
+            for container in spec.containers_mut() {
+                container.user = None;
+                container.group_add.clear();
+            }
         }
         checkable
     }
@@ -432,7 +437,9 @@ impl CreateOptions<'_> {
 
         // `pre_start` hooks run again when their service is recreated.
         let reruns = |spec: &ServiceSpec| spec.step_of.as_deref().is_some_and(|owner| outdated.contains(owner));
-        let forced = stack.services.iter().filter(|spec| force(spec.owner()) || reruns(spec));
+        let has_forced_step =
+            |spec: &ServiceSpec| spec.group.members().any(|it| self.services.contains(&it.name) && force(&it.name));
+        let forced = stack.services.iter().filter(|spec| force(spec.owner()) || reruns(spec) || has_forced_step(spec));
         ApplyStackRequest {
             stack: Some(stack.clone().into()),
             recreate: recreate.into(),

@@ -43,7 +43,7 @@ fn missing_networks(project: &Project, stack: &Stack) -> Vec<String> {
 }
 
 async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
-    let containers = || stack.services.iter().map(|spec| &spec.container);
+    let containers = || stack.services.iter().flat_map(ServiceSpec::containers);
     let mut secrets: Vec<&String> = containers().flat_map(|it| &it.secrets).map(|file| &file.secret).collect();
     secrets.extend(stack.services.iter().flat_map(ServiceSpec::route_secrets));
     secrets.retain(|name| stack.secrets.iter().all(|own| own.name != **name));

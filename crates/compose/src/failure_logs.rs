@@ -29,9 +29,11 @@ pub async fn append_logs(session: &Session, project: &str, reason: String) -> St
     text
 }
 
-/// Returns whether `reason` mentions the container or its service by name.
+/// Returns whether `reason` mentions the container, its task or its service by name.
 fn is_mentioned(container: &Container, reason: &str) -> bool {
-    reason.split([' ', ':', '"']).any(|word| word == container.name || word == containers::service(container))
+    let task = containers::member(container).and_then(|member| container.name.strip_suffix(member)?.strip_suffix('.'));
+    let name = task.unwrap_or(&container.name);
+    reason.split([' ', ':', '"']).any(|word| word == name || word == containers::service(container))
 }
 
 fn last_lines(text: &str) -> impl Iterator<Item = &str> {

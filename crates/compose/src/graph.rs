@@ -34,8 +34,10 @@ impl ServiceGraph {
     pub fn declared(project: &Project, view: &ProjectState) -> Self {
         let mut graph = Self::default();
         for service in project.services().filter(|service| service.node.get("provider").is_none()) {
-            let depends_on = service.dependencies().map(|(key, on)| (key.to_owned(), on)).collect();
-            graph.insert(service.name, depends_on);
+            // A service that has become an init step may still be deployed on its own.
+            if project.main_of(service.name).is_none() || view.service(service.name).is_some() {
+                graph.insert(service.name, project.group_dependencies(service));
+            }
         }
 
         let declared = graph.clone();

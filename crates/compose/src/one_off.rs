@@ -27,6 +27,12 @@ impl OneOff {
     /// # Errors
     /// Fails if the service or one of its secrets or configs is not in the stack, or if one of those is a template.
     pub fn select(stack: &mut Stack, key: &str) -> Result<Self> {
+        if let Some(main) = stack.services.iter().find(|spec| spec.group.member(key).is_some()).map(ServiceSpec::key) {
+            return Err(Error::Compose(format!(
+                "{key} is an init step of {main}; run it again with `orca up --force-recreate {main}`"
+            )));
+        }
+
         stack.services.retain(|spec| spec.step_of.as_deref() != Some(key));
         let found = stack.services.iter().find(|service| service.key() == key).cloned();
         let service = found.ok_or_else(|| Error::NotFound { kind: "service", name: key.to_owned() })?;

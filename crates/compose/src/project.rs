@@ -178,7 +178,7 @@ impl LoadedProject {
     /// Compose file.
     pub fn kept_replicas(&self) -> Result<Vec<String>> {
         let mut kept = Vec::new();
-        for service in self.project.services() {
+        for service in self.project.services().filter(|it| self.project.main_of(it.name).is_none()) {
             match service.node.get("x-orca-replicas") {
                 None => {}
                 Some(value) if value.as_str() == Some("keep") => kept.push(service.name.to_owned()),
@@ -317,8 +317,7 @@ impl LoadedProject {
         let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend))?;
         warn_once(self.frontend, translation.warnings.iter());
         let mut stack = translation.stack;
-        for service in &mut stack.services {
-            let container = &mut service.container;
+        for container in stack.services.iter_mut().flat_map(model::ServiceSpec::containers_mut) {
             for (name, value) in self.proxies.iter().filter(|(name, _)| !container.unset_env.contains(name)) {
                 container.env.entry(name.clone()).or_insert_with(|| value.clone());
             }

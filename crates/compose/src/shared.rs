@@ -16,7 +16,8 @@ fn owners<'a>(project: &'a Project, key: &str) -> Vec<(&'static str, &'a str)> {
     let namespaces =
         modes.into_iter().filter_map(|(what, key)| Some((what, service.text(key)?.strip_prefix("service:")?)));
     let sources = service.list(&["volumes_from"]).iter().filter_map(|source| source.as_str()?.split(':').next());
-    namespaces.chain(sources.filter(|name| *name != "container").map(|name| ("volume", name))).collect()
+    let all = namespaces.chain(sources.filter(|name| *name != "container").map(|name| ("volume", name)));
+    all.map(|(what, name)| (what, project.main_of(name).unwrap_or(name))).filter(|(_, name)| *name != key).collect()
 }
 
 fn has_container(containers: &[Container], key: &str) -> bool {

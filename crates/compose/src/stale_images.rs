@@ -16,8 +16,10 @@ use crate::session::Session;
 pub async fn find(session: &Session, stack: &Stack, containers: &[Container]) -> Result<BTreeSet<String>> {
     let mut current: BTreeMap<String, Option<String>> = BTreeMap::new();
     let mut stale = BTreeSet::new();
-    let is_selected =
-        |container: &&Container| stack.services.iter().any(|spec| spec.key() == containers::service(container));
+    let is_selected = |container: &&Container| {
+        let key = containers::service(container);
+        stack.services.iter().any(|spec| spec.key() == key || spec.group.member(key).is_some())
+    };
     for container in containers.iter().filter(is_selected) {
         for (name, id) in images_in_use(container) {
             if !current.contains_key(&name) {
@@ -34,7 +36,8 @@ pub async fn find(session: &Session, stack: &Stack, containers: &[Container]) ->
 /// Returns the name and ID of each image that a replica uses. Returns nothing for `pre_start` hooks, which run again
 /// only with their service, and for one-off containers, which are never recreated.
 fn images_in_use(container: &Container) -> Vec<(String, String)> {
-    let is_replica = !containers::is_step(container) && !containers::is_one_off(container);
+    let is_hook = containers::is_step(container) && containers::member(container).is_none();
+    let is_replica = !is_hook && !containers::is_one_off(container);
     let spec = container.spec.clone().filter(|_| is_replica).and_then(|spec| ContainerSpec::try_from(spec).ok());
     // A container that has no image yet will use the current one.
     let Some(spec) = spec.filter(|_| !container.image_id.is_empty()) else { return Vec::new() };

@@ -216,7 +216,7 @@ fn have_started(
     let mut are_started = true;
     for task in service.map(|service| view.replicas(service)).unwrap_or_default() {
         let Some(previous) = runs.get(&task.name) else { continue };
-        if let Some(reason) = start_error(task) {
+        if let Some(reason) = start_error(task).or_else(|| failing_step(task)) {
             return Err(reason);
         }
 
@@ -238,6 +238,18 @@ fn have_started(
         }
     }
     Ok(are_started)
+}
+
+/// Describes an init step that keeps failing. With `restart: always`, its task would otherwise be awaited forever.
+fn failing_step(task: &Task) -> Option<String> {
+    const MAX_RESTARTS: u32 = 8;
+
+    let is_restarting = task.status.containers().any(|it| it.phase == ContainerPhase::Restarting);
+    let is_looping = is_restarting && task.status.restart_count() >= MAX_RESTARTS;
+    let (step, status) = task.failing_member().filter(|_| is_looping)?;
+    let name = &step.name;
+    let code = status.exit_code?;
+    Some(format!("{}: init step {name} keeps exiting with code {code}, and is still being retried", task.name))
 }
 
 /// Evaluates and reports the condition of one `depends_on` entry. The dependency must have started.

@@ -142,7 +142,7 @@ async fn users_among<'a>(session: &Session, name: &str, replicas: &[&'a Containe
 }
 
 fn named_volumes(service: &ServiceSpec) -> impl Iterator<Item = (&str, &VolumeSpec)> {
-    service.container.mounts.iter().filter_map(|mount| match &mount.source {
+    service.mounts().filter_map(|mount| match &mount.source {
         MountSource::Volume { name: Some(name), spec, .. } => Some((name.as_str(), spec)),
         _ => None,
     })

@@ -37,6 +37,7 @@ impl Health {
 pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, str>) {
     let status = &task.status;
     let (phase, check) = status.container.as_ref().map(|container| (container.phase, container.health)).unzip();
+    let is_restarting = status.containers().any(|container| container.phase == ContainerPhase::Restarting);
     let as_reported = |health| (health, Cow::Owned(status.state.to_string()));
     let (health, word) = match status.state {
         TaskState::Complete => return as_reported(Health::Complete),
@@ -48,9 +49,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
         _ if task.node.is_none() && snapshot.waiting(task.id).is_some() => (Health::Degraded, "pending"),
         _ if phase == Some(ContainerPhase::Paused) => (Health::Stopped, "paused"),
         TaskState::Running if phase == Some(ContainerPhase::Exited) => (Health::Stopped, "exited"),
-        _ if phase == Some(ContainerPhase::Restarting) || status.is_crash_looping(snapshot.now) => {
-            (Health::Failing, "restarting")
-        }
+        _ if is_restarting || status.is_crash_looping(snapshot.now) => (Health::Failing, "restarting"),
         _ if check == Some(model::Health::Unhealthy) => (Health::Failing, "unhealthy"),
         _ if check == Some(model::Health::Unready) => (Health::Failing, "unready"),
         _ if status.is_serving() => (Health::Healthy, "running"),

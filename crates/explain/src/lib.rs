@@ -9,6 +9,7 @@
 //! - [`causes`]: what a viewer learns about a failed backup or standby
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
+//! - [`group`]: the sidecars and init steps of a task
 //! - [`pulls`]: the progress of image pulls
 //! - [`volumes`]: the copies of volumes, and the progress of their moves
 //! - [`node_audit`]: the audit log of a node
@@ -20,6 +21,7 @@ pub mod canary;
 pub mod causes;
 mod conflicts;
 pub mod findings;
+pub mod group;
 pub mod health;
 pub mod names;
 pub mod node_audit;

@@ -43,10 +43,11 @@ pub async fn fetch_progress(client: &Connection, state: &ClusterState, tasks: &[
         futures::stream::iter(node_ids).map(query).buffer_unordered(MAX_CONCURRENT).collect().await;
     let pulls: BTreeMap<NodeId, Vec<ImagePull>> = response.into_iter().flatten().collect();
     let found = tasks.iter().filter_map(|task| {
-        let image = &task.spec.container.image;
-        let name = image.parse::<Reference>().ok()?.to_string();
-        let pull = pulls.get(&task.node?)?.iter().find(|pull| pull.image == name)?;
-        Some((task.id, describe_pull(display_name(image), pull, state)))
+        task.spec.containers().map(|container| &container.image).find_map(|image| {
+            let name = image.parse::<Reference>().ok()?.to_string();
+            let pull = pulls.get(&task.node?)?.iter().find(|pull| pull.image == name)?;
+            Some((task.id, describe_pull(display_name(image), pull, state)))
+        })
     });
     found.collect()
 }

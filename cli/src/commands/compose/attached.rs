@@ -276,13 +276,14 @@ impl AttachedApp {
         let mut started = Vec::new();
         for (service, task) in self.tasks(view, &self.options.shown) {
             // Register all names first, because the longest name determines the prefix width.
-            let label = label(&task.name, &self.project).to_owned();
-            self.printer.add(label.clone());
-            let Some(container) = task.status.container.as_ref().filter(|it| it.started_at.is_set()) else { continue };
-            // Keep the runs from earlier snapshots. While a new task takes over an existing container, that container
-            // briefly belongs to no task.
-            self.runs.insert(container.id.to_string(), container.started_at);
-            started.push((service, label, logs_request(container.id, self.options.started_at)));
+            self.printer.add(label(&task.name, &self.project).to_owned());
+            for (label, container) in super::logs::started_containers(task, &self.project) {
+                self.printer.add(label.clone());
+                // Keep the runs from earlier snapshots. While a new task takes over an existing container, that
+                // container briefly belongs to no task.
+                self.runs.insert(container.id.to_string(), container.started_at);
+                started.push((service, label, logs_request(container.id, self.options.started_at)));
+            }
         }
 
         self.outputs.set_expected(self.runs.clone(), true);

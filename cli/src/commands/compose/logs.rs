@@ -210,15 +210,18 @@ impl LogReader {
         let may_continue = !view.has_all_tasks(&keys)
             || services.iter().any(|service| service.has_active_schedule() || service.is_idle())
             || !tasks.iter().all(|task| has_ended(task));
-        let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
-        let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
-        self.runs.extend(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)));
+        let mut runs = Vec::new();
+        for task in tasks {
+            runs.extend(started_containers(task, &self.project).into_iter().map(|(label, it)| (task, label, it)));
+        }
+
+        self.runs.extend(runs.iter().map(|(_, _, it)| (it.id.to_string(), it.started_at)));
         self.outputs.set_expected(self.runs.clone(), may_continue);
 
-        for (task, container) in runs {
+        for (task, label, container) in runs {
             let id = container.id.to_string();
             if !self.outputs.contains(&id) {
-                self.read(id, label(&task.name, &self.project).to_owned(), task.status.state.is_terminal());
+                self.read(id, label, task.status.state.is_terminal());
             }
         }
         may_continue
@@ -249,6 +252,13 @@ pub fn has_ended(task: &Task) -> bool {
     let runs =
         |container: &ContainerStatus| matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused);
     task.status.state.is_terminal() || task.intent.stopped && !task.status.container.as_ref().is_some_and(runs)
+}
+
+/// Returns the started containers of a task, including its init steps, each with its [`label`].
+pub fn started_containers<'a>(task: &'a Task, project: &str) -> Vec<(String, &'a ContainerStatus)> {
+    let name = label(&task.name, project);
+    let started = client::groups::started(task);
+    started.map(|(member, it)| (member.map_or_else(|| name.to_owned(), |it| it.container_name(name)), it)).collect()
 }
 
 /// Returns a container's name without the project prefix, such as `web-1`.

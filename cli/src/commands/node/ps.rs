@@ -186,6 +186,10 @@ fn error_cell(error: &str, no_trunc: bool) -> String {
 /// Returns the state to show. A task stays in the running state while its node restarts the container or waits for its
 /// health check, so the container's state is shown instead.
 fn current_state(task: &Task, now: Timestamp) -> String {
+    if let Some(member) = explain::group::awaited_member(task) {
+        return format!("waiting ({} {})", member.name, explain::group::state(task, member));
+    }
+
     let container = task.status.container.as_ref().filter(|_| task.status.state == TaskState::Running);
     match container.map(|container| (container.phase, container.health)) {
         None => task.status.state.to_string(),

@@ -1,10 +1,10 @@
 //! `orca service inspect`.
 
-use client::services::{fetch, list_named};
+use client::services::fetch;
 use docker_types::convert;
 use serde_json::{Value as Json, json};
 
-use super::pretty;
+use super::{members, pretty};
 use crate::client::services;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Result, combine_errors, find_each};
@@ -25,11 +25,11 @@ pub struct Args {
 }
 
 /// Prints detailed information on services.
-pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
+pub async fn inspect(host: &DaemonTarget, mut args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
-    let services = list_named(&mut client, &args.services).await?;
+    let services = services::list_with_owners(&mut client, &mut args.services).await?;
     let (found, failed) = find_each(&args.services, |name| services::find(&services, name));
 
     if args.pretty || args.format.as_deref() == Some("pretty") {
@@ -37,7 +37,7 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
         format::write(&texts.concat())?;
     } else {
         let networks = services::networks(&mut client).await?;
-        let objects: Vec<Json> = found.iter().map(|service| json!(convert::service(service, &networks))).collect();
+        let objects: Vec<Json> = found.iter().map(|service| describe(service, &networks)).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
     }
     combine_errors(failed)
@@ -46,5 +46,9 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
 /// Looks up a service and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let service = fetch(client, name).await?;
-    Ok(json!(convert::service(&service, &services::networks(client).await?)))
+    Ok(describe(&service, &services::networks(client).await?))
+}
+
+fn describe(service: &model::Service, networks: &[model::Network]) -> Json {
+    members::add_to(json!(convert::service(service, networks)), &service.spec.group, None)
 }

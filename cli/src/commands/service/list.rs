@@ -65,11 +65,16 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     // Without a scheduled job, the output is the same as Docker's.
     let shows_runs =
         shown.iter().any(|(it, _)| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
+    let shows_members = shown.iter().any(|(it, _)| !it.spec.group.is_empty()) || format.mentions("Members");
     let to_row = |(service, counts): &(Service, TaskCounts)| {
         let mut fields = row(service, *counts);
         if shows_runs {
             fields["LastRun"] = json!(schedule::last_run(service, now));
             fields["NextRun"] = json!(schedule::next_run(service, now));
+        }
+        if shows_members {
+            let names = Vec::from_iter(service.spec.group.members().map(|member| member.name.as_str()));
+            fields["Members"] = json!(names.join(","));
         }
         Value::row(&fields, service.spec.labels.clone())
     };
@@ -77,6 +82,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let rows: Vec<Value> = shown.iter().map(to_row).collect();
 
     let columns = [LISTING.columns, if shows_runs { "\t{{.LastRun}}\t{{.NextRun}}" } else { "" }].concat();
+    let columns = columns + if shows_members { "\t{{.Members}}" } else { "" };
     Listing { columns: &columns, ..LISTING }.print(&format.with_quiet(flags.quiet, "{{.ID}}"), &rows)
 }
 

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::control::ListTasksRequest;
 use api::node::LogsRequest;
 use api::tunnel::MAX_TUNNELS;
-use client::log_mux::StartedTask;
+use client::groups;
+use client::log_mux::{LogScope, StartedTask};
 use client::projects::{ProjectState, StateWatch};
-use client::services::list_named;
-use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
+use client::services::{fetch, list_named};
+use model::{GroupMember, Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
@@ -26,6 +27,9 @@ pub struct Args {
     /// Show extra details provided to logs: labels, environment variables and tag
     #[arg(long)]
     details: bool,
+    /// Only show this sidecar or init step, or the main container if NAME is the service's key
+    #[arg(long, value_name = "NAME")]
+    member: Option<String>,
     #[command(flatten)]
     prefix: PrefixFlags,
     /// Name or ID of a service or task
@@ -49,15 +53,27 @@ struct PrefixFlags {
     raw: bool,
 }
 
+impl PrefixFlags {
+    /// Leaves out sidecars and init steps if their lines would have no prefix to identify them.
+    fn default_scope(&self) -> LogScope {
+        if self.raw { LogScope::Main } else { LogScope::All }
+    }
+}
+
 /// Prints the logs of a service's tasks from all nodes. With `--follow`, also includes tasks that start later, until
 /// the service is removed.
 pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let mut client = crate::client::services::connect_to_owner(host, &args.service).await?;
-    let (service, task) = resolve_target(&mut client, &args.service).await?;
+    let (service, task, named) = resolve_target(&mut client, &args.service).await?;
+    let scope = match args.member.or(named) {
+        Some(name) => scope_of(&fetch(&mut client, &service.to_string()).await?, &name)?,
+        None => args.prefix.default_scope(),
+    };
+
     let mut watch = reporter::session(&client).watch_services(vec![service.to_string()]).await?;
     let mut deadline = std::pin::pin!(wait_until(request.until));
-    let mut printer = LogPrinter::new(client, args.prefix, request, task).await?;
+    let mut printer = LogPrinter::new(client, args.prefix, request, task, scope).await?;
     let view = watch.next().await?;
     if printer.request.follow && task.is_none() {
         check_followable(&view, &args.service)?;
@@ -99,16 +115,27 @@ fn check_followable(view: &ProjectState, service: &str) -> Result<()> {
     }
 }
 
-/// Resolves a name to a service, or else to a single task by name or ID prefix.
-async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
+/// Selects one container by name. After a rollback, the member that caused it may be only in the previous revision.
+fn scope_of(service: &Service, name: &str) -> Result<LogScope> {
+    let was_member = service.previous.as_ref().is_some_and(|it| it.spec.group.member(name).is_some());
+    let is_member = was_member || groups::select(&service.spec, name)?.is_some();
+    Ok(if is_member { LogScope::Member(name.to_owned()) } else { LogScope::Main })
+}
+
+/// Resolves a name to a service, to one of its members, or else to a single task by name or ID prefix.
+async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>, Option<String>)> {
     if let Ok(service) = find(&list_named(client, &[name]).await?, name) {
-        return Ok((service.id, None));
+        return Ok((service.id, None, None));
     }
+    if let Some((service, member)) = groups::find_member(client, name).await {
+        return Ok((service.id, None, Some(member)));
+    }
+
     let mut tasks =
         client.control.tasks(ListTasksRequest { prefix: Some(name.into()), ..Default::default() }).await?.tasks;
     tasks.retain(|task| task.name == name || name.len() > 3 && task.id.to_string().starts_with(name));
     match tasks.as_slice() {
-        [task] => Ok((task.service, Some(task.id))),
+        [task] => Ok((task.service, Some(task.id), None)),
         _ => Err(Error::NotFound { kind: "service or task", name: name.to_owned() }),
     }
 }
@@ -122,6 +149,7 @@ pub struct LogPrinter {
     request: LogsRequest,
     /// The only task to show, if the user named a task.
     task: Option<TaskId>,
+    scope: LogScope,
     /// Cached node names.
     nodes: BTreeMap<NodeId, String>,
     outputs: LogMux,
@@ -139,16 +167,24 @@ struct LinePrefix {
 }
 
 impl LogPrinter {
-    async fn new(mut client: Client, args: PrefixFlags, request: LogsRequest, task: Option<TaskId>) -> Result<Self> {
+    async fn new(
+        mut client: Client,
+        args: PrefixFlags,
+        request: LogsRequest,
+        task: Option<TaskId>,
+        scope: LogScope,
+    ) -> Result<Self> {
         let local_node = client.local_node().await?;
         let (nodes, prefixes, failed) = Default::default();
-        Ok(Self { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed })
+        Ok(Self { args, client, local_node, request, task, scope, nodes, outputs: LogMux::new(), prefixes, failed })
     }
 
     /// Creates a printer that follows the complete logs of all tasks. With `raw`, lines have no prefix.
     pub async fn following(client: Client, raw: bool) -> Result<Self> {
         let flags = LogsFlags { follow: true, tail: "all".into(), since: None, until: None, timestamps: false };
-        Self::new(client, PrefixFlags { raw, ..PrefixFlags::default() }, flags.request(String::new())?, None).await
+        let prefix = PrefixFlags { raw, ..PrefixFlags::default() };
+        let scope = prefix.default_scope();
+        Self::new(client, prefix, flags.request(String::new())?, None, scope).await
     }
 
     /// Prints logs until `watch` has the next snapshot.
@@ -175,9 +211,9 @@ impl LogPrinter {
     /// Starts reading the logs of containers that are new in `view`. Returns whether to keep watching for containers
     /// that start later.
     pub async fn update(&mut self, view: &ProjectState) -> bool {
-        let (started, following) = self.outputs.expect_tasks(view, self.task, self.request.follow);
+        let (started, following) = self.outputs.expect_tasks(view, self.task, &self.scope, self.request.follow);
         self.look_up_nodes(started.iter().map(|it| it.node).collect()).await;
-        for StartedTask { service, task, node, container } in started {
+        for StartedTask { service, task, node, member, container } in started {
             let client = match node.to_string() {
                 node if node == self.local_node => Ok(self.client.clone()),
                 node => self.client.for_node(&node),
@@ -185,7 +221,7 @@ impl LogPrinter {
 
             // This cannot fail, because `node` is a valid node ID.
             let Ok(client) = client else { continue };
-            let line_prefix = self.line_prefix(service, task, node);
+            let line_prefix = self.line_prefix(service, task, member, node);
             self.prefixes.push(line_prefix);
             self.outputs.add_reader(
                 client,
@@ -209,12 +245,14 @@ impl LogPrinter {
         }
     }
 
-    fn line_prefix(&self, service: &Service, task: &Task, node: NodeId) -> LinePrefix {
+    fn line_prefix(&self, service: &Service, task: &Task, member: Option<&GroupMember>, node: NodeId) -> LinePrefix {
         // Fall back to the node ID, because the name of a new node cannot be looked up while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
         let name = explain::short_name(service, task);
-        let source = format!("{name} on node {host}");
-        let text = if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host)) };
+        let suffix = member.map(|member| format!(".{}", member.name)).unwrap_or_default();
+        let source = format!("{name}{suffix} on node {host}");
+        let text =
+            if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host), &suffix) };
         LinePrefix { text: printable(&text), source }
     }
 
@@ -250,12 +288,12 @@ impl LogPrinter {
 }
 
 /// Formats Docker's `SERVICE.SLOT.TASK@NODE    | ` prefix. Slot numbers with fewer digits are padded so that the lines
-/// align.
-fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&str, &str)) -> String {
+/// align. `suffix` follows the task ID.
+fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&str, &str), suffix: &str) -> String {
     let id = match (args.no_task_ids, args.no_trunc) {
-        (true, _) => String::new(),
-        (_, true) => format!(".{}", task.id),
-        _ => format!(".{:.12}", task.id),
+        (true, _) => suffix.to_owned(),
+        (_, true) => format!(".{}{suffix}", task.id),
+        _ => format!(".{:.12}{suffix}", task.id),
     };
 
     let source = match (args.no_resolve, task.node) {

@@ -5,6 +5,7 @@ mod create;
 pub mod inspect;
 mod list;
 mod logs;
+mod members;
 mod one_off;
 mod pretty;
 mod progress;

@@ -86,6 +86,7 @@ pub fn pretty(service: &Service) -> String {
     container_sections(&task).iter().for_each(|words| line(words, ""));
     line("Resources:", "");
     resources(service).iter().for_each(|words| line(" ", words));
+    super::members::pretty(spec).iter().for_each(|words| line(words, ""));
     let networks: Vec<&str> = task.networks.iter().map(|attachment| attachment.target.as_str()).collect();
     if !networks.is_empty() {
         line("Networks: ", &networks.join(" "));

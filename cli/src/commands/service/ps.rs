@@ -1,9 +1,7 @@
 //! `orca service ps`.
 
-use client::services::list_named;
-
 use crate::client::DaemonTarget;
-use crate::client::services::find;
+use crate::client::services::{find, list_with_owners};
 use crate::commands::node::ps::{TaskFlags, TaskTable};
 use crate::error::{Result, combine_errors, find_each};
 
@@ -18,10 +16,10 @@ pub struct Args {
 }
 
 /// Lists the tasks of the given services.
-pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+pub async fn list(host: &DaemonTarget, mut args: Args) -> Result<()> {
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
-    let services = list_named(&mut client, &args.services).await?;
+    let services = list_with_owners(&mut client, &mut args.services).await?;
     let (wanted, failed) = find_each(&args.services, |name| find(&services, name).cloned());
 
     if !wanted.is_empty() {

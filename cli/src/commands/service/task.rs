@@ -19,5 +19,5 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     if let Some(service) = owners.iter().find(|service| service.id == task.service) {
         shown.desired_state = convert::desired_state(&task, service).to_string();
     }
-    Ok(json!(shown))
+    Ok(super::members::add_to(json!(shown), &task.spec.group, Some(&task)))
 }

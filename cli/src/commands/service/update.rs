@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 
 use api::control::plan_request::Change;
 use api::control::{PlanRequest, UpdateServiceRequest};
-use client::ConflictRetries;
 use client::services::{fetch_in_swarm, update_request};
+use client::{ConflictRetries, groups};
 use model::{Service, ServiceSpec};
 
 use super::progress::{self, Operation};
@@ -90,7 +90,8 @@ pub async fn update(host: &DaemonTarget, mut args: UpdateArgs) -> Result<()> {
     if let Some(wanted) = &args.image {
         image.container.image.clone_from(wanted);
         if !args.common.no_resolve_image {
-            let deployed = fetch_in_swarm(&mut client, &args.service).await?.spec;
+            let mut deployed = fetch_in_swarm(&mut client, &args.service).await?.spec;
+            groups::swap_main(&mut deployed, args.member.as_deref());
             image.name.clone_from(&deployed.name);
             pin_images(&mut client, std::slice::from_mut(&mut image), &[deployed], ResolveImage::Always).await?;
         }
@@ -101,11 +102,19 @@ pub async fn update(host: &DaemonTarget, mut args: UpdateArgs) -> Result<()> {
     }
 
     let edit = |service: &Service| {
-        let mut spec = args.edit(&service.spec)?;
+        if let Some(name) = &args.member {
+            groups::select(&service.spec, name)?;
+        }
+
+        let mut current = service.spec.clone();
+        groups::swap_main(&mut current, args.member.as_deref());
+        let mut spec = args.edit(&current)?;
         if args.image.is_some() {
             spec.container.image.clone_from(&image.container.image);
-            spec.placement.platforms.clone_from(&image.placement.platforms);
+            spec.placement.platforms = groups::platforms_with(&current, &image)?;
         }
+
+        groups::swap_main(&mut spec, args.member.as_deref());
         Ok(spec)
     };
 

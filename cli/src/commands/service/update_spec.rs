@@ -94,6 +94,9 @@ pub struct UpdateArgs {
     /// Service image tag
     #[arg(long)]
     pub(super) image: Option<String>,
+    /// Apply the image and the other container flags to this sidecar or init step
+    #[arg(long, value_name = "NAME")]
+    pub(super) member: Option<String>,
     /// Add or update a service label
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     label_add: Vec<String>,

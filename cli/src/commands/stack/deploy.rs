@@ -96,8 +96,9 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     }
 
     if args.with_registry_auth {
-        let containers =
-            request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
+        let specs = request.stack.iter().flat_map(|stack| &stack.services).cloned().map(model::ServiceSpec::try_from);
+        let specs = specs.collect::<Result<Vec<_>, api::Error>>()?;
+        let containers = specs.iter().flat_map(model::ServiceSpec::containers);
         let images = containers.map(|container| container.image.clone()).collect();
         pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }

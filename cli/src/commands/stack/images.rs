@@ -1,5 +1,6 @@
 //! Builds or resolves the images of a stack.
 
+use client::groups;
 use compose::project::LoadedProject;
 use compose::stack_build::{self, BuiltImages, is_same_image};
 use compose_spec::Project;
@@ -30,7 +31,21 @@ pub async fn pin(
     deployed: &[Service],
     options: ImageOptions,
 ) -> Result<BuiltImages> {
-    let before = Vec::from_iter(deployed.iter().map(|service| service.spec.clone()));
+    let mut parts = Vec::from_iter(services.iter().flat_map(groups::split));
+    let built = pin_parts(client, loaded, &mut parts, deployed, options).await?;
+    groups::join(services, parts)?;
+    Ok(built)
+}
+
+/// Like [`pin`], for specs that have one container each.
+async fn pin_parts(
+    client: &Client,
+    loaded: &LoadedProject,
+    services: &mut [ServiceSpec],
+    deployed: &[Service],
+    options: ImageOptions,
+) -> Result<BuiltImages> {
+    let before = Vec::from_iter(deployed.iter().flat_map(|service| groups::split(&service.spec)));
     let resolver = Resolver { client, before: &before, when: options.resolve };
     if !options.build {
         resolver.pin_unbuilt(&loaded.project, services).await?;

@@ -29,7 +29,7 @@ use lines::LogCursor;
 pub use lines::{Line, LineSplitter};
 pub use live::LiveStream;
 use merge::LineMerger;
-pub use tasks::StartedTask;
+pub use tasks::{LogScope, StartedTask};
 
 /// The delay between attempts to read from an unreachable container.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

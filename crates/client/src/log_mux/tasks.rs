@@ -1,8 +1,9 @@
 //! Selects the containers whose logs belong to a service or task.
 
-use model::{ContainerStatus, NodeId, Service, Task, TaskId};
+use model::{GroupMember, NodeId, Service, Task, TaskId};
 
 use super::LogMux;
+use crate::groups;
 use crate::projects::ProjectState;
 
 /// A task whose container has started.
@@ -11,8 +12,29 @@ pub struct StartedTask<'a> {
     pub service: &'a Service,
     pub task: &'a Task,
     pub node: NodeId,
+    /// The sidecar or init step, unless this is the main container.
+    pub member: Option<&'a GroupMember>,
     /// The ID of the container.
     pub container: String,
+}
+
+/// The containers of each task whose logs are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogScope {
+    All,
+    Main,
+    /// The sidecar or init step with this name.
+    Member(String),
+}
+
+impl LogScope {
+    fn includes(&self, member: Option<&GroupMember>) -> bool {
+        match self {
+            Self::All => true,
+            Self::Main => member.is_none(),
+            Self::Member(name) => member.is_some_and(|member| member.name == *name),
+        }
+    }
 }
 
 impl LogMux {
@@ -22,6 +44,7 @@ impl LogMux {
         &mut self,
         view: &'a ProjectState,
         only: Option<TaskId>,
+        scope: &LogScope,
         follow: bool,
     ) -> (Vec<StartedTask<'a>>, bool) {
         let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| only.is_none_or(|id| id == task.id)).collect();
@@ -32,12 +55,12 @@ impl LogMux {
                 None => !view.services.is_empty(),
             };
 
-        let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
-        let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
-        self.set_expected(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), following);
-        let started = runs.into_iter().filter_map(|(task, container)| {
+        let runs = tasks.into_iter().flat_map(|task| groups::started(task).map(move |(member, it)| (task, member, it)));
+        let runs = Vec::from_iter(runs.filter(|(_, member, _)| scope.includes(*member)));
+        self.set_expected(runs.iter().map(|(_, _, it)| (it.id.to_string(), it.started_at)).collect(), following);
+        let started = runs.into_iter().filter_map(|(task, member, container)| {
             let service = view.services.iter().find(|service| service.id == task.service)?;
-            Some(StartedTask { service, task, node: task.node?, container: container.id.to_string() })
+            Some(StartedTask { service, task, node: task.node?, member, container: container.id.to_string() })
         });
         (started.filter(|started| !self.contains(&started.container)).collect(), following)
     }

@@ -35,9 +35,14 @@ pub fn is_one_off(container: &Container) -> bool {
     container.labels.get(ONE_OFF).is_some_and(|value| value == "True")
 }
 
-/// Returns whether a container runs a `pre_start` hook.
+/// Returns whether a container runs a `pre_start` hook or an init step.
 pub fn is_step(container: &Container) -> bool {
-    container.labels.contains_key("com.docker.compose.hook")
+    container.labels.contains_key("com.docker.compose.hook") || member(container).is_some()
+}
+
+/// Returns the name of the group member that a container runs. Ignores the labels of the image.
+pub fn member(container: &Container) -> Option<&str> {
+    container.spec.as_ref()?.labels.get(model::GROUP_MEMBER_LABEL).map(String::as_str)
 }
 
 /// Returns the name of the Compose service that a container belongs to.

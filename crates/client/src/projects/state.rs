@@ -105,7 +105,11 @@ impl ProjectState {
         let lags = |container: &Container| {
             let task = known.get(&container.task.as_ref()?.task)?;
             let actual = container.status.as_ref()?;
-            let reported = task.status.container.as_ref().map_or(0, |it| it.started_at.max(it.finished_at).0);
+            let reported = match containers::member(container) {
+                Some(name) => task.status.members.get(name),
+                None => task.status.container.as_ref(),
+            };
+            let reported = reported.map_or(0, |it| it.started_at.max(it.finished_at).0);
             Some(reported < actual.started_at.max(actual.finished_at))
         };
         containers.iter().any(|container| lags(container) == Some(true))

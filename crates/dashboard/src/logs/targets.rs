@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use docker_types::convert::summary;
-use model::{ContainerPhase, NodeState, Task};
+use model::{ContainerPhase, ContainerStatus, GroupMember, NodeState, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -84,7 +84,9 @@ impl Source {
                 snapshot.services_of_stack(id).flat_map(|service| snapshot.tasks_of(service.id)).collect()
             }
         };
-        Ok(tasks.into_iter().filter_map(|task| of_task(&snapshot, task)).collect())
+
+        let started = tasks.into_iter().flat_map(|task| client::groups::started(task).map(move |it| (task, it)));
+        Ok(started.filter_map(|(task, (member, status))| of_task(&snapshot, task, member, status)).collect())
     }
 }
 
@@ -92,13 +94,13 @@ fn key(node: &str, container: &str) -> String {
     format!("{container:.12}-{node:.8}")
 }
 
-fn of_task(snapshot: &Snapshot, task: &Task) -> Option<Target> {
-    let status = task.status.container.as_ref().filter(|status| status.started_at.is_set())?;
+fn of_task(snapshot: &Snapshot, task: &Task, member: Option<&GroupMember>, status: &ContainerStatus) -> Option<Target> {
     let service = snapshot.service(task.service)?;
     let host = snapshot.node_of(task)?;
     let node = host.id.to_string();
     let container = status.id.to_string();
     let name = explain::short_name(service, task).replace(&node, &host.name());
+    let name = member.map(|member| member.container_name(&name)).unwrap_or(name);
     let is_up = matches!(status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting);
     let running = is_up && !task.status.state.is_terminal();
     let label = Label { key: key(&node, &container), name, node: host.name(), running };

@@ -57,6 +57,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
     };
 
     settings.container(take(&mut rest.container));
+    settings.group(&take(&mut rest.group), spec.key());
     settings.mode(take(&mut rest.mode));
     settings.set_some("deploy.x-orca-autoscale", rest.autoscale.take());
     settings.labels("deploy.labels", take(&mut rest.labels));
@@ -160,6 +161,26 @@ impl Settings {
             }
             Value::String(text) => self.set(key, text),
             other => self.set(key, other),
+        }
+    }
+
+    /// Adds each member like the main container, so that its sensitive values are hidden too.
+    fn group(&mut self, group: &model::TaskGroup, main: &str) {
+        if group.is_empty() {
+            return;
+        }
+
+        let step = |name: &str, is_awaited: bool| [name, if is_awaited { " (until healthy)" } else { "" }].concat();
+        let mut order = Vec::from_iter(group.members().map(|member| step(&member.name, member.is_health_awaited)));
+        order.insert(group.before.len(), step(main, group.awaits_main_health));
+        self.set("members.start_order", order.join(", "));
+
+        for member in group.members() {
+            let mut own = Self::default();
+            own.container(member.container.clone());
+            own.set("role", member.role.as_str());
+            own.0.remove("deploy.restart_policy.condition");
+            self.0.extend(own.0.into_iter().map(|(key, entry)| (format!("members[{}].{key}", member.name), entry)));
         }
     }
 

@@ -30,6 +30,18 @@ fn with_password(password: &str) -> ServiceSpec {
 }
 
 #[test]
+fn environment_of_a_sidecar_is_hidden() {
+    let mut member = model::GroupMember { name: "proxy".into(), ..Default::default() };
+    member.container.env.insert("TOKEN".into(), "hunter2".into());
+    let mut spec = model::ServiceSpec::default();
+    spec.group.before.push(member);
+
+    let shows = |reveal| super::settings(&spec, reveal).iter().any(|setting| setting.value.contains("hunter2"));
+    assert!(shows(true));
+    assert!(!shows(false));
+}
+
+#[test]
 fn settings_use_compose_keys_and_omit_defaults() {
     let mut web = spec("web", "web:1");
     web.container.cap_add = vec!["NET_ADMIN".into(), "SYS_TIME".into()];

@@ -61,8 +61,8 @@ pub async fn list(app: App) -> Result<Vec<SecretRow>> {
 fn users(snapshot: &Snapshot) -> BTreeMap<(Kind, String), BTreeSet<String>> {
     let mut users = BTreeMap::<_, BTreeSet<String>>::new();
     for spec in snapshot.services().map(|service| &service.spec) {
-        let secrets = spec.container.secrets.iter().map(|file| &file.secret).chain(spec.route_secrets());
-        let configs = spec.container.configs.iter().map(|file| (Kind::Config, file.config.clone()));
+        let secrets = spec.secret_files().map(|file| &file.secret).chain(spec.route_secrets());
+        let configs = spec.config_files().map(|file| (Kind::Config, file.config.clone()));
         for key in secrets.map(|name| (Kind::Secret, name.clone())).chain(configs) {
             users.entry(key).or_default().insert(spec.name.clone());
         }

@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use model::{ContainerPhase, NodeState, Task};
+use docker_types::convert::human::display_name;
+use model::{ContainerPhase, GroupMember, NodeState, Task};
 use serde::Serialize;
 
 use super::rows::{TaskRow, millis};
@@ -31,6 +32,33 @@ pub struct TaskDetail {
     finished_at: Option<i64>,
     /// The other tasks of the same replica, newest first.
     history: Vec<TaskRow>,
+    members: Vec<MemberRow>,
+}
+
+/// A sidecar or an init step of a task.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct MemberRow {
+    name: String,
+    role: &'static str,
+    state: &'static str,
+    image: String,
+    container: Option<String>,
+    restarts: u32,
+}
+
+impl MemberRow {
+    fn new(task: &Task, member: &GroupMember) -> Self {
+        let status = task.status.members.get(&member.name);
+        Self {
+            name: member.name.clone(),
+            role: member.role.as_str(),
+            state: explain::group::state(task, member),
+            image: display_name(&member.container.image).to_owned(),
+            container: status.map(|it| it.id.to_string()),
+            restarts: status.map_or(0, |it| it.restart_count),
+        }
+    }
 }
 
 /// Describes the task with this ID or name.
@@ -58,6 +86,7 @@ pub fn detail(snapshot: &Snapshot, id: &str) -> Result<TaskDetail> {
         started_at: container.and_then(|it| millis(it.started_at)),
         finished_at: container.and_then(|it| millis(it.finished_at)),
         history: others.into_iter().take(MAX_HISTORY).map(|other| TaskRow::new(snapshot, other)).collect(),
+        members: task.spec.group.members().map(|member| MemberRow::new(task, member)).collect(),
     })
 }
 

@@ -45,6 +45,26 @@ fn orca_spec() -> model::ServiceSpec {
 }
 
 #[test]
+fn update_keeps_the_group_and_the_policies_of_its_volumes() {
+    let mut stored = orca_spec();
+    let mut container = stored.container.clone();
+    container.env.insert("TOKEN".into(), "hunter2".into());
+    stored.container.mounts.clear();
+    stored.group.before.push(model::GroupMember { name: "proxy".into(), container, ..Default::default() });
+    stored.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));
+
+    for reader in [Role::Admin, Role::Viewer] {
+        let mut shown = read_as(reader, &stored);
+        assert!(!shown.to_string().contains("hunter2"));
+        shown["TaskTemplate"]["ContainerSpec"]["Image"] = json!("web:2");
+
+        let updated = submit(shown, Some(&stored)).unwrap();
+        assert_eq!(updated.group, stored.group);
+        assert_eq!(updated.volume_policies, stored.volume_policies);
+    }
+}
+
+#[test]
 fn volume_policy_lasts_as_long_as_its_mount() {
     let mut stored = orca_spec();
     stored.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));

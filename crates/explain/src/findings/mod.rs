@@ -128,7 +128,7 @@ fn evidence<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
         let run = service.runs.last_finished().map(|run| run.number);
         let is_relevant = |task: &&Task| task.spec_version == service.newest_version() && task.run == run;
         // A task that crashed and was then rolled back ends as `shutdown`.
-        let has_crashed = |task: &Task| task.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+        let has_crashed = |task: &Task| task.status.containers().any(|it| it.restart_count > 0);
         let has_failed = |task: &&Task| is_troubled(task) || has_crashed(task) || task.status.error.is_some();
         let failed = snapshot.tasks_of(service.id).filter(is_relevant).filter(has_failed);
         tasks.extend(failed.max_by_key(|task| task.meta.created_at));

@@ -60,7 +60,7 @@ impl Explainer<'_> {
             let node = state.node_of(task)?;
             let driver = node
                 .missing_volume_plugins()
-                .find(|name| task.spec.container.volume_plugins().any(|it| it == *name))?;
+                .find(|name| task.spec.containers().flat_map(|it| it.volume_plugins()).any(|it| it == *name))?;
             Some(format!("{} may have lost a volume: driver {driver} does not respond on {}.", task.name, node.name()))
         });
         lines.extend(missing_drivers.take(self.limit));

@@ -85,6 +85,10 @@ impl Explainer<'_> {
             add(&status.message);
         }
 
+        if let Some(member) = crate::group::problem(task) {
+            add(&member);
+        }
+
         if let Some(moved) = self.explain_move(task) {
             add(&moved);
         }
@@ -132,6 +136,8 @@ impl Explainer<'_> {
 
             match container.health {
                 Health::Unhealthy if container.phase == ContainerPhase::Restarting => add(&status.message),
+                // The reported health is that of the whole group.
+                _ if crate::group::awaited_member(task).is_some() => {}
                 Health::Unhealthy if status.error.is_none() => add("its health check fails"),
                 Health::Starting if !has_details || status.message.is_empty() => {
                     add("its health check has not passed yet")
@@ -263,6 +269,22 @@ mod tests {
         let text = explain(ContainerPhase::Running, 1);
         assert!(text.contains(" is running (last change "), "{text}");
         assert!(text.contains("; restarted 1 time, "), "{text}");
+    }
+
+    #[test]
+    fn names_the_member_that_holds_a_task_back() {
+        let mut task = task(1, 1, None);
+        let member = |name: &str, role| model::GroupMember { name: name.into(), role, ..Default::default() };
+        std::sync::Arc::make_mut(&mut task.spec).group.before =
+            vec![member("setup", model::MemberRole::InitStep), member("proxy", model::MemberRole::Sidecar)];
+        task.status.members.insert("setup".into(), container(ContainerPhase::Running, 0));
+        assert!(Objects::default().explain(&task).contains("init step setup is running"));
+
+        let complete = ContainerStatus { exit_code: Some(0), ..container(ContainerPhase::Exited, 0) };
+        task.status.members.insert("setup".into(), complete);
+        task.status.members.insert("proxy".into(), container(ContainerPhase::Restarting, 3));
+        let text = Objects::default().explain(&task);
+        assert!(text.contains("sidecar proxy is restarting, restart count 3, last exit code 137"), "{text}");
     }
 
     #[test]

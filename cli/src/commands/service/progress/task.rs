@@ -154,13 +154,14 @@ fn is_always_replaced(task: &Task) -> bool {
 }
 
 fn restarts(task: &Task) -> u32 {
-    task.status.container.as_ref().map_or(0, |container| container.restart_count)
+    task.status.restart_count()
 }
 
 /// Returns the reason why the last run of the task ended.
 fn exit_reason(task: &Task) -> String {
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
-    task.status.error.as_deref().map(str::to_owned).unwrap_or_else(|| match code {
+    let member = || explain::group::problem(task).filter(|_| code.is_none());
+    task.status.error.as_deref().map(str::to_owned).or_else(member).unwrap_or_else(|| match code {
         Some(code) => format!("container exited with code {code}"),
         None => "task failed".into(),
     })

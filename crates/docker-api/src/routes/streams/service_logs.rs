@@ -4,7 +4,7 @@ use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::node::LogsRequest;
 use axum::response::Response;
 use bytes::Bytes;
-use client::log_mux::{Line, LogEvent, LogMux, LogSource, StartedTask};
+use client::log_mux::{Line, LogEvent, LogMux, LogScope, LogSource, StartedTask};
 use client::projects::{ProjectState, StateWatch};
 use model::access::Role;
 use model::{ServiceId, TaskId};
@@ -84,7 +84,8 @@ impl Reader {
     }
 
     fn add_readers(&mut self, view: &ProjectState) {
-        let (started, is_watching) = self.mux.expect_tasks(view, self.target.task, self.request.follow);
+        let (started, is_watching) =
+            self.mux.expect_tasks(view, self.target.task, &LogScope::Main, self.request.follow);
         self.is_watching = is_watching;
         for StartedTask { task, node, container, .. } in started {
             let node = node.to_string();

@@ -16,7 +16,9 @@ use crate::registry_auth;
 
 /// Returns the request's credentials. As in Docker, they are for the registry of the image in `spec`.
 pub fn credentials_to_store(spec: &ServiceSpec, headers: &HeaderMap) -> Result<RegistryCredentials> {
-    registry_credentials(std::slice::from_ref(spec), |_| Ok(registry_auth::from_headers(headers)))
+    // The registry of a sidecar must not receive them.
+    let main = ServiceSpec { container: spec.container.clone(), ..ServiceSpec::default() };
+    registry_credentials(&[main], |_| Ok(registry_auth::from_headers(headers)))
 }
 
 /// Pins the image, and pulls it if it is private. `deployed` holds the service's current spec, if any. As in Docker, a
@@ -52,8 +54,10 @@ async fn prepare(
         let mut warnings =
             pin::<ApiError>(engine, &mut pinned, deployed, PinMode::BestEffort, |_| Ok(credentials.clone())).await?;
         spec.container.image.clone_from(&pinned[0].container.image);
-        if omits_platforms(spec) {
-            spec.placement.platforms.clone_from(&pinned[0].placement.platforms);
+        // A Docker client knows only the platforms of the main image.
+        if omits_platforms(spec) || !spec.group.is_empty() {
+            let current = deployed.first().unwrap_or(&pinned[0]);
+            spec.placement.platforms = client::groups::platforms_with(current, &pinned[0])?;
         }
 
         if let Some(warning) = warnings.pop() {

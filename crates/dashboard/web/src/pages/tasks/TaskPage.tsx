@@ -24,6 +24,7 @@ import { LogView } from "../logs/LogView";
 import { Addresses } from "../services/cells";
 import { serviceCrumbs } from "../services/ServicePage";
 import { Shell } from "../shell/Shell";
+import { MemberTable } from "./MemberTable";
 import { TaskTable } from "./TaskTable";
 
 export function TaskPage({ id, tab }: { id: string; tab?: string }) {
@@ -112,6 +113,11 @@ function Overview({ task }: { task: TaskDetail }) {
         </Card>
       )}
       <Details task={task} />
+      {task.members.length > 0 && (
+        <Card title="Sidecars and init steps" flush>
+          <MemberTable members={task.members} node={task.nodeId} />
+        </Card>
+      )}
       {task.container && <UsageCharts source={{ kind: "task", id: task.id }} />}
       {task.history.length > 0 && (
         <Card title="Other tasks of this replica" flush>
