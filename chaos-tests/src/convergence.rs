@@ -188,7 +188,7 @@ impl World {
         if *reported != task.status {
             return Some(format!("its node reports {} #{}", reported.state, reported.revision));
         }
-        let found = node.containers.iter().find(|(_, record)| record.task == task.id);
+        let found = node.containers.iter().find(|(_, record)| record.task == task.id && record.member_name().is_none());
         let Some((id, record)) = found else { return Some("has no container".into()) };
         let runs = node.shims.get(id).is_some_and(Shim::is_running);
         if task.desired == TaskState::Ready {

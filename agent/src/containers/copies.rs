@@ -9,7 +9,7 @@ use super::create::volumes_pending_removal;
 use super::state::{Entry, State};
 use super::{ContainerManagerInner, volumes_from};
 use crate::mounts::{Volumes, is_anonymous_name};
-use crate::record::{ContainerRecord, TaskRef};
+use crate::record::{ContainerRecord, GroupRole, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, HookCounts, Policy};
 
 impl ContainerManagerInner {
@@ -36,6 +36,10 @@ impl ContainerManagerInner {
         mark_anonymous(&mut copy.record, &task.spec.container.mounts);
         complete_copy(&mut copy.record, task);
         set_standalone(copy, false);
+        if let Some(role) = GroupRole::main_of(&task.spec.group) {
+            copy.record.group = Some(role);
+            copy.machine.lead_group();
+        }
         // The adoption reports the end of the task that it finds in the record.
         if let Some((owner, status)) = previous {
             copy.record.task = Some(owner);

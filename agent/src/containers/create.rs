@@ -21,8 +21,8 @@ use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes, image_volume_warnings, image_volumes};
-use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
-use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, StateMachine};
+use crate::record::{BUILD_LABEL, ContainerRecord, GroupRole, TaskRef, VolumeUse};
+use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, Round, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random};
 
@@ -83,6 +83,7 @@ impl ContainerManagerInner {
             volumes_from: volumes_from::sources(&spec.mounts),
             attach,
             task,
+            group: None,
             image_id: String::new(),
             args: Vec::new(),
             labels: BTreeMap::new(),
@@ -220,59 +221,77 @@ impl ContainerManagerInner {
     /// Creates the container record for a task. The image and networks are looked up later, during preparation, so that
     /// a missing image or network rejects the task.
     pub fn create_for_task(self: &Arc<Self>, task: &Task, desired_state: DesiredState) -> Result<()> {
+        let network = model::link_alias::expand(task.spec.network.clone(), Some(task.slot.max(1)));
+        let mut record = ContainerRecord {
+            name: task.name.clone(),
+            ports: task.spec.ports.clone(),
+            required_ports: task.spec.required_ports.clone(),
+            task: Some(TaskRef::from_task(task)),
+            group: GroupRole::main_of(&task.spec.group),
+            intent: task.intent,
+            ..self.task_record(task.spec.container.clone(), network, desired_state)?
+        };
+        record.lifecycle.round = record.group.is_some().then(Round::default);
+        record.lifecycle.stopped = task.intent.stopped;
+        record.lifecycle.restarts_done = task.intent.restarts;
+        record.status.revision = first_revision(task, clock::wall());
+
+        self.check_members(&record)?;
+        self.register_for_task(&mut self.state.lock(), record).map(drop)
+    }
+
+    /// Validates a spec, and returns a record with the settings that all containers of a task have.
+    pub(super) fn task_record(
+        &self,
+        mut spec: ContainerSpec,
+        network: NetworkMode,
+        desired_state: DesiredState,
+    ) -> Result<ContainerRecord> {
         let id = ContainerId::from_random(random::bits256()?);
-        let mut spec = task.spec.container.clone();
         check_labels(&spec.labels)?;
         unset_empty_settings(&mut spec);
-        bundle::EffectiveSpec::new(&spec, self.executor.host()).spec.validate(&task.spec.network)?;
+        bundle::EffectiveSpec::new(&spec, self.executor.host()).spec.validate(&network)?;
         spec.log = spec.log.with_defaults(self.executor.default_log());
 
-        let mut record = ContainerRecord {
+        Ok(ContainerRecord {
             id,
-            name: task.name.clone(),
-            spec,
-            network: model::link_alias::expand(task.spec.network.clone(), Some(task.slot.max(1))),
-            ports: task.spec.ports.clone(),
+            name: String::new(),
+            network,
+            ports: Vec::new(),
             ports_with_default_ip: Default::default(),
-            required_ports: task.spec.required_ports.clone(),
+            required_ports: Default::default(),
             auto_remove: false,
             publish_all: false,
             address_version: 0,
-            volumes_from: volumes_from::sources(&task.spec.container.mounts),
+            volumes_from: volumes_from::sources(&spec.mounts),
             // Docker Compose sets these flags on the containers that it starts.
-            attach: AttachConfig {
-                stdin: task.spec.container.needs_client(),
-                stdout: true,
-                stderr: true,
-                ..AttachConfig::default()
-            },
-            task: Some(TaskRef::from_task(task)),
+            attach: AttachConfig { stdin: spec.needs_client(), stdout: true, stderr: true, ..AttachConfig::default() },
+            task: None,
+            group: None,
             image_id: String::new(),
             args: Vec::new(),
-            labels: task.spec.container.labels.clone(),
+            labels: spec.labels.clone(),
             created_at: clock::wall(),
             attachments: Vec::new(),
             volumes: Vec::new(),
-            intent: task.intent,
-            lifecycle: PersistedState {
-                desired_state,
-                task_state: TaskState::Accepted,
-                stopped: task.intent.stopped,
-                restarts_done: task.intent.restarts,
-                ..PersistedState::default()
-            },
-            status: TaskStatus { revision: first_revision(task, clock::wall()), ..TaskStatus::default() },
-        };
+            intent: RunRequest::default(),
+            lifecycle: PersistedState { desired_state, task_state: TaskState::Accepted, ..PersistedState::default() },
+            status: TaskStatus::default(),
+            spec,
+        })
+    }
 
+    pub(super) fn register_for_task(&self, state: &mut State, mut record: ContainerRecord) -> Result<ContainerId> {
+        let id = record.id;
         let machine = StateMachine::resume(policy(&record, None)?, record.lifecycle.clone());
-        let mut state = self.state.lock();
-        record.name = choose_name(&state, Some(record.name))?;
+        record.name = choose_name(state, Some(record.name))?;
+
         let mut entry = Entry::new(record, machine);
         entry.refresh(clock::now());
         self.db.save_container(&entry.record);
         self.event_log.record_container(&entry.record, "create", &[]);
         state.entries.insert(id, entry);
-        Ok(())
+        Ok(id)
     }
 }
 
@@ -313,6 +332,7 @@ fn apply_image_config(record: &mut ContainerRecord, image: &Image) -> Result<Pol
     record.args = bundle::args(&record.spec, run)?;
     record.labels = super::confinement::inherited_labels(&record.spec.labels, &run.labels);
     record.labels.remove(BUILD_LABEL);
+    record.labels.remove(model::GROUP_MEMBER_LABEL);
     record.labels.extend(record.own_labels());
     policy(record, Some(run))
 }
@@ -329,7 +349,8 @@ fn required_volumes(
 ) -> Result<Vec<(String, VolumeRecord)>> {
     let created_at = clock::wall();
     let anonymous = |target: &str, spec: &VolumeSpec| -> Result<VolumeRecord> {
-        let owner = record.task.filter(|task| task.volumes_since.is_some()).map(|task| task.volume_owner(target));
+        let heir = record.task.filter(|task| task.volumes_since.is_some() && !record.is_member());
+        let owner = heir.map(|task| task.volume_owner(target));
         let existing = record.volumes.iter().find(|volume| volume.target == target).map(|volume| volume.name.clone());
         let since = record.task.and_then(|task| task.volumes_since).unwrap_or(0);
         let from_predecessor = || owner.as_ref().and_then(|owner| volumes.find_reusable(owner, since, pending_removal));
@@ -409,7 +430,7 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
         health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()).filter(|_| spec.probes.is_empty()),
         probes: spec.probes.iter().map(|(kind, probe)| Check::of_probe(*kind, probe)).collect(),
         // Any task may get a route while it runs, and must then be drained from the proxy.
-        hooks: HookCounts::from_spec(spec, record.task.is_some()),
+        hooks: HookCounts::from_spec(spec, record.task.is_some() && !record.is_member()),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),
     };

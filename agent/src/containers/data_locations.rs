@@ -101,7 +101,8 @@ impl ContainerManagerInner {
             settings.extend(inherited.filter(|(name, _)| !record.spec.env.contains_key(*name)).map(|it| it.1.into()));
         }
 
-        let name = Digest::sha256(format!("{}.{}", service.name, task.slot).as_bytes()).hex();
+        let member = record.member_name().map(|name| format!("/{name}")).unwrap_or_default();
+        let name = Digest::sha256(format!("{}.{}{member}", service.name, task.slot).as_bytes()).hex();
         let locations = locations(&mounts, &settings);
         let data = SlotData { service: service.name.clone(), revised_at: service.revised_at, locations };
         Ok(Some((self.executor.paths().slots().join(name), data)))
@@ -120,7 +121,8 @@ fn data_mounts(record: &ContainerRecord, task: TaskRef) -> Vec<(&str, String)> {
         found.push((mount.target.as_str(), source));
     }
 
-    let anonymous = record.volumes.iter().filter(|volume| volume.anonymous && task.volumes_since.is_some());
+    let anonymous =
+        record.volumes.iter().filter(|volume| volume.anonymous && task.volumes_since.is_some() && !record.is_member());
     found.extend(anonymous.map(|volume| (volume.target.as_str(), volume.name.clone())));
     found.retain(|(_, source)| !source.contains(&task.task.to_string()));
     found

@@ -81,7 +81,13 @@ impl ContainerManagerInner {
 
     /// Lets the proxy use a task whose container starts again after a drain.
     pub(super) fn end_drain(&self, id: ContainerId) {
-        let owner = self.state.lock().entries.get(&id).and_then(|entry| entry.record.task);
+        let owner = self
+            .state
+            .lock()
+            .entries
+            .get(&id)
+            .filter(|entry| !entry.record.is_member())
+            .and_then(|entry| entry.record.task);
         if let Some(owner) = owner {
             self.proxy.resume(owner.task);
         }
@@ -158,7 +164,7 @@ impl ContainerManagerInner {
         grace: Duration,
         mut done: impl FnMut(&[Connection]) -> bool,
     ) {
-        let netns = self.executor.paths().netns(record.id, generation);
+        let netns = self.executor.paths().netns(record.id, record.sandbox_number(generation));
         let Ok(Ok(mut connections)) = tokio::task::spawn_blocking(move || Connections::open(&netns)).await else {
             return;
         };

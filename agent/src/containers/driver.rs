@@ -28,7 +28,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
 impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
-    pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
+    pub(super) fn dispatch_one(self: &Arc<Self>, id: ContainerId, event: Event) {
         let subject = self.subject(id);
         // The actions that are spawned below inherit the subject.
         let _subject = sys::crash::enter(subject);
@@ -64,6 +64,7 @@ impl ContainerManagerInner {
                 self.event_log.record_container(&entry.record, "destroy", &[]);
                 if let Some(entry) = state.entries.remove(&id)
                     && let Some(owner) = entry.record.task
+                    && !entry.record.is_member()
                 {
                     state.reports.insert(owner.task, entry.record.status);
                 }
@@ -212,6 +213,7 @@ impl ContainerManagerInner {
             None => self.executor.image(reference).await?,
         };
 
+        self.await_group_volumes(id).await;
         self.await_volume_sharers(id, Sharers::Sources).await;
         // This comes before volumes are created, so that a missing volume is not replaced by an empty one.
         self.check_volumes(id, Volumes::verify).await?;
@@ -262,6 +264,12 @@ impl ContainerManagerInner {
         let held = HeldAddresses { is_starting: true, ..state.entries.held_addresses(id) };
         let entry = state.entries.get(&id)?;
         let mut record = entry.record.clone();
+        // A group keeps its addresses and ports for the whole round.
+        if entry.machine.round().is_some() && record.uses_group_network() {
+            let owner = state.netns_owner(&record, self.executor.paths());
+            return Some(owner.map(|owner| self.executor.networks().set_netns_owner(id, owner)).map(|()| record));
+        }
+
         let allocated = if may_defer {
             self.allocate_or_defer(&state, &mut record, &held)
         } else {
@@ -335,6 +343,13 @@ impl ContainerManagerInner {
             Err(error) => return self.fail_start(id, generation, error),
         };
         sys::crash::inject("start", &record.spec.labels);
+
+        if record.group.is_some() && self.state.lock().get(id).is_ok_and(|entry| entry.machine.needs_admission()) {
+            if let Err(error) = self.open_round(&record, generation).await {
+                self.fail_start(id, generation, error);
+            }
+            return;
+        }
 
         let volumes = self.share_volumes(id).await;
         let attach = self.unless_shut_down(id, self.take_attach_hook(id));
@@ -506,8 +521,10 @@ impl State {
 impl ContainerManager {
     /// Loads the previous daemon's container records, determines the actual state of each container, and resumes
     /// managing it.
-    pub(crate) async fn recover(&self, records: Vec<ContainerRecord>) {
+    pub(crate) async fn recover(&self, mut records: Vec<ContainerRecord>) {
         let shared = &self.shared;
+        shared.recover_rounds(&mut records).await;
+
         for record in records {
             let image = match record.image_id.as_str() {
                 "" => None,
@@ -566,8 +583,9 @@ impl ContainerManager {
             Recovered::NeverStarted => {}
             Recovered::Running { generation, pid, started_at, paused } => {
                 shared.executor.adopt_mounts(&record);
-                shared.executor.networks().adopt(&record, generation);
-                shared.executor.networks().remove_stale_interfaces(&record, generation).await;
+                let sandbox = record.sandbox_number(generation);
+                shared.executor.networks().adopt(&record, sandbox);
+                shared.executor.networks().remove_stale_interfaces(&record, sandbox).await;
                 if shared.executor.was_stop_signal_sent(id, generation).await
                     && let Some(entry) = shared.state.lock().entries.get_mut(&id)
                 {
@@ -591,6 +609,10 @@ impl ContainerManager {
         shared.dispatch(id, if is_superseded { Event::Stop(Default::default()) } else { Event::Recovered });
         if let Some(entry) = shared.state.lock().entries.get_mut(&id).filter(|entry| entry.boot == Boot::Recovering) {
             entry.boot = Boot::Recovered;
+        }
+        // A group changes only once all its containers have been recovered.
+        if record.group.is_some() {
+            shared.dispatch(id, Event::Tick);
         }
         shared.notify_changed(id, false);
     }

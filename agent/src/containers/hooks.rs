@@ -91,6 +91,11 @@ impl ContainerManager {
 
     /// Returns the names of a container's service: its full name, and its key in the Compose file.
     pub(crate) fn service_names(&self, record: &ContainerRecord) -> Vec<String> {
+        if let Some(member) = record.member_name() {
+            let full = record.project_or_stack().map(|stack| format!("{stack}_{member}"));
+            return full.into_iter().chain([member.to_owned()]).collect();
+        }
+
         let assigned = self.shared.executor.contents().borrow().clone();
         let name = record.task.and_then(|task| assigned.endpoints.get(&task.service)).map(|it| it.name.as_str());
         let key = record.service().or_else(|| name?.strip_prefix(record.project_or_stack()?)?.strip_prefix('_'));

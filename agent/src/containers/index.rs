@@ -35,6 +35,8 @@ pub enum IndexKey {
     Name(String),
     /// The container belongs to a task.
     Task,
+    /// The container is an init step or a sidecar of this main container.
+    MemberOf(ContainerId),
     /// The container joins another container's network or IPC namespace.
     SharesNamespace,
     /// The container has a static IP address.
@@ -50,6 +52,7 @@ fn index_keys(entry: &Entry) -> Vec<IndexKey> {
     let mut keys = vec![IndexKey::Name(record.name.clone())];
     keys.extend(machine.deadline().map(IndexKey::Deadline));
     keys.extend(record.task.map(|_| IndexKey::Task));
+    keys.extend(record.member_name().map(|_| IndexKey::MemberOf(record.group_main())));
     keys.extend(shares.then_some(IndexKey::SharesNamespace));
 
     let has_static_ip = record.network.attachments().iter().any(|on| on.ipv4_address.or(on.ipv6_address).is_some());

@@ -15,6 +15,7 @@ pub(crate) mod failed_disk;
 mod fallback_networks;
 mod files;
 mod followers;
+mod groups;
 mod hooks;
 mod index;
 mod links;
@@ -126,6 +127,8 @@ type AttachHook = Box<dyn FnOnce(PathBuf) -> BoxFuture<'static, Result<()>> + Se
 
 pub(crate) struct ContainerManagerInner {
     state: Mutex<State>,
+    /// Held while an event and its consequences are applied to a group. It is taken before `state`.
+    group_order: Mutex<()>,
     db: Arc<Db>,
     executor: Arc<Executor>,
     events: broadcast::Sender<ContainerEvent>,
@@ -176,6 +179,7 @@ impl ContainerManager {
             proxy,
             probe_sockets: net::dns::SocketOpener::default(),
             state: Mutex::default(),
+            group_order: Mutex::default(),
             db,
             executor,
             events: broadcast::Sender::new(EVENT_BACKLOG),
@@ -237,9 +241,7 @@ impl ContainerManager {
                 _ => {}
             }
 
-            if entry.record.task.is_some() && entry.machine.task_state().is_terminal() {
-                return Err(Error::TaskEnded { name: name() });
-            }
+            entry.check_startable()?;
             entry.progress.subscribe()
         };
 
@@ -274,7 +276,13 @@ impl ContainerManager {
     pub async fn stop(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = self.shared.state.lock().get(id)?.progress.subscribe();
+        let is_member = self.shared.state.lock().get(id)?.record.is_member();
         self.shared.dispatch(id, Event::Stop(options));
+        if is_member {
+            wait::stopped_or_restarted(progress).await;
+            return Ok(());
+        }
+
         // Otherwise a restarted daemon could apply the restart policy.
         tokio::join!(wait::stopped(progress), self.shared.db.checkpoint());
         Ok(())
@@ -310,9 +318,7 @@ impl ContainerManager {
         let progress = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
-            if entry.record.task.is_some() && entry.machine.task_state().is_terminal() {
-                return Err(Error::TaskEnded { name: entry.record.name.clone() });
-            }
+            entry.check_startable()?;
             entry.progress.subscribe()
         };
 

@@ -268,7 +268,9 @@ impl ContainerManager {
             (before, record)
         };
 
-        let runs = matches!(shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
+        let is_connected =
+            |it: &StateMachine| matches!(it.state(), ContainerState::Running { .. }) || it.round().is_some();
+        let runs = is_connected(&shared.state.lock().get(id)?.machine);
         if let Err(error) = shared.commit_networks(&before, &record, runs).await {
             shared.restore_networks(&before).await;
             return Err(error);

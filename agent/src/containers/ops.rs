@@ -220,6 +220,7 @@ impl ContainerManager {
         };
 
         Ok(match entry.record.network {
+            _ if entry.record.uses_group_network() => state.netns_owner(&entry.record, self.paths())?.netns,
             NetworkMode::None | NetworkMode::Networks(_) => self.paths().netns(id, entry.machine.generation()),
             _ => format!("/proc/{pid}/ns/net").into(),
         })

@@ -12,9 +12,17 @@ impl ContainerManager {
     /// # Errors
     /// Returns an error that names the first invalid setting.
     pub async fn check_service(&self, service: &ServiceSpec) -> Result<()> {
+        for container in Vec::from_iter(service.containers()) {
+            self.check_container(service, container).await?;
+        }
+        self.check_name(service)?;
+        self.check_static_addresses(service)
+    }
+
+    async fn check_container(&self, service: &ServiceSpec, container: &ContainerSpec) -> Result<()> {
         let executor = &self.shared.executor;
-        let log = service.container.log.clone().with_defaults(executor.default_log());
-        let spec = ContainerSpec { log, ..service.container.clone() };
+        let log = container.log.clone().with_defaults(executor.default_log());
+        let spec = ContainerSpec { log, ..container.clone() };
         executor.check(&spec, &service.network).await?;
         create::check_labels(&spec.labels)?;
         // An unprivileged daemon lowers such limits instead.
@@ -24,8 +32,6 @@ impl ContainerManager {
                 check_hard_limits(&spec, &std::fs::read_to_string("/proc/self/limits").unwrap_or_default())?;
             }
         }
-        self.check_name(service)?;
-        self.check_static_addresses(service)?;
 
         for mount in &spec.mounts {
             if let MountSource::Volume { name: Some(name), spec, .. } = &mount.source {

@@ -110,8 +110,9 @@ impl ContainerManagerInner {
         };
         let protocol = ports.protocol();
         let started = Instant::now();
+        let sandbox = self.state.lock().get(id)?.record.sandbox_number(generation);
 
-        let netns = self.executor.paths().netns(id, generation);
+        let netns = self.executor.paths().netns(id, sandbox);
         let mut sockets = blocking("listing sockets", move || Ok(Connections::open(&netns)?)).await?;
         let mut interval = MIN_POLL_INTERVAL;
         let is_urgent = self.may_have_waiting_requests(id);
@@ -130,7 +131,7 @@ impl ContainerManagerInner {
         drop(sockets);
 
         while is_waiting() {
-            let netns = self.executor.paths().netns(id, generation);
+            let netns = self.executor.paths().netns(id, sandbox);
             if ports.are_in(&blocking("listing sockets", move || ports_in_proc(&netns, protocol)).await?) {
                 break;
             }

@@ -41,7 +41,9 @@ impl ContainerManagerInner {
             None => None,
             Some(name) => {
                 let (ipc_owner, peer) = running_owner(&state, record, name)?;
-                bundle::check_ipc_shareable(&ipc_owner.name, &ipc_owner.spec.ipc)?;
+                if ipc_owner.group_main() != record.group_main() {
+                    bundle::check_ipc_shareable(&ipc_owner.name, &ipc_owner.spec.ipc)?;
+                }
                 Some(peer)
             }
         };
@@ -123,7 +125,7 @@ impl State {
                 add("net", self.network_owners(record).unwrap_or_default());
             }
             if let Some(name) = bundle::ipc_namespace_owner(&record.spec.ipc) {
-                add("ipc", self.named(name));
+                add("ipc", self.owner_named(record, name));
             }
         }
         found
@@ -140,10 +142,16 @@ impl State {
         // A stopping owner does not count, because its namespaces are about to disappear.
         let stays = |owner: &Entry| current_run(owner).is_some() && !owner.machine.is_stopping();
         let none_running = |owners: Vec<&Entry>| !owners.into_iter().any(stays);
-        let network = record.network.is_shared() && none_running(self.network_owners(record).unwrap_or_default());
+        let network = record.network.is_shared()
+            && !record.uses_group_network()
+            && none_running(self.network_owners(record).unwrap_or_default());
         let owner_names =
             [bundle::ipc_namespace_owner(&record.spec.ipc), bundle::pid_namespace_owner(&record.spec.pid)];
-        network || owner_names.into_iter().flatten().any(|name| none_running(self.named(name)))
+        network || owner_names.into_iter().flatten().any(|name| none_running(self.owner_named(record, name)))
+    }
+
+    fn owner_named(&self, record: &ContainerRecord, name: &str) -> Vec<&Entry> {
+        self.group_peer(record, name).map_or_else(|| self.named(name), |peer| vec![peer])
     }
 
     /// Returns the container with this name or ID, if there is one.
@@ -169,7 +177,7 @@ fn running_owner<'a>(
     record: &ContainerRecord,
     name: &str,
 ) -> Result<(&'a ContainerRecord, NamespaceOwner)> {
-    let id = state.resolve(name)?;
+    let id = state.group_peer(record, name).map_or_else(|| state.resolve(name), |peer| Ok(peer.record.id))?;
     if id == record.id {
         let reason = "a container cannot share a namespace with itself".into();
         return Err(Error::Spec { key: Setting::Container, value: name.into(), reason });

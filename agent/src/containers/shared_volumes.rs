@@ -76,7 +76,9 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
             Some(service) => service == label(&task.spec.container, SERVICE),
             None => *source == task.name.as_str(),
         }),
-        Sharers::Dependencies | Sharers::All => named_volumes(&task.spec.container).any(|name| volumes.contains(name)),
+        Sharers::Dependencies | Sharers::All => {
+            task.spec.containers().flat_map(named_volumes).any(|name| volumes.contains(name))
+        }
     });
     tasks
 }

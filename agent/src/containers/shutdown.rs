@@ -9,6 +9,7 @@ use model::ContainerId;
 
 use super::shared_volumes::dependencies;
 use super::start_order::peer_names;
+use super::state::Entry;
 use super::{ContainerManager, State};
 use crate::record::ContainerRecord;
 use crate::task::Event;
@@ -38,10 +39,12 @@ impl ContainerManager {
     pub(crate) async fn interrupt_all(&self) -> Vec<String> {
         let mut order = {
             let state = self.shared.state.lock();
-            let needs = |record: &ContainerRecord| {
+            let needs = |Entry { record, .. }: &Entry| {
                 [state.needed_by(record), self.shared.plugin_containers(&state, record)].concat()
             };
-            StopOrder::new(state.entries.iter().map(|(id, entry)| (*id, needs(&entry.record))))
+            // Init steps and sidecars stop with their main container.
+            let mains = state.entries.iter().filter(|(_, entry)| !entry.record.is_member());
+            StopOrder::new(mains.map(|(id, entry)| (*id, state.members(*id).chain([entry]).flat_map(needs).collect())))
         };
 
         let mut stops = FuturesUnordered::new();
@@ -63,14 +66,11 @@ impl ContainerManager {
     /// Stops one container. Returns a message if that takes too long, as when its start or one of its mounts hangs.
     async fn interrupt(&self, id: ContainerId) -> Option<String> {
         let shared = &self.shared;
-        let has_process = || shared.state.lock().entries.get(&id).is_some_and(|entry| entry.machine.has_process());
+        let has_process = || shared.state.lock().entries.get(&id).is_some_and(is_up);
         let (name, limit, mut progress) = {
             let state = shared.state.lock();
-            let entry = state.entries.get(&id).filter(|entry| entry.machine.has_process())?;
-            let policy = entry.machine.policy();
-            // After the hooks come the stop signal and the delivery of the last responses.
-            let steps = policy.hooks.pre_stop.saturating_add(2);
-            let limit = policy.grace.saturating_add(STEP_MARGIN).saturating_mul(steps);
+            let entry = state.entries.get(&id).filter(|entry| is_up(entry))?;
+            let limit = state.members(id).map(stop_limit).fold(stop_limit(entry), Duration::saturating_add);
             (entry.record.name.clone(), limit, entry.progress.subscribe())
         };
 
@@ -83,9 +83,23 @@ impl ContainerManager {
             return None;
         }
 
-        let _ = tokio::time::timeout(STEP_MARGIN, shared.executor.kill(id)).await;
+        let group = Vec::from_iter(shared.state.lock().members(id).map(|entry| entry.record.id).chain([id]));
+        for id in group {
+            let _ = tokio::time::timeout(STEP_MARGIN, shared.executor.kill(id)).await;
+        }
         Some(format!("container {name} did not stop within {limit:?}, and was sent SIGKILL"))
     }
+}
+
+fn is_up(entry: &Entry) -> bool {
+    entry.machine.has_process() || entry.machine.round().is_some()
+}
+
+fn stop_limit(entry: &Entry) -> Duration {
+    let policy = entry.machine.policy();
+    // After the hooks come the stop signal and the delivery of the last responses.
+    let steps = policy.hooks.pre_stop.saturating_add(2);
+    policy.grace.saturating_add(STEP_MARGIN).saturating_mul(steps)
 }
 
 impl State {
@@ -100,7 +114,7 @@ impl State {
             needed.extend(self.service_containers(record, service));
         }
 
-        needed.into_iter().map(|entry| entry.record.id).collect()
+        needed.into_iter().map(|entry| entry.record.group_main()).collect()
     }
 }
 

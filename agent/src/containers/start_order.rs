@@ -48,8 +48,10 @@ impl ContainerManagerInner {
     /// have moved to another copy, and would never see those writes.
     pub(super) async fn await_confirmation(&self, id: ContainerId) -> Result<()> {
         let is_returning_writer = |entry: &Entry| {
-            let writes = entry.record.spec.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
-            writes && entry.record.is_balanced() && entry.boot != Boot::Done
+            let writes = entry.record.group_mounts().any(|mount| mount.exclusive_volume().is_some());
+            // A group waits once, before its first container starts.
+            let is_first = entry.record.group.is_none() || entry.machine.needs_admission();
+            writes && is_first && entry.record.is_balanced() && entry.boot != Boot::Done
         };
         if !self.state.lock().entries.get(&id).is_some_and(is_returning_writer) {
             return Ok(());
@@ -88,7 +90,8 @@ impl State {
         let owners = names.into_iter().flatten().flat_map(|name| self.named(name));
         // A container exits with the owner of its PID namespace, and the restart policies then start both together.
         let is_restart = entry.machine.restart_count() > 0;
-        let mut owners = owners.chain(self.network_owners(record).unwrap_or_default());
+        let of_network = self.network_owners(record).ok().filter(|_| !record.uses_group_network());
+        let mut owners = owners.chain(of_network.unwrap_or_default());
         owners.any(|owner| owner.record.id != id && (is_booting(owner) || is_restart && is_about_to_run(owner)))
     }
 

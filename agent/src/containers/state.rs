@@ -14,7 +14,8 @@ use crate::health::Monitor;
 use crate::network::NetnsOwner;
 use crate::paths::Paths;
 use crate::record::{ContainerRecord, task_status};
-use crate::task::{Action, ContainerState, Event, Exit, StateMachine};
+use crate::task::{Action, ContainerState, Event, Exit, MainEvent, StateMachine};
+use crate::worker::group_status;
 use crate::{Error, Result};
 
 /// The state of all containers on the node.
@@ -115,7 +116,9 @@ impl Entry {
     /// only remembers its last addresses, and for a starting container until the addresses are revalidated.
     pub fn has_addresses(&self) -> bool {
         match self.machine.state() {
-            ContainerState::Starting => self.addressed_generation == self.machine.generation(),
+            ContainerState::Starting if self.machine.round().is_none() => {
+                self.addressed_generation == self.machine.generation()
+            }
             _ => self.machine.holds_resources(),
         }
     }
@@ -124,10 +127,14 @@ impl Entry {
     pub fn step(&mut self, event: Event, now: Now) -> StepOutcome {
         let before = self.machine.last_exit();
         let started = matches!(event, Event::Started { .. });
+        let ends_round = matches!(event, Event::Main(MainEvent::Closed));
         let remove_failed = matches!(event, Event::RemoveFailed(_));
         let failure = match &event {
             Event::StartFailed { error, .. } => Some((model::start_failure::client_exit_code(error), error.clone())),
             Event::PrepareFailed(error) | Event::RemoveFailed(error) => Some((125, error.clone())),
+            Event::Main(MainEvent::StepFailed { error, .. } | MainEvent::MemberFailed(error)) => {
+                Some((125, error.clone()))
+            }
             _ => None,
         };
         if let (Event::Exited { .. }, Some(monitor)) = (&event, self.machine.monitor()) {
@@ -155,7 +162,7 @@ impl Entry {
             progress.exits += u64::from(exited);
             progress.exit = after;
             (progress.active, progress.stopped, progress.removed) = (active, stopped, removed);
-            *progress != old
+            *progress != old || ends_round
         });
 
         let save = self.refresh(now).then(|| self.record.clone());
@@ -165,7 +172,7 @@ impl Entry {
     /// Copies the state machine's state into the record and the task status. Returns whether either changed.
     pub fn refresh(&mut self, now: Now) -> bool {
         let lifecycle = self.machine.save();
-        let mut status = task_status(&self.record, &self.machine);
+        let mut status = group_status(&self.machine, task_status(&self.record, &self.machine), &self.record.status);
         (status.revision, status.at) = (self.record.status.revision, self.record.status.at);
         let reported = status != self.record.status && !self.machine.defers_exit_report();
         if reported {
@@ -227,10 +234,10 @@ impl State {
         self.entries.with_key(&IndexKey::Name(name.into())).next().map(|entry| entry.record.id)
     }
 
-    /// Returns the ID of this task's container.
+    /// Returns the ID of this task's main container.
     pub fn by_task(&self, task: TaskId) -> Option<ContainerId> {
         let belongs_to_task = |entry: &Entry| entry.record.task.is_some_and(|owner| owner.task == task);
-        self.entries.iter().find(|(_, entry)| belongs_to_task(entry)).map(|(id, _)| *id)
+        self.entries.iter().find(|(_, entry)| belongs_to_task(entry) && !entry.record.is_member()).map(|(id, _)| *id)
     }
 
     /// Returns the containers that may own the network namespace that `record` joins: the named container, or all
@@ -249,6 +256,14 @@ impl State {
     /// Returns the running container whose network namespace `record` joins. For a service, this is the container in
     /// the lowest slot.
     pub fn netns_owner(&self, record: &ContainerRecord, paths: &Paths) -> Result<NetnsOwner> {
+        let of = |owner: &ContainerRecord| NetnsOwner {
+            netns: paths.netns(owner.id, owner.sandbox_number(owner.lifecycle.generation)),
+            files: paths.files(owner.id),
+        };
+        if record.uses_group_network() {
+            return Ok(of(&self.get(record.group_main())?.record));
+        }
+
         let network_error = |name: &str, reason: &str| Error::Network { name: name.into(), reason: reason.into() };
         let runs = |entry: &&Entry| {
             matches!(entry.machine.state(), ContainerState::Running { .. }) && !entry.machine.is_stopping()
@@ -271,7 +286,6 @@ impl State {
         let Some(other) = other else {
             return Err(network_error(&name, "cannot share the network of a container that is not running"));
         };
-        let id = other.record.id;
         match other.record.network {
             NetworkMode::Host => {
                 Err(network_error(&name, "that container uses the host's network: use network mode host instead"))
@@ -280,9 +294,7 @@ impl State {
                 &name,
                 "that container shares another container's network: specify the network's owner instead",
             )),
-            NetworkMode::None | NetworkMode::Networks(_) => {
-                Ok(NetnsOwner { netns: paths.netns(id, other.record.lifecycle.generation), files: paths.files(id) })
-            }
+            NetworkMode::None | NetworkMode::Networks(_) => Ok(of(&other.record)),
         }
     }
 
@@ -293,7 +305,9 @@ impl State {
         key: &'b str,
     ) -> impl Iterator<Item = &'a Entry> {
         let is_of = move |other: &ContainerRecord| {
-            other.project_or_stack() == record.project_or_stack() && other.service() == Some(key)
+            other.project_or_stack() == record.project_or_stack()
+                && other.service() == Some(key)
+                && other.member_name().is_none_or(|name| name == key)
         };
         self.entries.values().filter(move |entry| is_of(&entry.record))
     }

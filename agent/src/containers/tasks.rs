@@ -40,8 +40,8 @@ impl ContainerManager {
         let state = self.shared.state.lock();
         let of_containers = state.entries.with_key(&IndexKey::Task).filter_map(|entry| {
             let record = &entry.record;
-            let volumes = self.shared.executor.volumes().ids_of(record.volumes.iter().map(|volume| &volume.name));
-            Some((record.task?.task, TaskStatus { volumes, ..record.status.clone() }))
+            let owner = record.task.filter(|_| !record.is_member())?;
+            Some((owner.task, self.shared.task_report(&state, record)))
         });
         state.reports.clone().into_iter().chain(of_containers).collect()
     }
@@ -91,6 +91,7 @@ impl ContainerManagerInner {
     fn observe(&self, desired: &Assignments) -> Observed {
         let state = self.state.lock();
         let mut relevant: Vec<_> = state.entries.with_key(&IndexKey::Task).collect();
+        relevant.retain(|entry| !entry.record.is_member());
         // Also include standalone containers whose name collides with a task's.
         if relevant.len() < state.entries.len() {
             let named =
@@ -107,7 +108,7 @@ impl ContainerManagerInner {
                 is_idle: !entry.machine.is_active(),
                 keeps_volumes: entry.record.task.is_some_and(|owner| owner.volumes_since.is_some()),
                 writer: entry.record.task.and_then(|owner| {
-                    VolumeWriter::new(owner.service, owner.slot, &entry.record.spec.mounts, entry.machine.may_run())
+                    VolumeWriter::new(owner.service, owner.slot, entry.record.group_mounts(), entry.machine.may_run())
                 }),
             };
             (entry.record.id, observed)
@@ -187,12 +188,13 @@ impl ContainerManagerInner {
         let host = self.executor.host();
         let names = TemplateContext::new(task, service, &host.hostname, &host.architecture);
         let (mut task, has_templates) = (task.clone(), !task.is_compose_container());
-        let container = &mut Arc::make_mut(&mut task.spec).container;
-        if has_templates {
-            names.expand_spec(container);
-            container.labels.extend(names.swarm_labels());
+        for container in Arc::make_mut(&mut task.spec).containers_mut() {
+            if has_templates {
+                names.expand_spec(container);
+                container.labels.extend(names.swarm_labels());
+            }
+            container.env.extend(task.fencing_token.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
         }
-        container.env.extend(task.fencing_token.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
         task
     }
 
@@ -202,9 +204,10 @@ impl ContainerManagerInner {
         if task.is_compose_container() {
             return task;
         }
-        let devices = &mut Arc::make_mut(&mut task.spec).container.devices;
-        for device in devices.extract_if(.., |device| !std::path::Path::new(&device.source).exists()) {
-            tracing::warn!(task = %task.name, device = %device.source, "skipping a device that this node lacks");
+        for container in Arc::make_mut(&mut task.spec).containers_mut() {
+            for device in container.devices.extract_if(.., |device| !std::path::Path::new(&device.source).exists()) {
+                tracing::warn!(task = %task.name, device = %device.source, "skipping a device that this node lacks");
+            }
         }
         if self.state.lock().entries.with_key(&IndexKey::Name(task.name.clone())).next().is_some() {
             task.name = format!("{}.{}", task.name, task.id);

@@ -52,7 +52,7 @@ impl ContainerManager {
         let (before, network, running) = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
-            if change.restart.is_some() && entry.record.is_balanced() {
+            if change.restart.is_some() && (entry.record.is_balanced() || entry.record.is_member()) {
                 return Err(Error::SetByService { name: entry.record.name.clone(), setting: "restart policy" });
             }
 

@@ -84,7 +84,16 @@ pub fn resolved_sources(state: &State, record: &ContainerRecord) -> Vec<String> 
 }
 
 fn find(state: &State, record: &ContainerRecord, container: &str) -> Result<ContainerId> {
+    if let Some(peer) = state.group_peer(record, container) {
+        return Ok(peer.record.id);
+    }
+
     let Some(service) = container.strip_prefix("service:") else { return state.resolve(container) };
+    // A deployer may name only the containers of the same task.
+    if record.group.is_some() && record.is_balanced() {
+        return Err(Error::NoSuchContainer(format!("{service} in the task of {}", record.name)));
+    }
+
     let found =
         state.service_containers(record, service).map(|entry| &entry.record).filter(|other| other.id != record.id);
     let newest =

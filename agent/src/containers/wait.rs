@@ -78,6 +78,11 @@ pub async fn stopped(mut progress: watch::Receiver<Progress>) {
     let _ = progress.wait_for(|now| !now.active || now.removed).await;
 }
 
+/// Like [`stopped`], for a container whose group may schedule its restart as soon as it has stopped.
+pub async fn stopped_or_restarted(mut progress: watch::Receiver<Progress>) {
+    wait_for_state(&mut progress, |now| !now.active || !now.stopped || now.removed).await;
+}
+
 /// Waits until the exit count exceeds `before` or the container is no longer active.
 pub async fn exited(mut progress: watch::Receiver<Progress>, before: u64) {
     wait_for_state(&mut progress, |now| now.exits > before || !now.active || now.removed).await;

@@ -152,9 +152,9 @@ fn without_status(task: &Task) -> Task {
 pub fn startable_assignments(assigned: &Assignments) -> Assignments {
     let mut startable = assigned.clone();
     startable.tasks.retain(|_, task| {
-        let spec = &task.spec.container;
-        spec.secrets.iter().all(|file| file.id.is_none_or(|id| assigned.secrets.contains_key(&id)))
-            && spec.configs.iter().all(|file| file.id.is_none_or(|id| assigned.configs.contains_key(&id)))
+        let spec = &task.spec;
+        spec.secret_files().all(|file| file.id.is_none_or(|id| assigned.secrets.contains_key(&id)))
+            && spec.config_files().all(|file| file.id.is_none_or(|id| assigned.configs.contains_key(&id)))
     });
     startable
 }

@@ -10,8 +10,8 @@ use prost::Message;
 use super::RECORD_FORMAT;
 use crate::Error;
 use crate::mounts::VolumeRecord;
-use crate::record::{ContainerRecord, TaskRef, VolumeOwner, VolumeUse};
-use crate::task::{DesiredState, Exit, PersistedState};
+use crate::record::{ContainerRecord, GroupRole, TaskRef, VolumeOwner, VolumeUse};
+use crate::task::{DesiredState, Exit, PersistedState, Round};
 
 /// The reason why a record cannot be decoded.
 #[derive(Debug)]
@@ -71,6 +71,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         volumes_from,
         attach,
         task,
+        group,
         image_id,
         args,
         labels,
@@ -120,6 +121,10 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         publish_all,
         address_version,
         volumes_from,
+        group: group.as_ref().and_then(GroupRole::spec).cloned().map(Into::into),
+        member: group.as_ref().and_then(|role| {
+            Some(wire::MemberRef { main: role.main(id).to_string(), name: role.member_name()?.into() })
+        }),
         attach_config: Some(attach.into()),
     }
     .encode_to_vec()
@@ -155,6 +160,11 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
                 })
             })
             .transpose()?,
+        group: match (wire.group, wire.member) {
+            (Some(group), _) => GroupRole::main_of(&model::TaskGroup::try_from(group)?),
+            (None, Some(wire::MemberRef { main, name })) => Some(GroupRole::Member { main: parse(&main)?, name }),
+            (None, None) => None,
+        },
         image_id: wire.image_id,
         args: wire.args,
         labels: wire.labels,
@@ -174,6 +184,7 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
 fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
     let PersistedState {
         desired_state,
+        round,
         prepared,
         rejected,
         pending,
@@ -215,6 +226,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         prepared,
         rejected,
         pending,
+        round: round.map(|Round { number, passed }| wire::Round { number, passed: passed as u64 }),
         task_state: u32::from(task_state as u16),
         stopped,
         rerun,
@@ -263,6 +275,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
                 DesiredState::Remove { volumes, force }
             }
         },
+        round: lifecycle.round.map(|wire::Round { number, passed }| Round { number, passed: passed as usize }),
         prepared: lifecycle.prepared,
         rejected: lifecycle.rejected,
         pending: lifecycle.pending,

@@ -51,6 +51,7 @@ pub(crate) fn record() -> ContainerRecord {
             fence: None,
             has_own_endpoint: false,
         }),
+        group: None,
         image_id: "sha256:00".into(),
         args: vec!["serve".into()],
         labels: BTreeMap::from([("a".into(), "b".into())]),
@@ -63,6 +64,7 @@ pub(crate) fn record() -> ContainerRecord {
         intent: RunRequest { stopped: true, restarts: 6 },
         lifecycle: PersistedState {
             desired_state: DesiredState::Remove { volumes: true, force: false },
+            round: None,
             prepared: true,
             rejected: false,
             pending: true,

@@ -99,7 +99,7 @@ impl Executor {
         // An administrator may have unloaded the profile since it was last checked.
         bundle::apparmor_profile(spec, &self.host).map_or(Ok(()), super::apparmor::ensure_loaded)?;
         let host_network = record.network == NetworkMode::Host;
-        let netns_owner = record.network.is_shared().then(|| self.networks.netns_owner(record.id)).flatten();
+        let netns_owner = record.joins_network().then(|| self.networks.netns_owner(record.id)).flatten();
         let hostname = match &netns_owner {
             None => bundle::hostname(record.id, spec, host_network, &self.host),
             Some(netns_owner) => etc_files::hostname(&netns_owner.files)?,

@@ -4,6 +4,7 @@
 //! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`: the files and resources passed to a shim
 //! - `cgroups`: the cgroup and systemd scope of each run
 //! - `shim`: starting, watching and cleaning up shims
+//! - `group_network`: the network that the containers of a task share
 //! - `api_socket`: the API sockets that shims hold for their containers
 //! - `recover`, `strays`: recovery of the previous daemon's containers
 //! - `files`: access to the files of stopped containers
@@ -17,6 +18,7 @@ pub(crate) mod cdi;
 mod cgroups;
 mod devices;
 mod files;
+mod group_network;
 pub mod host;
 mod init_layer;
 mod initialize;

@@ -73,7 +73,14 @@ impl Executor {
         let owned = record.clone();
         let write = on_dedicated_thread("writing a bundle", move || executor.write_bundle(&owned, peers, generation));
         let owner = self.network_owner(record, peers)?;
-        let (namespace, bundle) = tokio::join!(self.networks.create_sandbox(record, generation, owner), write);
+        let sandbox = async {
+            if record.uses_group_network() {
+                Ok(())
+            } else {
+                self.networks.create_sandbox(record, generation, owner).await
+            }
+        };
+        let (namespace, bundle) = tokio::join!(sandbox, write);
         let run = match (namespace, bundle) {
             (Ok(()), Ok(())) => self.launch(record, checkpoint, attach).await,
             (Err(error), _) | (_, Err(error)) => Err(error.into()),

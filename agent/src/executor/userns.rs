@@ -134,7 +134,7 @@ impl Executor {
         let of_process = |pid: u32| PathBuf::from(format!("/proc/{pid}/ns/user"));
         let mut owners: Vec<PathBuf> =
             [peers.pid, peers.ipc].into_iter().flatten().map(|peer| of_process(peer.process)).collect();
-        if let Some(netns_owner) = self.networks.netns_owner(record.id).filter(|_| record.network.is_shared()) {
+        if let Some(netns_owner) = self.networks.netns_owner(record.id).filter(|_| record.joins_network()) {
             let users = self.paths.userns(&netns_owner.netns);
             owners.push(if users.exists() { users } else { of_process(std::process::id()) });
         }
@@ -159,7 +159,9 @@ impl Executor {
 
     /// Checks that the containers whose namespaces `record` joins also have the mapping `map`.
     fn check_same_ids(&self, record: &ContainerRecord, peers: NamespaceOwners, map: &IdMap) -> Result<()> {
-        let network = self.networks.netns_owner(record.id).filter(|_| record.network.is_shared());
+        // The mappings within a group were compared when it was created.
+        let has_owner = record.network.is_shared() && !record.uses_group_network();
+        let network = self.networks.netns_owner(record.id).filter(|_| has_owner);
         let others = [peers.pid, peers.ipc].into_iter().flatten().map(|peer| self.paths.bundle(peer.container));
         let mut bundles = others.chain(network.map(|owner| owner.files));
         if bundles.all(|bundle| users_of(&bundle).is_some_and(|users| users.map == *map)) {

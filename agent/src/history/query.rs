@@ -75,10 +75,11 @@ impl Query {
 
     fn container(&self, period: &Period, is_wanted: impl Fn(&Container) -> bool) -> MetricsPoint {
         let groups = period.groups.iter().filter(|group| self.may_read(group));
-        match groups.flat_map(|group| &group.containers).find(|container| is_wanted(container)) {
-            Some(container) => MetricsPoint { values: container.usage.clone(), complete: true },
-            None => MetricsPoint { values: Vec::new(), complete: !period.lacks_containers },
+        let mut values = Vec::new();
+        for container in groups.flat_map(|group| &group.containers).filter(|container| is_wanted(container)) {
+            add(&mut values, &container.usage, 1.0);
         }
+        MetricsPoint { complete: !values.is_empty() || !period.lacks_containers, values }
     }
 }
 

@@ -41,7 +41,9 @@ mod volumes;
 pub use init::{INIT, init};
 pub use overlay_probe::check_overlay;
 pub use populate::{VolumeCopy, image_volume_warnings, image_volumes, volume_copies};
-pub use prepare::{Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads};
+pub use prepare::{
+    Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads, write_etc_files,
+};
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use remount::remount;

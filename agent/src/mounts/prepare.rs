@@ -174,15 +174,27 @@ fn etc_file_mounts(
         return Ok(["hosts", "hostname", "resolv.conf"].map(shared).to_vec());
     }
 
-    let dir = context.paths.files(record.id);
+    write_etc_files(context.paths, record, names, context.to_host_ids((0, 0))?)
+}
+
+/// Writes a container's `hosts`, `hostname` and `resolv.conf` with the given owner, and returns their mounts.
+///
+/// # Errors
+/// Fails if a file cannot be written.
+pub fn write_etc_files(
+    paths: &Paths,
+    record: &ContainerRecord,
+    names: &EtcFileInput,
+    (uid, gid): (u32, u32),
+) -> Result<Vec<MountPoint>> {
+    let dir = paths.files(record.id);
     fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("create", &dir))?;
-    let files = etc_files::start_run(context.paths, record, names)?;
+    let files = etc_files::start_run(paths, record, names)?;
     let write = |(name, content): (&str, String)| {
         let path = dir.join(name);
         // Write in place, because a restarting container may still have the file open.
         fs::write(&path, content).map_err(Error::io("write", &path))?;
         rustix::fs::chmod(&path, Mode::from_raw_mode(0o644)).map_err(Error::io("set the mode of", &path))?;
-        let (uid, gid) = context.to_host_ids((0, 0))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
         Ok(bind(&format!("/etc/{name}"), path, record.spec.read_only, Propagation::Rprivate))
     };

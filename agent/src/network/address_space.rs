@@ -134,7 +134,8 @@ fn choose_pools(
 fn is_in_use(network: NetworkId, paths: &Paths, contents: &LoadedState) -> bool {
     let attached = contents.containers.iter().filter(|it| it.attachments.iter().any(|on| on.network == network));
     // The latest run may have started before its generation was stored.
-    let runs = attached.flat_map(|it| [0, 1].map(|ahead| paths.netns(it.id, it.lifecycle.generation + ahead)));
+    let runs = attached
+        .flat_map(|it| [0, 1].map(|ahead| paths.netns(it.id, it.sandbox_number(it.lifecycle.generation + ahead))));
     runs.into_iter().any(|netns| netns.exists())
 }
 

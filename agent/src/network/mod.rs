@@ -54,7 +54,7 @@ use tokio::sync::watch;
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::etc_files;
 use crate::paths::Paths;
-use crate::record::ContainerRecord;
+use crate::record::{ContainerRecord, round_sandbox};
 use crate::{Error, Reexec, Result};
 
 pub(crate) use address_space::used_by;
@@ -300,6 +300,7 @@ impl NetworkController {
     pub fn published_ports(&self, record: &ContainerRecord) -> Vec<PortSpec> {
         match record.task.filter(|_| record.is_balanced()) {
             None => record.ports.clone(),
+            Some(_) if record.is_member() => Vec::new(),
             Some(owner) => {
                 let assigned = self.assignments();
                 assigned.endpoints.get(&owner.service).map(|endpoint| endpoint.ports.clone()).unwrap_or_default()
@@ -511,7 +512,8 @@ impl NetworkController {
         let mut state = self.state.lock();
         // A swarm does not know the ports of its nodes' containers, and must not take them during a restart or a boot.
         let restarts = record.task.is_some() || record.spec.restart.condition != model::RestartCondition::No;
-        let had_ports = generation > 1 && restarts && state.assigned.data_path_port.is_some();
+        let had_ports =
+            generation > 1 && generation != round_sandbox(1) && restarts && state.assigned.data_path_port.is_some();
         let service_bound: Vec<_> = match active.ports.is_empty() || had_ports {
             true => Vec::new(),
             false => service_ports(&state.permitted, &state.sandboxes, state.node).collect(),
@@ -536,16 +538,25 @@ impl NetworkController {
         Ok(())
     }
 
+    /// Frees the ports and addresses of a namespace immediately. [`Self::remove_sandbox`] must follow.
+    pub fn unregister_sandbox(&self, id: ContainerId, generation: u64) {
+        if self.take_sandbox(id, generation).is_some() {
+            self.request_apply();
+        }
+    }
+
+    fn take_sandbox(&self, id: ContainerId, generation: u64) -> Option<Arc<Sandbox>> {
+        let mut state = self.state.lock();
+        let ours = state.sandboxes.get(&id).is_some_and(|active| active.generation == generation);
+        ours.then(|| state.sandboxes.remove(&id)).flatten()
+    }
+
     /// Removes the network namespace of the container run `generation`, without affecting later runs. The run's
     /// interfaces are removed asynchronously by the next apply pass.
     ///
     /// The caller must hold the container's [`Self::lock`].
     pub async fn remove_sandbox(&self, id: ContainerId, generation: u64) {
-        let ours = {
-            let mut state = self.state.lock();
-            let ours = state.sandboxes.get(&id).is_some_and(|active| active.generation == generation);
-            ours.then(|| state.sandboxes.remove(&id)).flatten()
-        };
+        let ours = self.take_sandbox(id, generation);
 
         let netns = self.paths.netns(id, generation);
         let userns = self.paths.userns(&netns);

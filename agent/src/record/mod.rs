@@ -1,5 +1,6 @@
 //! The persistent record of a container, and the read-only snapshot that API callers get. Pure.
 
+mod group;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use model::{
 
 use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
 
+pub use group::{GroupRole, round_sandbox};
 pub use view::{AttachmentView, ContainerView, MountView};
 
 /// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
@@ -44,6 +46,8 @@ pub struct ContainerRecord {
     pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
+    /// Set if the task has init steps or sidecars.
+    pub group: Option<GroupRole>,
     /// The digest of the image's config. Empty until the image has been resolved.
     pub image_id: String,
     /// The effective entrypoint and command.
@@ -213,6 +217,11 @@ impl VolumeOwner {
 
 /// Builds the externally visible status of a container from its record and state machine.
 pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerStatus {
+    ContainerStatus { attachments: record.attachments.clone(), ..machine_status(record.id, machine) }
+}
+
+/// Builds the status of a container without its addresses.
+pub fn machine_status(id: ContainerId, machine: &StateMachine) -> ContainerStatus {
     let last = machine.last_exit();
     let (pid, started_at) = match machine.state() {
         ContainerState::Running { pid, started_at } => (Some(pid), started_at),
@@ -220,7 +229,7 @@ pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> Con
     };
 
     ContainerStatus {
-        id: record.id,
+        id,
         phase: machine.phase(),
         pid,
         exit_code: last.map(|exit| exit.code),
@@ -230,7 +239,7 @@ pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> Con
         restarts_done: machine.restarts_done(),
         started_at,
         finished_at: last.map_or(Timestamp::NEVER, |exit| exit.finished_at),
-        attachments: record.attachments.clone(),
+        attachments: Vec::new(),
     }
 }
 
@@ -257,7 +266,8 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         (ContainerState::Prepared | ContainerState::Exited, _)
             if let DesiredState::AwaitVolumes { writer: Some(writer) } = machine.desired_state() =>
         {
-            let volumes = Vec::from_iter(record.spec.mounts.iter().filter_map(model::Mount::exclusive_volume));
+            let volumes = BTreeSet::from_iter(record.group_mounts().filter_map(model::Mount::exclusive_volume));
+            let volumes = Vec::from_iter(volumes);
             format!("waiting for container {} to stop writing to volume {}", writer.short(), volumes.join(" or "))
         }
         (ContainerState::Prepared, _) => "ready to start".into(),
@@ -297,6 +307,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         message,
         error: machine.error().cloned(),
         container: Some(container),
+        members: BTreeMap::new(),
         volumes: BTreeMap::new(),
         has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),
     }

@@ -16,7 +16,7 @@ pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Ve
     let mut findings = Vec::new();
     for spec in specs {
         let error = first_error(node, spec).await?;
-        let warnings = discarded(&spec.container, node.containers().host()).into_iter().map(|discarded| {
+        let warnings = spec.containers().flat_map(|it| discarded(it, node.containers().host())).map(|discarded| {
             let Discarded { key, value, reason } = discarded;
             SettingFinding { setting: key.name().into(), value, reason, ..SettingFinding::default() }
         });
@@ -31,10 +31,10 @@ pub fn of_service(spec: &ServiceSpec, finding: SettingFinding) -> SettingFinding
 }
 
 async fn first_error(node: &NodeService, spec: &ServiceSpec) -> Result<Option<SettingFinding>, Status> {
-    let container = spec.container.clone();
+    let containers = Vec::from_iter(spec.containers().cloned());
     let paths = node.containers().paths().clone();
-    if let Some(missing) = blocking("checking bind mounts", move || Ok(missing_bind_source(&paths, &container))).await?
-    {
+    let check = move || Ok(containers.iter().find_map(|container| missing_bind_source(&paths, container)));
+    if let Some(missing) = blocking("checking bind mounts", check).await? {
         return Ok(Some(missing));
     }
     Ok(node.containers().check_service(spec).await.err().map(|error| invalid_setting(&error)))

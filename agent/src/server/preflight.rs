@@ -45,7 +45,7 @@ pub async fn preflight(
         findings.extend(taken_volume(spec, &others, &assigned));
     }
 
-    let mounts = specs.iter().flat_map(|spec| &spec.container.mounts);
+    let mounts = specs.iter().flat_map(|spec| spec.mounts());
     warnings.extend(mounts.filter_map(|mount| crate::docker_files::mount_warning(service.containers().paths(), mount)));
 
     findings.extend(findings::of_services(service, &specs).await?);
@@ -93,9 +93,8 @@ fn taken_volume(
     let namesakes = swarm.iter().filter(|service| service.stack.as_ref().is_some_and(|member| member.stack == *name));
     let tasks =
         namesakes.flat_map(|it| assigned.tasks.values().filter(|task| task.service == it.service && task.is_live()));
-    let mut volumes = tasks.flat_map(|task| &task.spec.container.mounts).filter_map(model::Mount::exclusive_volume);
-    let volume =
-        volumes.find(|volume| spec.container.mounts.iter().any(|own| own.exclusive_volume() == Some(volume)))?;
+    let mut volumes = tasks.flat_map(|task| task.spec.mounts()).filter_map(model::Mount::exclusive_volume);
+    let volume = volumes.find(|volume| spec.mounts().any(|own| own.exclusive_volume() == Some(volume)))?;
 
     let reason = format!(
         "stack {name} also writes to volume {volume}; remove it with `orca stack rm {name}`, or choose another name with -p"
@@ -198,11 +197,11 @@ fn problems(specs: &[ServiceSpec], store: &Store, published: &[PublishedPorts]) 
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     for (spec, declared) in specs.iter().zip(&declared) {
-        let mounted = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        let mounted = spec.mounts().filter_map(|mount| match &mount.source {
             MountSource::Image { image, .. } => Some((Setting::ImageMount, image)),
             _ => None,
         });
-        let images = std::iter::once((Setting::Image, &spec.container.image)).chain(mounted);
+        let images = spec.containers().map(|container| (Setting::Image, &container.image)).chain(mounted);
         let missing =
             images.filter_map(|(setting, image)| Some(error_finding(setting, image, image_problem(image, store)?)));
         let ports = spec.ports.iter().filter_map(|port| {
@@ -229,7 +228,7 @@ fn image_problem(image: &str, store: &Store) -> Option<String> {
 fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
     // A name such as `conf.d` is a directory.
     let is_file = |path: &str| Path::new(path).extension().is_some_and(|extension| extension != "d");
-    let binds = specs.iter().flat_map(|spec| spec.container.mounts.iter().map(move |mount| (spec.key(), mount)));
+    let binds = specs.iter().flat_map(|spec| spec.mounts().map(move |mount| (spec.key(), mount)));
     let files = binds.filter_map(|(service, mount)| match &mount.source {
         MountSource::Bind { path, create: true, .. } if is_file(path) => Some((service, path, &mount.target)),
         _ => None,

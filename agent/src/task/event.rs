@@ -44,6 +44,10 @@ pub enum Event {
         /// The new task's restart counter. These restarts count as already done.
         restarts: u64,
     },
+    /// An event for the main container of a group.
+    Main(super::MainEvent),
+    /// An event for an init step or a sidecar.
+    Member(super::MemberEvent),
     /// The container is ready to start.
     Prepared,
     /// Preparing the container failed with this error.

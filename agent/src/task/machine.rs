@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{ErrorText, Health, TaskState, Timestamp};
 
+use super::group::{MainEvent, MainState};
 use super::interrupt::Interruption;
 use super::policy::BACKOFF_RESET_AFTER;
 use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
@@ -31,6 +32,8 @@ pub struct StateMachine {
     pub(super) policy: Policy,
     pub(super) desired_state: DesiredState,
     pub(super) state: ContainerState,
+    /// Set for the main container of a group.
+    pub(super) main: Option<Box<MainState>>,
     /// The furthest state that the task has reached. Terminal states are final.
     pub(super) task_state: TaskState,
     /// Whether a user has stopped the container.
@@ -124,6 +127,7 @@ impl StateMachine {
     pub fn resume(policy: Policy, saved: PersistedState) -> Self {
         let PersistedState {
             desired_state,
+            round,
             prepared,
             rejected,
             pending,
@@ -159,6 +163,7 @@ impl StateMachine {
             policy,
             desired_state,
             state,
+            main: round.map(MainState::resume),
             task_state,
             stopped,
             rerun,
@@ -208,6 +213,7 @@ impl StateMachine {
     pub fn save(&self) -> PersistedState {
         PersistedState {
             desired_state: self.desired_state,
+            round: self.main.as_ref().map(|main| main.round),
             prepared: !matches!(self.state, ContainerState::New | ContainerState::Preparing | ContainerState::Rejected),
             rejected: self.state == ContainerState::Rejected,
             pending: matches!(self.state, ContainerState::Waiting { .. } | ContainerState::Starting),
@@ -242,6 +248,10 @@ impl StateMachine {
         if self.state == ContainerState::Removed {
             return Vec::new();
         }
+        if matches!(event, Event::Main(MainEvent::Admit)) {
+            return Vec::from_iter(self.admit());
+        }
+
         self.adjust_for_clock_change(now);
         self.listen_wait.take_if(|wait| wait.deadline.is_some_and(|at| at <= now.monotonic));
         self.apply_event(event, now);
@@ -275,6 +285,8 @@ impl StateMachine {
             }
             Event::Recovered => self.restore_intent(),
             Event::Adopted { restarts } => self.adopted(restarts),
+            Event::Main(event) => self.on_main_event(event, now),
+            Event::Member(event) => self.on_member_event(event, now),
             Event::Prepared if self.state == ContainerState::Preparing => {
                 self.state = ContainerState::Prepared;
                 self.error = None;
@@ -388,7 +400,7 @@ impl StateMachine {
         }
     }
 
-    fn adopted(&mut self, restarts: u64) {
+    pub(super) fn adopted(&mut self, restarts: u64) {
         self.task_state = TaskState::Accepted;
         self.desired_state = DesiredState::Ready;
         (self.stopped, self.user_signaled) = (false, false);
@@ -437,7 +449,7 @@ impl StateMachine {
         }
     }
 
-    fn start_failed(&mut self, code: i32, error: ErrorText, now: Now) {
+    pub(super) fn start_failed(&mut self, code: i32, error: ErrorText, now: Now) {
         if self.state != ContainerState::Starting {
             return;
         }
@@ -463,7 +475,7 @@ impl StateMachine {
         });
     }
 
-    fn exited(&mut self, exit: Exit, now: Now) {
+    pub(super) fn exited(&mut self, exit: Exit, now: Now) {
         // After a daemon restart, an exit that the previous daemon already handled is reported again.
         let known = self.last_exit.is_some_and(|last| last.finished_at == exit.finished_at);
         if self.state == ContainerState::Removing || known && !matches!(self.state, ContainerState::Running { .. }) {
@@ -492,6 +504,8 @@ impl StateMachine {
             self.advance_to_running();
         }
         if post_start_failed && !self.rerun {
+            // After the hooks, only a sidecar fails a run like this. The managers replace an unhealthy task.
+            self.stopped_unhealthy |= post_start_done && self.leads_group();
             self.advance(TaskState::Failed);
         }
 
@@ -570,6 +584,10 @@ impl StateMachine {
     fn reconcile_idle(&mut self, now: Now) -> Vec<Action> {
         match self.desired_state {
             DesiredState::Remove { .. } if self.remove_retry_at.is_some_and(|at| at > now.monotonic) => Vec::new(),
+            DesiredState::Remove { .. } if self.has_group_remains() => {
+                self.advance(TaskState::Shutdown);
+                Vec::new()
+            }
             DesiredState::Remove { volumes, .. } => {
                 self.state = ContainerState::Removing;
                 self.remove_retry_at = None;
@@ -599,7 +617,7 @@ impl StateMachine {
                 self.auto_remove_if_set(now)
             }
             DesiredState::AwaitLease => Vec::new(),
-            DesiredState::Run if self.held_until.is_some() => Vec::new(),
+            DesiredState::Run if self.held_until.is_some() || self.awaits_member_preparation() => Vec::new(),
             DesiredState::Run
                 if self.state == ContainerState::Prepared || self.state == ContainerState::Exited && self.rerun =>
             {
@@ -677,6 +695,11 @@ impl StateMachine {
             && let Some(hooks) = self.pre_stop()
         {
             return hooks;
+        }
+
+        self.mark_drained();
+        if self.stopping.is_none() && self.awaits_later_sidecars() {
+            return Vec::new();
         }
 
         let mut actions = Vec::new();

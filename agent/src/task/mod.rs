@@ -13,6 +13,7 @@
 mod boot;
 mod drain;
 mod event;
+mod group;
 mod hooks;
 mod interrupt;
 mod machine;
@@ -25,10 +26,11 @@ mod state;
 mod status;
 mod stop;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use drain::Drain;
 pub use event::{Action, Event, StopOptions};
+pub use group::{MainEvent, MemberEvent, MemberSummary, Round};
 pub use hooks::{HookCounts, HookPhase, HookResult};
 pub use machine::StateMachine;
 pub use policy::Policy;

@@ -80,6 +80,8 @@ pub struct Exit {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PersistedState {
     pub desired_state: DesiredState,
+    /// Set for the main container of a group.
+    pub round: Option<super::Round>,
     /// Whether the container has been prepared.
     pub prepared: bool,
     /// Whether preparing the container failed.

@@ -15,6 +15,7 @@ impl StateMachine {
             ContainerState::Waiting { until } => Some(until),
             ContainerState::Running { .. } => match self.stopping {
                 Some(ending) => Some(ending.kill_at),
+                None if self.awaits_later_sidecars() => None,
                 None if self.must_stop_unhealthy() => self.pre_stop_deadline,
                 // No health probes run in these states.
                 None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
@@ -101,16 +102,20 @@ impl StateMachine {
         self.user_signaled
     }
 
-    /// Returns whether the container is running or about to run.
+    /// Returns whether the container is running or about to run. A main container stays active as long as its members.
     pub fn is_active(&self) -> bool {
-        matches!(self.state, ContainerState::Starting | ContainerState::Running { .. } | ContainerState::Waiting { .. })
+        self.round().is_some()
+            || matches!(
+                self.state,
+                ContainerState::Starting | ContainerState::Running { .. } | ContainerState::Waiting { .. }
+            )
     }
 
     /// Returns whether the container holds its addresses, ports and volumes. It keeps them between two runs, but not
     /// after a failed start, because that may mean that another container has them.
     pub fn holds_resources(&self) -> bool {
         match self.state {
-            ContainerState::Waiting { .. } => self.error.is_none(),
+            ContainerState::Waiting { .. } => self.error.is_none() || self.round().is_some(),
             _ => self.is_active(),
         }
     }

@@ -71,7 +71,8 @@ impl StateMachine {
         self.is_ending() && self.task_state == TaskState::Shutdown
     }
 
-    fn is_ending(&self) -> bool {
+    /// Returns whether the container should be shut down or removed.
+    pub fn is_ending(&self) -> bool {
         matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. })
     }
 }

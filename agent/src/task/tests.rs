@@ -20,7 +20,7 @@ fn now(at: Duration) -> Now {
     Now { monotonic: at, wall: Timestamp(1_000_000_000).plus(at) }
 }
 
-fn policy(condition: RestartCondition) -> Policy {
+pub(crate) fn policy(condition: RestartCondition) -> Policy {
     Policy {
         restart: RestartPolicy { condition, ..RestartPolicy::default() },
         stop_signal: 15,

@@ -4,6 +4,9 @@
 //! remaining ones.
 
 mod backends;
+mod group;
+#[cfg(test)]
+mod group_tests;
 mod projects;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -15,6 +18,7 @@ use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Times
 
 use crate::task::DesiredState;
 pub use backends::refresh_own_backends;
+pub use group::{Group, GroupAction, group_status, member_spec};
 pub use projects::{is_of_project, with_projects};
 pub use writers::VolumeWriter;
 use writers::Writers;
@@ -22,7 +26,7 @@ use writers::Writers;
 /// The observed state of the tasks on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The containers of tasks, plus standalone containers that have the name of a task.
+    /// The main containers of tasks, plus standalone containers that have the name of a task.
     pub containers: BTreeMap<ContainerId, ObservedContainer>,
     /// The last reported states of tasks without a container, which were either rejected before creation or removed.
     pub reports: BTreeMap<TaskId, TaskState>,
@@ -80,7 +84,7 @@ pub fn first_revision(task: &Task, now: Timestamp) -> u64 {
 /// Returns the desired state of a container that a task creates or adopts, given whether the node has a lease. Only
 /// [`reconcile`] lets a container with an exclusive volume run.
 pub fn desired_state_of(task: &Task, leased: bool) -> DesiredState {
-    let is_writer = task.spec.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+    let is_writer = task.spec.mounts().any(|mount| mount.exclusive_volume().is_some());
     match assigned_state(task, leased) {
         DesiredState::Run if is_writer => DesiredState::AwaitVolumes { writer: None },
         state => state,
@@ -107,7 +111,7 @@ fn removal(keeps_volumes: bool) -> DesiredState {
 pub fn after_removal(last: &Assignments) -> Assignments {
     let mut kept = last.clone();
     kept.tasks.retain(|_, task| task.is_compose_container());
-    let specs = || kept.tasks.values().map(|task| &task.spec.container);
+    let specs = || kept.tasks.values().flat_map(|task| task.spec.containers());
     kept.secrets.retain(|id, _| specs().flat_map(|spec| &spec.secrets).any(|file| file.id == Some(*id)));
     kept.configs.retain(|id, _| specs().flat_map(|spec| &spec.configs).any(|file| file.id == Some(*id)));
     kept.endpoints.retain(|id, _| kept.tasks.values().any(|task| task.service == *id));

@@ -31,10 +31,10 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
     all.endpoints.retain(|_, endpoint| !is_of_project(endpoint));
 
     for task in local.tasks.values().filter(|task| task.is_compose_container()) {
-        let secrets = task.spec.container.secrets.iter().filter_map(|file| file.id);
+        let secrets = task.spec.secret_files().filter_map(|file| file.id);
         all.secrets.extend(secrets.filter_map(|id| Some((id, local.secrets.get(&id)?.clone()))));
 
-        let configs = task.spec.container.configs.iter().filter_map(|file| file.id);
+        let configs = task.spec.config_files().filter_map(|file| file.id);
         all.configs.extend(configs.filter_map(|id| Some((id, local.configs.get(&id)?.clone()))));
 
         all.tasks.insert(task.id, task.clone());

@@ -24,9 +24,15 @@ pub struct VolumeWriter {
 
 impl VolumeWriter {
     /// Describes a container with `mounts`, whose templates must be expanded. Returns `None` if it writes to no volume.
-    pub fn new(service: ServiceId, slot: u32, mounts: &[Mount], may_run: bool) -> Option<Self> {
-        let volumes: BTreeSet<String> = mounts.iter().filter_map(Mount::writable_volume).map(Into::into).collect();
-        let exclusive = mounts.iter().filter_map(Mount::exclusive_volume).map(Into::into).collect();
+    pub fn new<'a>(
+        service: ServiceId,
+        slot: u32,
+        mounts: impl IntoIterator<Item = &'a Mount> + Clone,
+        may_run: bool,
+    ) -> Option<Self> {
+        let volumes: BTreeSet<String> =
+            mounts.clone().into_iter().filter_map(Mount::writable_volume).map(Into::into).collect();
+        let exclusive = mounts.into_iter().filter_map(Mount::exclusive_volume).map(Into::into).collect();
         (!volumes.is_empty()).then_some(Self { service, slot, volumes, exclusive, may_run })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use agent::health::Probe;
 use agent::network::ip_allocator;
-use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult};
+use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult, MainEvent};
 use model::{ContainerId, Timestamp};
 
 use super::World;
@@ -78,6 +78,10 @@ impl World {
     }
 
     fn start(&mut self, node: usize, id: ContainerId, generation: u64) {
+        if self.nodes[node].daemon.machines.get(&id).is_some_and(|machine| machine.needs_admission()) {
+            return self.emit_later(node, id, 1, 30, TaskEvent::Main(MainEvent::Opened));
+        }
+
         if self.inject_failure(3) || self.nodes[node].fails_starts || !self.mount_volumes(node, id) {
             let error = "the container cannot start".into();
             self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });

@@ -19,6 +19,7 @@ mod clock;
 mod conditions;
 mod executor;
 mod faults;
+mod groups;
 pub mod invariants;
 mod leader;
 mod moves;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use agent::clock::Now;
 use agent::health::Check;
+use agent::record::GroupRole;
 use agent::task::{ContainerState, DesiredState, Event as TaskEvent, HookCounts, PersistedState, Policy, StateMachine};
 use agent::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use model::{
@@ -66,6 +67,8 @@ pub struct Node {
 pub struct ContainerRecord {
     pub name: String,
     pub task: TaskId,
+    /// Set if the task has init steps or sidecars.
+    pub group: Option<GroupRole>,
     pub service: ServiceId,
     pub slot: u32,
     /// The fencing token, if the container is a singleton.
@@ -112,6 +115,8 @@ pub struct Daemon {
     pub standbys: Vec<model::StandbyAssignment>,
     pub transfer_due: bool,
     pub report_due: bool,
+    /// Whether groups must not change, because containers are being recovered or a group is changing already.
+    pub defers_groups: bool,
     reconcile_due: bool,
     tick_at: Option<Duration>,
 }
@@ -144,7 +149,7 @@ impl Node {
 
     pub fn observed(&self, now: Duration) -> Observed {
         let container = |(id, record): (&ContainerId, &ContainerRecord)| {
-            let machine = self.daemon.machines.get(id)?;
+            let machine = self.daemon.machines.get(id).filter(|_| record.member_name().is_none())?;
             let is_idle = !machine.is_active();
             let name = record.name.clone();
             let task = Some(record.task);
@@ -169,7 +174,8 @@ impl Node {
 
     /// Returns the latest status of every task.
     pub fn statuses(&self) -> impl Iterator<Item = (TaskId, &TaskStatus)> {
-        let of_containers = self.containers.values().map(|record| (record.task, &record.status));
+        let mains = self.containers.values().filter(|record| record.member_name().is_none());
+        let of_containers = mains.map(|record| (record.task, &record.status));
         of_containers.chain(self.daemon.reports.iter().map(|(task, status)| (*task, status)))
     }
 
@@ -181,7 +187,7 @@ impl Node {
     }
 }
 
-fn policy(spec: &model::ContainerSpec) -> Policy {
+pub(super) fn policy(spec: &model::ContainerSpec) -> Policy {
     Policy {
         restart: spec.restart.clone(),
         stop_signal: 15,
@@ -243,8 +249,14 @@ impl World {
         self.update_reachability(node);
         self.queue.after(Duration::from_millis(20), Event::Connect { node, incarnation });
         let found: Vec<ContainerId> = self.nodes[node].containers.keys().copied().collect();
+        self.nodes[node].daemon.defers_groups = true;
+        for id in &found {
+            self.recover(node, *id);
+        }
+
+        self.nodes[node].daemon.defers_groups = false;
         for id in found {
-            self.recover(node, id);
+            self.advance_group(node, id);
         }
         self.schedule_reconcile(node);
     }
@@ -352,11 +364,14 @@ impl World {
         let actions = machine.step(event, now);
         let is_removed = machine.state() == ContainerState::Removed;
         self.save(node, id);
+        let main = self.nodes[node].containers.get(&id).and_then(|record| Some(record.group.as_ref()?.main(id)));
 
         if is_removed && let Some(record) = self.nodes[node].containers.remove(&id) {
             let agent = &mut self.nodes[node];
             agent.daemon.machines.remove(&id);
-            agent.daemon.reports.insert(record.task, record.status);
+            if record.member_name().is_none() {
+                agent.daemon.reports.insert(record.task, record.status);
+            }
         }
 
         for action in actions {
@@ -364,6 +379,9 @@ impl World {
             self.queue.after(delay, Event::Execute { node, incarnation, container: id, action });
         }
 
+        if let Some(main) = main {
+            self.advance_group(node, main);
+        }
         self.schedule_report(node);
         self.schedule_reconcile(node);
         self.schedule_tick(node);
@@ -379,8 +397,8 @@ impl World {
         };
         record.persisted = machine.save();
 
-        let mut next = status(id, machine);
-        let names = named_volumes(&record.spec, record.slot);
+        let mut next = worker::group_status(machine, status(id, machine), &record.status);
+        let names = record.group_specs().flat_map(|spec| named_volumes(spec, record.slot));
         next.volumes = names.filter_map(|name| Some((name.clone(), *agent.volume_ids.get(&name)?))).collect();
         if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
@@ -492,21 +510,25 @@ impl World {
         }
     }
 
-    fn create(&mut self, node: usize, assignments: &Assignments, task: &Task) {
-        let secrets = &task.spec.container.secrets;
-        if secrets.iter().any(|file| file.id.is_none_or(|id| !assignments.secrets.contains_key(&id))) {
-            self.record_violation(format!("task {} is assigned without its secret", short_id(&task.id)));
-        }
-
+    pub(super) fn new_container_id(&mut self) -> ContainerId {
         let mut bits = [0; 32];
         for chunk in bits.chunks_mut(8) {
             chunk.copy_from_slice(&self.random.next_u64().to_le_bytes());
         }
+        ContainerId::from_random(bits)
+    }
 
-        let id = ContainerId::from_random(bits);
+    fn create(&mut self, node: usize, assignments: &Assignments, task: &Task) {
+        if task.spec.secret_files().any(|file| file.id.is_none_or(|id| !assignments.secrets.contains_key(&id))) {
+            self.record_violation(format!("task {} is assigned without its secret", short_id(&task.id)));
+        }
+
+        let id = self.new_container_id();
+        let group = GroupRole::main_of(&task.spec.group);
         let goal = worker::desired_state_of(task, self.queue.now() < self.nodes[node].lease);
         let persisted = PersistedState {
             desired_state: self.mutant.map_or(goal, |mutant| mutant.mutate_goal(goal)),
+            round: group.is_some().then(Default::default),
             task_state: TaskState::Accepted,
             stopped: task.intent.stopped,
             restarts_done: task.intent.restarts,
@@ -518,6 +540,7 @@ impl World {
         let record = ContainerRecord {
             name: task.name.clone(),
             task: task.id,
+            group,
             service: task.service,
             slot: task.slot,
             fencing_token: task.fencing_token,
@@ -536,8 +559,11 @@ impl World {
             requested_runs: 0,
         };
 
-        let volumes: Vec<String> =
-            named_volumes(&record.spec, record.slot).filter(|name| !self.nodes[node].is_reserved(name)).collect();
+        let volumes: Vec<String> = record
+            .group_specs()
+            .flat_map(|spec| named_volumes(spec, record.slot))
+            .filter(|name| !self.nodes[node].is_reserved(name))
+            .collect();
         let agent = &mut self.nodes[node];
         if agent.containers.values().any(|other| other.name == record.name) {
             self.record_violation(format!("two containers are named {}", record.name));
@@ -564,6 +590,12 @@ impl World {
         let status = std::mem::take(&mut record.status);
         record.intent = task.intent;
         agent.daemon.reports.insert(before, status);
+        for member in agent.containers.values_mut().filter(|record| record.is_member_of(id)) {
+            member.task = task.id;
+            member.fencing_token = task.fencing_token;
+            member.is_compose = task.is_compose_container();
+        }
+
         self.on_container_event(node, id, TaskEvent::Adopted { restarts: task.intent.restarts });
         if task.intent.stopped {
             self.on_container_event(node, id, TaskEvent::Stop(Default::default()));

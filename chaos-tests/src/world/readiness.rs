@@ -28,7 +28,10 @@ impl World {
             return;
         };
         let service = agent.saved_assignments.as_ref().and_then(|assigned| assigned.endpoints.get(&record.service));
-        if record.status.is_serving() || !record.must_listen && service.and_then(awaited_ports).is_none() {
+        if record.member_name().is_some()
+            || record.status.is_serving()
+            || !record.must_listen && service.and_then(awaited_ports).is_none()
+        {
             return;
         }
 

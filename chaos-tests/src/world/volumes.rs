@@ -10,7 +10,7 @@ use crate::stacks::named_volumes;
 
 /// Describes the volumes that a container writes to, as the agent observes them.
 pub(super) fn writer(record: &ContainerRecord, may_run: bool) -> Option<VolumeWriter> {
-    let mut mounts = record.spec.mounts.clone();
+    let mut mounts = Vec::from_iter(record.group_specs().flat_map(|spec| spec.mounts.clone()));
     for mount in &mut mounts {
         if let model::MountSource::Volume { name: Some(name), .. } = &mut mount.source {
             *name = name.replace("{{.Task.Slot}}", &record.slot.to_string());

@@ -49,6 +49,7 @@ mod faults;
 mod files;
 mod format;
 mod full_disk;
+mod groups;
 mod hooks;
 mod image_names;
 mod images;

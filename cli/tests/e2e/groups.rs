@@ -1,0 +1,126 @@
+//! Tests for the lifecycle of tasks with init steps and sidecars.
+
+use crate::support::Node;
+
+/// Logs its start and its stop signal. `$1` is the container's name.
+const SERVE: &str = "trap 'echo stop-$1 >>/out/log; exit 0' TERM; echo $1 >>/out/log; touch /dev/shm/up; \
+                     while :; do sleep 99 & wait; done";
+
+const STACK: &str = "
+x-common: &common
+  image: busybox
+  volumes: ['.:/out']
+  stop_grace_period: 1m
+x-started: &started
+  - command: [sh, -c, 'until test -e /dev/shm/up; do sleep 0.05; done']
+services:
+  web:
+    <<: *common
+    command: sh /out/serve web
+    post_start: *started
+    deploy: {restart_policy: {delay: 100ms}}
+  step:
+    <<: *common
+    command: [sh, -c, 'echo step >>/out/log; until test -e /out/go; do sleep 0.05; done']
+    network_mode: service:web
+    x-orca-init-step: true
+  proxy:
+    <<: *common
+    command: sh /out/serve proxy
+    post_start: *started
+    network_mode: service:web
+  logs:
+    <<: *common
+    command: sh /out/serve logs
+    network_mode: service:web
+    depends_on: [web]
+";
+
+/// Waits until the log has as many lines as `expected` has words, compares them, and empties the log.
+fn expect_log(node: &Node, expected: &str) {
+    let log = || std::fs::read_to_string(node.files().join("log")).unwrap_or_default();
+    node.wait_for(expected, || log().lines().count() >= expected.split(' ').count());
+    assert_eq!(log().trim().replace('\n', " "), expected);
+    node.file("log", "");
+}
+
+/// Waits for the running container of a member, or for the main container if `member` is empty.
+fn running(node: &Node, member: &str) -> String {
+    let mut found = None;
+    node.wait_for("the container runs", || {
+        let all = node.ok(&["ps", "--filter=status=running", "--format", "{{.Label \"orca.group.member\"}}={{.ID}}"]);
+        found = all.lines().find_map(|line| line.strip_prefix(member)?.strip_prefix('=')).map(str::to_owned);
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+fn network(node: &Node, member: &str) -> String {
+    let script = "readlink /proc/self/ns/net && hostname && cat /etc/hosts /etc/resolv.conf";
+    node.ok(&["exec", &running(node, member), "sh", "-c", script])
+}
+
+#[test]
+fn group_keeps_its_order_and_its_network() {
+    let mut node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    node.file("serve", SERVE);
+    node.ok(&["stack", "deploy", "--detach", "-c", node.file("shop.yml", STACK).to_str().unwrap(), "shop"]);
+    expect_log(&node, "step");
+    let shared = network(&node, "step");
+
+    node.kill_daemon();
+    node.file("go", "");
+    node.start_daemon();
+    expect_log(&node, "proxy web logs");
+
+    node.ok(&["stop", &running(&node, "proxy")]);
+    expect_log(&node, "stop-proxy proxy");
+    node.ok(&["rm", "-f", &running(&node, "logs")]);
+    expect_log(&node, "logs");
+    node.ok(&["restart", &running(&node, "")]);
+    expect_log(&node, "stop-web web");
+    for member in ["", "proxy", "logs"] {
+        assert_eq!(network(&node, member), shared, "{member}");
+    }
+
+    node.ok(&["system", "stop"]);
+    node.wait_for_exit();
+    node.start_daemon();
+    expect_log(&node, "stop-logs stop-web stop-proxy step proxy web logs");
+
+    node.ok(&["stack", "rm", "shop"]);
+    expect_log(&node, "stop-logs stop-web stop-proxy");
+    node.wait_for("all containers are removed", || node.ok(&["ps", "-aq"]).is_empty());
+}
+
+#[test]
+fn init_step_of_a_project_runs_before_each_start() {
+    let project = "
+name: shop
+services:
+  web: {image: busybox, command: sh /out/serve web, volumes: ['.:/out'], stop_grace_period: 1m}
+  step:
+    image: busybox
+    command: [sh, -c, 'echo step >>/out/log; test ! -e /out/fail']
+    volumes_from: [web]
+    network_mode: service:web
+    x-orca-init-step: true
+";
+    let node = Node::start().with_busybox();
+    node.file("serve", SERVE);
+    let file = node.file("compose.yml", project);
+    let file = file.to_str().unwrap();
+
+    node.ok(&["up", "-d", "-f", file]);
+    expect_log(&node, "step web");
+    node.ok(&["container", "prune", "-f"]);
+    node.ok(&["stop", "shop-web-1"]);
+    node.ok(&["start", "shop-web-1"]);
+    expect_log(&node, "stop-web step web");
+
+    node.file("fail", "");
+    let error = node.fails(1, &["up", "-d", "--force-recreate", "-f", file]);
+    assert!(error.contains("init step step exited with code 1"), "{error}");
+    expect_log(&node, "stop-web step");
+}
