@@ -41,6 +41,8 @@ pub async fn remove(
     force: bool,
     volumes: bool,
 ) -> Result<BTreeSet<String>> {
+    // An init step has the task of its replica, which must keep running.
+    containers.retain(|container| !container.labels.contains_key(model::GROUP_MEMBER_LABEL));
     containers.retain(|container| project_of_replica(container).is_some() && (force || !is_up(container)));
     if containers.is_empty() {
         return Ok(BTreeSet::new());
