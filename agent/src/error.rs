@@ -81,6 +81,8 @@ pub enum Error {
     StoppedBeforeStart,
     #[error("no command specified: neither the image nor the request has one")]
     NoCommand,
+    #[error("the container would run as root, which x-orca-non-root forbids: set `user` to another user")]
+    RootUser,
     #[error("{message}")]
     Start { code: i32, message: String },
 
@@ -301,6 +303,7 @@ impl Error {
             Self::AmbiguousContainer { .. }
             | Self::Name(_)
             | Self::NoCommand
+            | Self::RootUser
             | Self::SameName { .. }
             | Self::PsOption { .. }
             | Self::EventFilter(_)

@@ -82,6 +82,11 @@ impl Paths {
         self.bundle(id)
     }
 
+    /// Returns the container whose [`files`](Self::files) are in `directory`.
+    pub fn container_of(directory: &Path) -> Option<ContainerId> {
+        directory.file_name()?.to_str()?.parse().ok()
+    }
+
     /// Returns the file whose existence records that a container's working directory and volumes were initialized.
     pub fn initialized_marker(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join("initialized")
@@ -172,6 +177,17 @@ impl Paths {
     /// Returns the tmpfs that holds the secrets of all containers.
     pub fn secrets(&self) -> PathBuf {
         self.run.join("secrets")
+    }
+
+    /// Returns a container's directory on the [secrets tmpfs](Self::secrets).
+    pub fn memory_files(&self, id: ContainerId) -> PathBuf {
+        self.secrets().join(id.to_string())
+    }
+
+    /// Returns the parent of a container's scratch volumes that are in memory, or of those on disk.
+    pub fn scratch_volumes(&self, id: ContainerId, memory: bool) -> PathBuf {
+        let parent = if memory { self.memory_files(id) } else { self.bundle(id) };
+        parent.join("scratch")
     }
 
     /// Returns the file that exists once a daemon has recovered the containers since the machine booted.

@@ -84,6 +84,7 @@ pub fn prune(project: &mut Project) {
             secrets.extend(service.sources(keys).map(|(name, _)| name.to_owned()));
         }
         secrets.extend(crate::routes::secrets(service.node).map(|(name, _)| name.to_owned()));
+        secrets.extend(service.variable_secrets().map(|(name, _)| name.to_owned()));
         configs.extend(service.sources(&["configs"]).map(|(name, _)| name.to_owned()));
         models.extend(service.map("models").map(|(name, _)| name.to_owned()));
     }

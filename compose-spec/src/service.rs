@@ -39,6 +39,11 @@ impl<'a> Service<'a> {
         self.node.entries(key).map(|(key, node)| (key.as_str(), node))
     }
 
+    /// Returns the keys of the top-level secrets that set the service's variables.
+    pub fn variable_secrets(&self) -> impl Iterator<Item = (&'a str, &'a Node)> + use<'a> {
+        self.map(model::variables::SECRETS_ATTRIBUTE).filter_map(|(_, node)| Some((node.as_str()?, node)))
+    }
+
     pub fn image(&self) -> Option<&'a str> {
         self.text("image")
     }

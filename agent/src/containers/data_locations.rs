@@ -124,7 +124,7 @@ fn data_mounts(record: &ContainerRecord, task: TaskRef) -> Vec<(&str, String)> {
     let anonymous =
         record.volumes.iter().filter(|volume| volume.anonymous && task.volumes_since.is_some() && !record.is_member());
     found.extend(anonymous.map(|volume| (volume.target.as_str(), volume.name.clone())));
-    found.retain(|(_, source)| !source.contains(&task.task.to_string()));
+    found.retain(|(_, source)| !source.contains(&task.task.short()));
     found
 }
 

@@ -334,7 +334,7 @@ impl ContainerManagerInner {
         };
         let linked = match addressed {
             None => return,
-            Some(Ok(record)) => self.with_links(record).await,
+            Some(Ok(record)) => self.with_links(record).await.map(|record| self.with_addresses(record)),
             Some(Err(error)) => Err(error),
         };
 

@@ -4,6 +4,7 @@
 //! ([`StateMachine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions
 //! run as separate async tasks ([`driver`]) and report back as events.
 
+mod address_templates;
 mod confinement;
 mod copies;
 mod create;
@@ -28,6 +29,7 @@ mod preflight;
 mod probes;
 mod quarantine;
 mod readiness;
+mod scratch;
 mod second_writer;
 mod shared_namespaces;
 mod shared_volumes;

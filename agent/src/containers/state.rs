@@ -43,6 +43,8 @@ pub struct Entry {
     pub restarted_for: Vec<RunId>,
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
+    /// The last run after which this daemon has begun to remove the task's scratch volumes.
+    pub scratch_freed_after: Option<u64>,
     /// The clients that are attached to each new run.
     pub followers: Vec<Follower>,
     pub boot: Boot,
@@ -106,6 +108,7 @@ impl Entry {
             progress: watch::Sender::new(progress),
             restarted_for: Vec::new(),
             addressed_generation: 0,
+            scratch_freed_after: None,
             followers: Vec::new(),
             boot: Boot::Done,
             last_monitor: None,

@@ -33,6 +33,7 @@ impl ContainerManager {
         for action in worker::reconcile(desired, &observed) {
             self.shared.execute_task_action(action, desired);
         }
+        self.shared.free_scratch_volumes();
     }
 
     /// Returns the latest status of every task.

@@ -111,6 +111,7 @@ fn mounts(record: &ContainerRecord, volumes: &Volumes) -> Vec<MountView> {
             }
             MountSource::Bind { path, .. } => ("bind", String::new(), path.clone()),
             MountSource::Tmpfs { .. } => ("tmpfs", String::new(), String::new()),
+            MountSource::Scratch { name, .. } => ("scratch", String::new(), name.clone()),
             MountSource::Image { image, .. } => ("image", String::new(), image.clone()),
             MountSource::VolumesOf { container } => ("volumes", String::new(), container.clone()),
         };

@@ -32,8 +32,10 @@ pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Ve
         let MountSource::VolumesOf { container } = &mount.source else { continue };
         let from = &state.get(find(state, record, container)?)?.record;
         let both_standalone = record.task.is_none() && from.task.is_none();
+        let shares_scratch = from.group_main() == record.group_main() || record.network.is_shared();
         for mut inherited in inheritable_mounts(from) {
-            if mounts.iter().any(|own| own.target == inherited.target) {
+            let is_private = !shares_scratch && matches!(inherited.source, MountSource::Scratch { .. });
+            if is_private || mounts.iter().any(|own| own.target == inherited.target) {
                 continue;
             }
             let anonymous_volume =
@@ -118,7 +120,7 @@ fn inheritable_mounts(record: &ContainerRecord) -> Vec<Mount> {
                 let Some(volume) = record.volumes.iter().find(|volume| volume.target == mount.target) else { continue };
                 named(&volume.name, subpath.clone())
             }
-            MountSource::Bind { .. } | MountSource::Image { .. } => mount.source.clone(),
+            MountSource::Bind { .. } | MountSource::Image { .. } | MountSource::Scratch { .. } => mount.source.clone(),
             MountSource::Tmpfs { .. } | MountSource::VolumesOf { .. } => continue,
         };
         found.push(Mount { source, ..mount.clone() });

@@ -34,6 +34,7 @@ impl Error {
             | Self::TaskEnded { .. }
             | Self::StoppedBeforeStart
             | Self::NoCommand
+            | Self::RootUser
             | Self::Signal { .. }
             | Self::OomScore { .. }
             | Self::Architecture { .. }

@@ -49,6 +49,7 @@ impl Executor {
 
         crate::docker_files::write(&self.paths, record);
         let dir = self.paths.bundle(record.id);
+        self.keep_config_in_memory(record)?;
         write_json(&dir, CONFIG_FILE, &config)?;
         write_json(&dir, SPEC_FILE, &spec)
     }
@@ -127,20 +128,28 @@ impl Executor {
             architecture: &self.host.architecture,
             holder: &record.id.to_string(),
             map,
+            volumes_have_host_ids: KeepId::of(spec, &self.host).is_some(),
+            scratch_owner: self.scratch_owner(record),
         };
 
         let mut mounts = mounts::prepare_all(record, &names, &sources)?;
         let user = bundle::user(spec, run, &self.host);
         let (user, mut groups) = mounts::resolve_user(root, &mounts, &user, &spec.group_add)?;
+        if spec.non_root && user.uid == 0 {
+            return Err(Error::RootUser);
+        }
+
         let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
         groups.extend(&edits.groups);
+        groups.extend(spec.fs_group);
 
         if let Some(map) = map {
             let gids = user.additional_gids.iter().chain(&groups).chain([&user.gid]);
             bundle::userns::check_ids(map, user.uid, gids.copied())?;
         }
 
-        let mut args = record.args.clone();
+        let resolved = self.resolved_spec(record)?;
+        let mut args = if spec.expand { bundle::args(&resolved, run)? } else { record.args.clone() };
         // As in Docker, there is no init in a PID namespace that already has one.
         if spec.init && spec.pid == model::PidMode::Private {
             mounts.push(mounts::init(&self.paths)?);
@@ -160,7 +169,7 @@ impl Executor {
         let namespace = map.map(|map| (self.paths.userns(&netns.clone().unwrap_or_else(own_netns)), map));
         let mut config = bundle::runtime_spec(&BundleInput {
             id: record.id,
-            spec,
+            spec: &resolved,
             image: run,
             args: &args,
             user: &user,

@@ -12,6 +12,7 @@ use crate::Result;
 use crate::archive::{RootfsSource, StoppedMount};
 use crate::mounts::{self, MountContext, SecretPayloads};
 use crate::offload::{blocking, on_dedicated_thread};
+use crate::paths::Paths;
 use crate::record::ContainerRecord;
 
 impl Executor {
@@ -43,7 +44,7 @@ impl Executor {
 
     /// Removes the stored payloads and the bundle of a container whose creation failed.
     pub async fn discard_payloads(&self, id: ContainerId) {
-        let dirs = [self.paths.secrets().join(id.to_string()), self.paths.bundle(id)];
+        let dirs = [self.paths.memory_files(id), self.paths.bundle(id)];
         let remove = move || dirs.iter().try_for_each(|dir| super::remove_tree(dir));
         if let Err(error) = blocking("removing secrets and configs", remove).await {
             tracing::warn!(container = %id.short(), %error, "failed to remove the files of a container whose creation failed");
@@ -71,14 +72,31 @@ impl Executor {
         }
     }
 
+    /// Returns the container whose scratch volumes `record` uses: the one whose network it joins, or else the main
+    /// container of its group.
+    pub(super) fn scratch_owner(&self, record: &ContainerRecord) -> ContainerId {
+        let joined = record.network.is_shared().then(|| self.networks.netns_owner(record.id)).flatten();
+        joined.and_then(|owner| Paths::container_of(&owner.files)).unwrap_or_else(|| record.group_main())
+    }
+
+    /// Removes the scratch volumes that belong to a container. Only logs a failure.
+    pub async fn discard_scratch(&self, id: ContainerId) {
+        let paths = self.paths.clone();
+        if let Err(error) = blocking("removing scratch volumes", move || mounts::scratch::remove(&paths, id)).await {
+            tracing::warn!(container = %id.short(), %error, "failed to remove the container's scratch volumes");
+        }
+    }
+
     /// Registers the mounts in use by a container that the previous daemon started.
     pub fn adopt_mounts(&self, record: &ContainerRecord) {
         let holder = record.id.to_string();
         self.volumes.adopt(record.volumes.iter().map(|volume| volume.name.as_str()), &holder);
         let held = self.volumes.mounts();
         for (index, mount) in record.spec.mounts.iter().enumerate() {
-            use model::MountSource::{Image, Volume};
-            if let Volume { subpath: Some(_), .. } | Image { subpath: Some(_), .. } = &mount.source {
+            use model::MountSource::{Image, Scratch, Volume};
+            if let Volume { subpath: Some(_), .. } | Image { subpath: Some(_), .. } | Scratch { subpath: Some(_), .. } =
+                &mount.source
+            {
                 held.adopt(&held.subpath_point(record.id, index), &holder);
             }
             if let model::MountSource::Image { id: Some(id), .. } = &mount.source {
@@ -136,6 +154,8 @@ impl Executor {
                 architecture: &self.host.architecture,
                 holder: &holder,
                 map: None,
+                volumes_have_host_ids: false,
+                scratch_owner: self.scratch_owner(&record),
             };
 
             let points = if with_mounts { mounts::prepare_persistent(&record, &sources) } else { Ok(Vec::new()) };

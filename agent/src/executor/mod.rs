@@ -1,7 +1,7 @@
 //! Executes container actions. The executor makes no decisions, and remembers only each container's cgroup.
 //!
 //! - [`host`](Host), `apparmor`: host detection
-//! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`: the files and resources passed to a shim
+//! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`, `variables`: the files and resources passed to a shim
 //! - `cgroups`: the cgroup and systemd scope of each run
 //! - `shim`: starting, watching and cleaning up shims
 //! - `group_network`: the network that the containers of a task share
@@ -28,6 +28,7 @@ mod recover;
 mod shim;
 mod strays;
 mod userns;
+mod variables;
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -370,7 +371,8 @@ impl Executor {
         let files = async {
             self.wait_for_shim_exit(id).await?;
             let remove = move || {
-                let dirs = [paths.secrets().join(id.to_string()), paths.shim_state(id), paths.bundle(id)];
+                crate::mounts::scratch::remove(&paths, id)?;
+                let dirs = [paths.memory_files(id), paths.shim_state(id), paths.bundle(id)];
                 dirs.iter().try_for_each(|dir| remove_tree(dir))
             };
             blocking("removing a container's files", remove).await
@@ -402,7 +404,8 @@ impl Executor {
         self.release_network(id, generation).await;
         self.networks.clear_netns_owner(id);
         self.cgroups.forget(id);
-        for dir in [self.paths.secrets().join(id.to_string()), self.paths.shim_state(id), self.paths.bundle(id)] {
+        self.discard_scratch(id).await;
+        for dir in [self.paths.memory_files(id), self.paths.shim_state(id), self.paths.bundle(id)] {
             if let Err(error) = remove_tree(&dir) {
                 tracing::warn!(container = %id.short(), %error, "failed to remove leftover files of a container");
             }

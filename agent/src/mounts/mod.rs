@@ -6,12 +6,14 @@
 //! - [`late_disk`]: refuses host paths whose disk is not mounted yet
 //! - [`plugins`]: volume plugins
 //! - `populate`: copies files from the image into empty volumes, with `staged_copy` for those on other file systems
+//! - [`scratch`], `subpath`, `fs_group`: create scratch volumes and subpaths, and give a group access to volumes
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
 mod driver;
 pub mod etc_files;
+mod fs_group;
 mod hosts_file;
 mod init;
 pub mod late_disk;
@@ -23,9 +25,11 @@ mod refcount;
 mod relabel;
 mod remount;
 mod resolv_conf;
+pub mod scratch;
 mod secrets;
 mod spec_mounts;
 mod staged_copy;
+mod subpath;
 mod templated;
 mod user_database;
 mod volume_aside;
@@ -42,7 +46,8 @@ pub use init::{INIT, init};
 pub use overlay_probe::check_overlay;
 pub use populate::{VolumeCopy, image_volume_warnings, image_volumes, volume_copies};
 pub use prepare::{
-    Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads, write_etc_files,
+    Images, MountContext, payloads_exist, prepare_all, prepare_persistent, secret_variables, store_payloads,
+    write_etc_files,
 };
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};

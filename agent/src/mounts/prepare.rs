@@ -1,5 +1,6 @@
 //! Prepares all mounts of one container on the host.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::{Path, PathBuf};
@@ -8,13 +9,13 @@ use image::MergedRoot;
 use model::api_socket::requested_access;
 use model::shim::{API_SOCKET_FILE, IdMap};
 use model::user::UserDatabase;
-use model::{Assignments, FileTarget, Propagation, Setting, TemplateContext};
+use model::{Assignments, ContainerId, FileTarget, Propagation, SecretData, Setting, TemplateContext};
 use rustix::fs::Mode;
 use template::Budget;
 
 use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, write_payload};
-use super::{Volumes, relabel, spec_mounts, templated, user_database};
+use super::{Volumes, fs_group, relabel, scratch, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
 use crate::record::ContainerRecord;
@@ -43,6 +44,10 @@ pub struct MountContext<'a> {
     pub holder: &'a str,
     /// The container's ID mappings, or `None` if it uses the host's user namespace.
     pub map: Option<&'a IdMap>,
+    /// Whether `map` applies to the owners of the files in volumes, because their mounts are not idmapped.
+    pub volumes_have_host_ids: bool,
+    /// The container to which the scratch volumes belong.
+    pub scratch_owner: ContainerId,
 }
 
 /// Access to the images that image mounts refer to.
@@ -59,7 +64,7 @@ impl MountContext<'_> {
     }
 
     /// Maps a container UID and GID to host IDs.
-    fn to_host_ids(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
+    pub(super) fn to_host_ids(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
         let Some(map) = self.map else { return Ok((uid, gid)) };
         map.uid(uid).zip(map.gid(gid)).ok_or_else(|| Error::Spec {
             key: Setting::Owner,
@@ -115,6 +120,10 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
     let mounts = &record.spec.mounts;
     let mut points = Vec::new();
     for (index, mount) in mounts.iter().enumerate() {
+        if !context.for_run(record) && scratch::is_absent(mount, context) {
+            continue;
+        }
+
         if requested_access(mount, &context.paths.host_socket()).is_none() {
             points.push(spec_mounts::prepare_mount(record, index, mount, context)?);
         } else if context.for_run(record) {
@@ -223,7 +232,7 @@ pub fn store_payloads(paths: &Paths, record: &ContainerRecord, contents: &Secret
         let target = FileTarget { mode: 0o400, ..target.clone() };
         write_payload(dir, &index.to_string(), content, &target, (0, 0)).map(drop)
     };
-    let dir = paths.secrets().join(record.id.to_string());
+    let dir = paths.memory_files(record.id);
     for (index, (file, content)) in record.spec.secrets.iter().zip(&contents.secrets).enumerate() {
         keep(&dir, index, content.reveal(), &file.file)?;
     }
@@ -238,7 +247,7 @@ pub fn store_payloads(paths: &Paths, record: &ContainerRecord, contents: &Secret
 /// Returns the payload of the container's secret at `index`, if a manager has sent it.
 fn secret_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
     let id = record.spec.secrets.get(index)?.id?;
-    contents.secrets.get(&id).map(model::SecretData::reveal)
+    contents.secrets.get(&id).map(SecretData::reveal)
 }
 
 fn config_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
@@ -277,14 +286,14 @@ fn render_template(
 
 /// Returns the directory and file name for the container's secret at `index`. The directory is on a tmpfs.
 fn secret_location(paths: &Paths, record: &ContainerRecord, index: usize) -> (PathBuf, String) {
-    (paths.secrets().join(record.id.to_string()), index.to_string())
+    (paths.memory_files(record.id), index.to_string())
 }
 
 /// Returns the directory and file name for the container's config at `index`. Templated configs are stored on the
 /// tmpfs, because they may include secrets.
 fn config_location(paths: &Paths, record: &ContainerRecord, index: usize) -> (PathBuf, String) {
     match record.spec.configs.get(index).is_some_and(|file| file.template) {
-        true => (paths.secrets().join(record.id.to_string()), format!("config-{index}")),
+        true => (paths.memory_files(record.id), format!("config-{index}")),
         false => (paths.files(record.id).join("configs"), index.to_string()),
     }
 }
@@ -296,40 +305,54 @@ pub fn payloads_exist(paths: &Paths, record: &ContainerRecord) -> bool {
         && (0..record.spec.configs.len()).all(|index| exists(config_location(paths, record, index)))
 }
 
+/// Returns the values of the secrets that set variables, by variable. [`prepare_all`] must have written them.
+///
+/// # Errors
+/// Fails if a file cannot be read.
+pub fn secret_variables<'a>(paths: &Paths, record: &'a ContainerRecord) -> Result<BTreeMap<&'a str, SecretData>> {
+    let mut values = BTreeMap::new();
+    for (index, secret) in record.spec.secrets.iter().enumerate() {
+        let Some(variable) = secret.variable() else { continue };
+        let (dir, name) = secret_location(paths, record, index);
+        let path = dir.join(name);
+        values.insert(variable, SecretData::new(fs::read(&path).map_err(Error::io("read", &path))?));
+    }
+    Ok(values)
+}
+
+/// Writes all secrets to the tmpfs, and returns the mounts of those that are files.
 fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
     let mut budget = Budget::new(templated::RENDERED_MAX);
     let prepare_one = |(index, file): (usize, &model::SecretFile)| {
         let (dir, name) = secret_location(context.paths, record, index);
+        let target = fs_group::file_target(&record.spec, &file.file);
         let path = match secret_content(record, index, context.contents) {
             Some(content) if file.template => {
                 let content = render_template("secret", &file.secret, content, record, context, &mut budget)?;
-                write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
+                write_payload(&dir, &name, &content, &target, owner(&target, context)?)?
             }
-            Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,
+            Some(content) => write_payload(&dir, &name, content, &target, owner(&target, context)?)?,
             // The file from an earlier run is still on the tmpfs, so no manager is needed.
-            None if dir.join(&name).exists() => {
-                fix_ownership(&dir.join(&name), &file.file, owner(&file.file, context)?)?
-            }
+            None if dir.join(&name).exists() => fix_ownership(&dir.join(&name), &target, owner(&target, context)?)?,
             None => return Err(Error::PayloadMissing { kind: "secret", name: file.secret.clone() }),
         };
-        Ok(bind(&file.file.path, path, true, Propagation::Rprivate))
+        Ok(file.variable().is_none().then(|| bind(&file.file.path, path, true, Propagation::Rprivate)))
     };
-    record.spec.secrets.iter().enumerate().map(prepare_one).collect()
+    record.spec.secrets.iter().enumerate().map(prepare_one).filter_map(Result::transpose).collect()
 }
 
 fn configs(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
     let mut budget = Budget::new(templated::RENDERED_MAX);
     let prepare_one = |(index, file): (usize, &model::ConfigFile)| {
         let (dir, name) = config_location(context.paths, record, index);
+        let target = fs_group::file_target(&record.spec, &file.file);
         let path = match config_content(record, index, context.contents) {
             Some(content) if file.template => {
                 let content = render_template("config", &file.config, content, record, context, &mut budget)?;
-                write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
+                write_payload(&dir, &name, &content, &target, owner(&target, context)?)?
             }
-            Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,
-            None if dir.join(&name).exists() => {
-                fix_ownership(&dir.join(&name), &file.file, owner(&file.file, context)?)?
-            }
+            Some(content) => write_payload(&dir, &name, content, &target, owner(&target, context)?)?,
+            None if dir.join(&name).exists() => fix_ownership(&dir.join(&name), &target, owner(&target, context)?)?,
             None => return Err(Error::PayloadMissing { kind: "config", name: file.config.clone() }),
         };
         Ok(bind(&file.file.path, path, true, Propagation::Rprivate))

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use model::{Mount, MountSource, Propagation, Recursive, Setting};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::late_disk;
 use super::prepare::{MountContext, bind, relabel_shared};
 use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
+use super::{fs_group, late_disk, scratch};
 use crate::bundle::{MountPoint, RECURSIVE_READ_ONLY};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, docker_files};
@@ -24,15 +24,31 @@ pub fn prepare_mount(
     sources: &MountContext<'_>,
 ) -> Result<MountPoint> {
     match &mount.source {
-        MountSource::Volume { subpath, .. } => {
+        MountSource::Volume { subpath, spec, .. } => {
             let volume = record.volumes.iter().find(|volume| volume.target == mount.target);
             let volume = volume.ok_or_else(|| Error::NoSuchVolume(mount.target.clone()))?;
             let source = sources.volumes.source(&volume.name, sources.holder)?;
             relabel_shared(record, &source, sources)?;
+            fs_group::share_volume(record, mount, &volume.name, &source, sources)?;
+            if let Some(subpath) = subpath.as_ref().filter(|_| spec.create_subpath) {
+                create_subpath(&source, subpath, &volume.name)?;
+            }
+
             let source = match subpath {
                 Some(subpath) => mount_subpath(record, index, &source, subpath, &volume.name, sources)?,
                 None => source,
             };
+            Ok(bind(&mount.target, source, mount.read_only, Propagation::Rprivate))
+        }
+        MountSource::Scratch { name, memory, size, subpath } => {
+            let mut source = scratch::ensure(name, *memory, *size, sources)?;
+            relabel_shared(record, &source, sources)?;
+            fs_group::share_scratch(record, &source, sources)?;
+
+            if let Some(subpath) = subpath {
+                create_subpath(&source, subpath, name)?;
+                source = mount_subpath(record, index, &source, subpath, name, sources)?;
+            }
             Ok(bind(&mount.target, source, mount.read_only, Propagation::Rprivate))
         }
         MountSource::Image { image, id, subpath } => {
@@ -184,6 +200,13 @@ fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Res
         |point| if layers.is_empty() { Ok(()) } else { mount_layers(&layers, point) },
     )?;
     Ok(point)
+}
+
+fn create_subpath(base: &Path, subpath: &str, name: &str) -> Result<()> {
+    super::subpath::create(base, subpath).map_err(|error| Error::Volume {
+        name: name.into(),
+        reason: format!("cannot create subpath {subpath:?}: {error}"),
+    })
 }
 
 /// Mounts a subpath of a volume or image, and returns the mount point.

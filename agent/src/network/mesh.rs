@@ -36,7 +36,8 @@ impl NetworkController {
         }
     }
 
-    pub(super) fn advertise_addr(&self) -> Option<IpAddr> {
+    /// Returns the address at which other nodes reach this node, if it is in a cluster.
+    pub fn advertise_addr(&self) -> Option<IpAddr> {
         self.state.lock().advertise_addr
     }
 

@@ -184,7 +184,7 @@ fn volume(service: &NodeService, record: VolumeRecord) -> wire::Volume {
     let users = service.visible().among(node.containers.users_of_volume(&record.name));
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
     // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
-    let model::VolumeSpec { labels, driver, driver_opts, external: _ } = spec;
+    let model::VolumeSpec { labels, driver, driver_opts, external: _, create_subpath: _ } = spec;
     let driver = driver.unwrap_or_else(|| model::LOCAL_DRIVER.into());
     wire::Volume {
         mountpoint: node.volumes.shown_path(&name, &driver),

@@ -111,13 +111,13 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), ValueError> {
     if file.name.is_empty() {
         file.name.clone_from(&source);
     }
-    if !file.name.starts_with('/') {
+    if !file.name.starts_with('/') && !file.name.starts_with(model::variables::TARGET_PREFIX) {
         file.name = format!("{base}{}", file.name);
     }
     Ok((source, file))
 }
 
-/// Parses `--secret`. The target is relative to `/run/secrets`.
+/// Parses `--secret`. The target is relative to `/run/secrets`, or is `env:NAME` for a variable.
 pub fn secret(value: &str) -> Result<SecretReference, ValueError> {
     let (secret, file) = file(value, "/run/secrets/")?;
     Ok(SecretReference { secret_name: secret, secret_id: String::new(), file })

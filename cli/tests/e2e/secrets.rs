@@ -11,7 +11,7 @@ use crate::support::orca_binary;
 
 const SECRET_MARKER: &str = "pl4nted-in-s3cret";
 
-fn start_cluster(hosts: usize) -> Cluster {
+pub fn start_cluster(hosts: usize) -> Cluster {
     let mut cluster = Cluster::start(Path::new(orca_binary()), hosts);
     if hosts > 1 {
         cluster.form(1, hosts - 1);

@@ -66,6 +66,26 @@ impl<'a> Fields<'a> {
         value == alternative
     }
 
+    /// Reads a single value of an Orca extension key. The loader does not convert these, so an interpolated number or
+    /// boolean is still a string.
+    pub fn scalar<T: std::str::FromStr>(
+        &self,
+        key: &'static str,
+        expected: &str,
+        diagnostics: &mut Diagnostics,
+    ) -> Option<T> {
+        let value = self.take(key)?.scalar_text().and_then(|text| text.parse::<T>().ok());
+        if value.is_none() {
+            self.invalid(key, format!("expected {expected}"), diagnostics);
+        }
+        value
+    }
+
+    /// Reads a boolean of an Orca extension key, which is false by default.
+    pub fn is_enabled(&self, key: &'static str, diagnostics: &mut Diagnostics) -> bool {
+        self.scalar(key, "true or false", diagnostics).unwrap_or(false)
+    }
+
     pub fn integer(&self, key: &'static str) -> Option<i64> {
         self.take(key).and_then(Node::as_int)
     }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use model::variables::SECRETS_ATTRIBUTE;
 use model::{
     ConfigFile, ConfigSpec, ContainerSpec, FileTarget, Mount, MountSource, SecretData, SecretFile, SecretSpec, Stack,
 };
@@ -61,9 +62,9 @@ fn decrypted_config_name(config: &str) -> String {
     format!("{config}.sops")
 }
 
-/// Adds the secrets of routes that [`declare`] has not stored. The proxy gets them from the managers, also under `up`.
-/// Call this after [`mount`], so that a container that uses the same file keeps its bind mount.
-pub fn declare_route_secrets(
+/// Adds the secrets of routes and variables that [`declare`] has not stored. They come from the managers, also
+/// under `up`. Call this after [`mount`], so that a container that uses the same file keeps its bind mount.
+pub fn declare_unmounted_secrets(
     project: &Project,
     options: &TranslateOptions,
     files: &dyn Files,
@@ -77,6 +78,7 @@ pub fn declare_route_secrets(
     let options = &TranslateOptions { is_stack: true, ..options.clone() };
     let reader = ObjectReader { project, options, files, section: "secrets", max_size: SecretSpec::MAX_SIZE };
     let used = project.services.values().flat_map(crate::routes::secrets).map(|(key, _)| key);
+    let used = used.chain(project.services().flat_map(|service| service.variable_secrets()).map(|(key, _)| key));
     let used: BTreeSet<&str> = used.chain(labelled.iter().map(String::as_str)).collect();
     for (key, node) in project.secrets.iter().filter(|(key, _)| used.contains(key.as_str())) {
         let Some(StoredObject { name, labels, data, template, .. }) = reader.read(key, node, diagnostics) else {
@@ -287,6 +289,30 @@ pub fn mount(
                 }
             }
         }
+    }
+}
+
+/// Adds the secrets of `x-orca-secret-environment` to a service's container.
+pub fn set_variables(project: &Project, fields: &Fields, container: &mut ContainerSpec, diagnostics: &mut Diagnostics) {
+    let Some(node) = fields.take(SECRETS_ATTRIBUTE) else { return };
+    let Some(variables) = node.as_map() else {
+        return fields.invalid(SECRETS_ATTRIBUTE, "expected a mapping, such as {PASSWORD: db_password}", diagnostics);
+    };
+
+    // The order in the file must not make the spec differ.
+    for (variable, node) in BTreeMap::from_iter(variables) {
+        let entry = format!("{SECRETS_ATTRIBUTE}.{variable}");
+        let Some((key, secret)) = node.as_str().and_then(|key| project.secrets.get_key_value(key)) else {
+            fields.invalid(&entry, "expected the key of a top-level secret", diagnostics);
+            continue;
+        };
+        if container.env.contains_key(variable) {
+            fields.no_effect(&entry, "environment or env_file also sets this variable", diagnostics);
+        }
+
+        let name = secret.get("name").and_then(Node::as_str).unwrap_or(key);
+        let template = secret.get("template_driver").is_some();
+        container.secrets.push(SecretFile { template, ..SecretFile::for_variable(variable, name) });
     }
 }
 

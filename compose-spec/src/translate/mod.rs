@@ -28,6 +28,7 @@ mod report;
 mod resources;
 mod routes;
 mod schedule;
+mod scratch;
 mod setting_labels;
 mod swarm;
 #[cfg(test)]
@@ -123,7 +124,8 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     let mut used = project.clone();
     profiles::prune(&mut used);
     let name = |key: &str, node: &Node| node.get("name").and_then(Node::as_str).unwrap_or(key).to_owned();
-    let is_managed = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
+    let is_managed =
+        |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true) && !scratch::is_scratch(node);
     let mut unused = UnusedResources::default();
     let mut diagnostics = Diagnostics::default();
     let mut stack = Stack::default();
@@ -183,7 +185,7 @@ fn build_stack(
         }
     }
 
-    file_objects::declare_route_secrets(project, options, files, &mut stack, diagnostics);
+    file_objects::declare_unmounted_secrets(project, options, files, &mut stack, diagnostics);
     if options.is_stack {
         stack.external_networks.retain(|name| name != "host");
         labels::add_stack_namespace(&mut stack);
@@ -235,6 +237,7 @@ fn service_spec(
     networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);
     api_socket::apply(&fields, &mut spec.container.mounts, diagnostics);
     file_objects::mount(project, &fields, stack, &mut spec.container, diagnostics);
+    file_objects::set_variables(project, &fields, &mut spec.container, diagnostics);
     spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, diagnostics);
     if !options.is_stack {
         networks::use_container_endpoints(&mut spec);

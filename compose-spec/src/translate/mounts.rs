@@ -4,6 +4,7 @@ use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
+use super::scratch;
 use crate::canonical::volume::clean;
 use crate::node::Node;
 use crate::project::Project;
@@ -81,6 +82,10 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
     let mut spec = VolumeSpec::default();
     let mut name = None;
     if let Some((key, node)) = key.as_ref().and_then(|key| project.volumes.get_key_value(key)) {
+        if scratch::is_scratch(node) {
+            return scratch::source(key, node, mount, diagnostics);
+        }
+
         name = node.get("name").and_then(Node::as_str).map(str::to_owned);
         spec = volume_spec(project, key, node, diagnostics);
     }
@@ -97,6 +102,7 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
                 diagnostics,
             );
         }
+        spec.create_subpath = options.is_enabled(scratch::CREATE_SUBPATH, diagnostics) && subpath.is_some();
         spec.labels.extend(options.strings("labels"));
         options.finish(diagnostics);
     }
@@ -135,8 +141,9 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
         labels.insert("com.docker.compose.volume".into(), key.to_owned());
     }
 
+    fields.take(scratch::KEY);
     super::volume_policies::finish_volume(fields, diagnostics);
-    VolumeSpec { labels, driver, driver_opts, external }
+    VolumeSpec { labels, driver, driver_opts, external, create_subpath: false }
 }
 
 fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSource {

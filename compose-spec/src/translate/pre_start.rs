@@ -87,6 +87,7 @@ fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: 
     // The canonical form fills in the service's image if the hook does not specify one.
     let other_image = hook.text("image").filter(|image| Some(image.as_str()) != service.image());
     let user = hook.text("user").or_else(|| parent.user.clone().filter(|_| other_image.is_none()));
+    let non_root = parent.non_root && other_image.is_none() && user == parent.user;
     let mut env = parent.env.clone();
     env.extend(hook.strings("environment"));
 
@@ -96,6 +97,9 @@ fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: 
         command: (!command.is_empty()).then_some(command),
         env,
         unset_env: parent.unset_env.clone(),
+        expand: parent.expand,
+        fs_group: parent.fs_group,
+        non_root,
         user,
         working_dir: hook.text("working_dir").or_else(|| parent.working_dir.clone()),
         privileged: hook.flag("privileged"),

@@ -107,7 +107,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
         errors.push(Error::Undefined { at, service, relation, name, hint });
     };
 
-    let resources: [(&Map, &str, &'static str, References); 7] = [
+    let resources: [(&Map, &str, &'static str, References); 8] = [
         (&project.networks, "networks", "refers to undefined network", service.networks().collect()),
         (&project.volumes, "volumes", "refers to undefined volume", service.volumes().collect()),
         (&project.secrets, "secrets", "refers to undefined secret", service.sources(&["secrets"]).collect()),
@@ -118,6 +118,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
             service.sources(&["build", "secrets"]).collect(),
         ),
         (&project.secrets, "secrets", "refers to undefined secret", crate::routes::secrets(service.node).collect()),
+        (&project.secrets, "secrets", "refers to undefined secret", service.variable_secrets().collect()),
         (&project.configs, "configs", "refers to undefined config", service.sources(&["configs"]).collect()),
         (&project.models, "models", "refers to undefined model", service.map("models").collect()),
     ];

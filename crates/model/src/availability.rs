@@ -39,7 +39,7 @@ impl ServiceSpec {
         let is_shared = |mount: &Mount| match &mount.source {
             MountSource::Volume { name, .. } => name.is_some(),
             MountSource::Bind { .. } | MountSource::VolumesOf { .. } => true,
-            MountSource::Tmpfs { .. } | MountSource::Image { .. } => false,
+            MountSource::Tmpfs { .. } | MountSource::Scratch { .. } | MountSource::Image { .. } => false,
         };
 
         self.has_exclusive_container()

@@ -26,12 +26,18 @@ pub struct ContainerSpec {
     pub env: BTreeMap<String, String>,
     /// Names of the image's environment variables to unset.
     pub unset_env: Vec<String>,
+    /// Replace `$(NAME)` in `env`, `entrypoint` and `command` at each start. See [`crate::variables`].
+    pub expand: bool,
     /// Working directory inside the container.
     pub working_dir: Option<String>,
     /// The user to run as: `USER[:GROUP]`, by name or id.
     pub user: Option<String>,
     /// Supplementary groups, by name or id.
     pub group_add: Vec<String>,
+    /// A supplementary group that also gets access to the container's volumes, secrets and configs.
+    pub fs_group: Option<u32>,
+    /// Refuse to start if the user resolves to root.
+    pub non_root: bool,
     /// The hostname. Defaults to the short container id.
     pub hostname: Option<String>,
     /// NIS domain name.
@@ -59,7 +65,7 @@ pub struct ContainerSpec {
     pub security: SecurityOptions,
     /// Volume, bind and tmpfs mounts.
     pub mounts: Vec<Mount>,
-    /// Secrets to mount as files, by default at `/run/secrets/NAME`.
+    /// Secrets to mount as files, by default at `/run/secrets/NAME`, or to set as [variables](SecretFile::variable).
     pub secrets: Vec<SecretFile>,
     /// Configs to mount as files, by default at `/NAME`.
     pub configs: Vec<ConfigFile>,
@@ -136,6 +142,7 @@ impl ContainerSpec {
             ContainerSpec, self, after,
             image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
             working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname",
+            fs_group: "x-orca-fs-group", non_root: "x-orca-non-root", expand: "x-orca-expand",
             domainname: "domainname", annotations: "annotations", tty: "tty", open_stdin: "stdin_open",
             stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
             privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",
@@ -258,7 +265,7 @@ impl Ulimit {
     }
 }
 
-/// A secret mounted as an in-memory file.
+/// A secret mounted as an in-memory file, or set as an environment variable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretFile {
     /// The secret's name in the store, including the project prefix.
@@ -287,7 +294,7 @@ pub struct ConfigFile {
 /// The path, owner and mode of a secret or config file in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileTarget {
-    /// Absolute path in the container.
+    /// Absolute path in the container, or `env:NAME` for a secret that sets a variable.
     pub path: String,
     /// The owner: a uid, or a name in the image's `/etc/passwd`.
     pub uid: String,

@@ -158,6 +158,12 @@ fn ids<'a>(setting: Setting, values: impl IntoIterator<Item = &'a String>) -> Re
 fn process(spec: &ContainerSpec) -> Result<()> {
     ids(Setting::User, &spec.user)?;
     ids(Setting::Group, &spec.group_add)?;
+    ids(Setting::Group, &spec.fs_group.map(|gid| gid.to_string()))?;
+
+    let is_root = |user: &&str| matches!(user.split(':').next(), Some("0" | "root"));
+    if let Some(user) = spec.user.as_deref().filter(is_root).filter(|_| spec.non_root) {
+        return Err(SettingError::new(Setting::User, user, "x-orca-non-root forbids root; choose another user"));
+    }
 
     if let Some(path) = spec.working_dir.as_deref().filter(|path| !path.is_empty() && !path.starts_with('/')) {
         return Err(SettingError::new(Setting::WorkingDirectory, path, "it needs to be an absolute path"));
@@ -300,9 +306,13 @@ fn mounts(spec: &ContainerSpec) -> Result<()> {
             _ => Setting::MountTarget,
         };
         mount_target(setting, &mount.target, Some(&mount.source))?;
+        crate::scratch::validate(&mount.source)?;
     }
 
-    let secrets = spec.secrets.iter().map(|secret| (Setting::Secrets, &secret.file));
+    spec.secrets.iter().filter_map(crate::SecretFile::variable).try_for_each(crate::variables::validate_name)?;
+
+    let secrets = spec.secrets.iter().filter(|secret| secret.variable().is_none());
+    let secrets = secrets.map(|secret| (Setting::Secrets, &secret.file));
     let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file));
     for (setting, file) in secrets.chain(configs) {
         mount_target(setting, &file.path, None)?;
@@ -396,6 +406,22 @@ mod tests {
         assert_eq!(rejected(|spec| spec.group_add.push("-1".into())), Some(Setting::Group));
         assert_eq!(rejected(|spec| spec.exposed.push("0/tcp".into())), Some(Setting::ExposedPort));
         assert_eq!(rejected(|spec| spec.device_cgroup_rules.push("x 1:* r".into())), Some(Setting::DeviceCgroupRule));
+    }
+
+    #[test]
+    fn non_root_conflicts_with_the_root_user() {
+        for (user, expected) in [("0:5", Some(Setting::User)), ("root", Some(Setting::User)), ("5:0", None)] {
+            let spec = ContainerSpec { user: Some(user.into()), non_root: true, ..ContainerSpec::default() };
+            assert_eq!(rejected(|it| *it = spec), expected, "{user}");
+        }
+    }
+
+    #[test]
+    fn secret_variables_need_a_valid_name() {
+        let with = |name: &str| rejected(|spec| spec.secrets.push(crate::SecretFile::for_variable(name, "key")));
+        assert_eq!(with("db.password"), None);
+        assert_eq!(with("A=B"), Some(Setting::SecretVariable));
+        assert_eq!(with(""), Some(Setting::SecretVariable));
     }
 
     #[test]

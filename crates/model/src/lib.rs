@@ -13,6 +13,7 @@
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
+//! - [`variables`]: environment variables from secrets, and `$(NAME)` references
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
 //!   [`filter`], [`signal`], [`path`], [`port`], [`capability`], [`dockerignore`]
 #![forbid(unsafe_code)]
@@ -86,6 +87,7 @@ pub mod rfc3339;
 mod rootless;
 mod route;
 mod schedule;
+mod scratch;
 mod secret;
 mod security;
 mod service;
@@ -110,6 +112,7 @@ pub mod time_spec;
 mod unlock_key;
 mod update_config;
 pub mod user;
+pub mod variables;
 mod volume;
 mod volume_access;
 mod volume_driver;

@@ -1,4 +1,4 @@
-//! Volume, bind, tmpfs and image mounts.
+//! Volume, bind, tmpfs, scratch and image mounts.
 
 use std::collections::BTreeMap;
 
@@ -57,6 +57,17 @@ pub enum MountSource {
         /// the former among a container's mounts.
         #[serde(default)]
         long_syntax: bool,
+    },
+    /// A directory that is empty when a task begins, and that the task's containers share until it ends (ADR 134).
+    Scratch {
+        /// Identifies the directory within the task.
+        name: String,
+        /// Keep the files in a tmpfs.
+        memory: bool,
+        /// The size limit of the tmpfs in bytes. `None` uses the kernel's default, half of the memory.
+        size: Option<u64>,
+        /// A file or directory to mount instead of the root. A missing one is created as a directory.
+        subpath: Option<String>,
     },
     /// A read-only mount of an image's filesystem.
     Image {
@@ -205,4 +216,7 @@ pub struct VolumeSpec {
     pub driver_opts: BTreeMap<String, String>,
     /// Whether the volume must already exist.
     pub external: bool,
+    /// Whether the mount's subpath is created as a directory if it does not exist.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub create_subpath: bool,
 }

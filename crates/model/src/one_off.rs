@@ -118,7 +118,10 @@ impl OneOff {
         base.mounts.retain_mut(|mount| {
             let is_private = matches!(
                 mount.source,
-                MountSource::Volume { name: None, .. } | MountSource::Tmpfs { .. } | MountSource::Image { .. }
+                MountSource::Volume { name: None, .. }
+                    | MountSource::Tmpfs { .. }
+                    | MountSource::Scratch { .. }
+                    | MountSource::Image { .. }
             );
             mount.read_only |= !is_private && self.volumes == VolumeAccess::ReadOnly;
             is_private || self.volumes != VolumeAccess::None

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde_json::json;
 use template::{Budget, FunctionMode, MissingField, Template, Value};
@@ -11,6 +12,38 @@ use crate::{ContainerSpec, MountSource, ServiceEndpoint, Task};
 
 /// The maximum total size in bytes of the labels that are inserted into one spec. Further placeholders stay unchanged.
 const INSERTED_LABELS_MAX: usize = 1 << 20;
+
+/// The action that stands for two opening braces.
+const LITERAL_BRACES: &str = r#"{{"{{"}}"#;
+const TASK_IP: &str = "{{.Task.IP}}";
+const NODE_IP: &str = "{{.Node.IP}}";
+
+/// Returns whether each slot expands `template` differently.
+pub fn depends_on_slot(template: &str) -> bool {
+    template.contains(".Task.Slot") || template.contains(".Task.Index")
+}
+
+impl crate::TaskId {
+    /// Returns the first 12 characters, which are the value of `{{.Task.ShortID}}`.
+    pub fn short(&self) -> String {
+        self.to_string().chars().take(12).collect()
+    }
+}
+
+impl ContainerSpec {
+    /// Returns whether [`expand_addresses`](Self::expand_addresses) would change anything.
+    pub fn has_address_templates(&self) -> bool {
+        self.env.values().any(|text| text.contains(TASK_IP) || text.contains(NODE_IP))
+    }
+
+    /// Replaces `{{.Task.IP}}` and `{{.Node.IP}}` in the environment. [`TemplateContext::expand_spec`] leaves them,
+    /// because the addresses may differ at each start.
+    pub fn expand_addresses(&mut self, task: IpAddr, node: IpAddr) {
+        for text in self.env.values_mut() {
+            *text = text.replace(TASK_IP, &task.to_string()).replace(NODE_IP, &node.to_string());
+        }
+    }
+}
 
 /// The values of the template placeholders for one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,6 +105,20 @@ impl TemplateContext {
 
     /// Returns the fields that a Go template can read.
     pub fn data(&self) -> Value {
+        Value::from(&self.fields())
+    }
+
+    /// Returns the value of `{{.Task.Index}}`: the slot counted from 0, or the node ID in a global service.
+    fn task_index(&self) -> String {
+        self.task_slot.parse::<u32>().map_or_else(|_| self.task_slot.clone(), |slot| slot.saturating_sub(1).to_string())
+    }
+
+    /// Returns the value of `{{.Task.ShortID}}`, or that placeholder if the task is not known yet.
+    fn task_short_id(&self) -> String {
+        self.task_id.parse::<crate::TaskId>().map_or_else(|_| "{{.Task.ShortID}}".into(), |id| id.short())
+    }
+
+    fn fields(&self) -> serde_json::Value {
         let Self {
             node_id,
             node_hostname,
@@ -85,11 +132,14 @@ impl TemplateContext {
         } = self;
 
         let platform = json!({ "Architecture": node_architecture, "OS": "linux" });
-        Value::from(&json!({
+        json!({
             "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
             "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": platform },
-            "Task": { "ID": task_id, "Name": task_name, "Slot": task_slot },
-        }))
+            "Task": {
+                "ID": task_id, "ShortID": self.task_short_id(), "Name": task_name,
+                "Slot": task_slot, "Index": self.task_index(),
+            },
+        })
     }
 
     /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
@@ -98,14 +148,14 @@ impl TemplateContext {
         // The managers can bound the cost of a deployer's placeholders, but not that of loops and functions.
         let is_trusted = !container.labels.contains_key(CONFINED_LABEL);
         for text in container.env.values_mut().filter(|text| text.contains("{{")) {
-            let replaced = self.expand_within(text, &mut budget);
+            let replaced = self.expand_and_unescape(text, &mut budget);
             let is_incomplete = is_trusted && replaced.contains("{{");
             *text = if is_incomplete { self.evaluate(text, &mut budget).unwrap_or(replaced) } else { replaced };
         }
 
         let mut fill = |text: &mut String| {
             if text.contains("{{") {
-                *text = self.expand_within(text, &mut budget);
+                *text = self.expand_and_unescape(text, &mut budget);
             }
         };
 
@@ -120,7 +170,10 @@ impl TemplateContext {
                         .for_each(&mut fill);
                 }
                 MountSource::Bind { path, .. } => fill(path),
-                MountSource::Tmpfs { .. } | MountSource::Image { .. } | MountSource::VolumesOf { .. } => {}
+                MountSource::Tmpfs { .. }
+                | MountSource::Scratch { .. }
+                | MountSource::Image { .. }
+                | MountSource::VolumesOf { .. } => {}
             }
         }
     }
@@ -129,6 +182,10 @@ impl TemplateContext {
     /// their own templates.
     pub fn expand(&self, text: &str) -> String {
         self.expand_within(text, &mut Budget::new(INSERTED_LABELS_MAX))
+    }
+
+    fn expand_and_unescape(&self, text: &str, budget: &mut Budget) -> String {
+        Vec::from_iter(text.split(LITERAL_BRACES).map(|part| self.expand_within(part, budget))).join("{{")
     }
 
     fn expand_within(&self, text: &str, budget: &mut Budget) -> String {
@@ -155,6 +212,10 @@ impl TemplateContext {
             ".Task.ID" => &self.task_id,
             ".Task.Name" => &self.task_name,
             ".Task.Slot" => &self.task_slot,
+            ".Task.Index" => return Some(self.task_index().into()),
+            ".Task.ShortID" => return Some(self.task_short_id().into()),
+            ".Task.IP" => TASK_IP,
+            ".Node.IP" => NODE_IP,
             _ if name.contains(".Service.Labels") => return self.expand_labels(name, budget).map(Cow::Owned),
             _ => return None,
         };
@@ -166,7 +227,12 @@ impl TemplateContext {
         if budget.is_exceeded() {
             return None;
         }
-        Template::parse(text).ok()?.execute_within(&self.data(), MissingField::Key, FunctionMode::Swarm, budget).ok()
+
+        let mut fields = self.fields();
+        fields["Task"]["IP"] = TASK_IP.into();
+        fields["Node"]["IP"] = NODE_IP.into();
+        let data = Value::from(&fields);
+        Template::parse(text).ok()?.execute_within(&data, MissingField::Key, FunctionMode::Swarm, budget).ok()
     }
 
     /// Evaluates a Go template action on the service's labels.
@@ -209,6 +275,22 @@ mod tests {
         assert_eq!(names.expand("a {{.Task.Name}} b {{ .Task.Slot }}"), "a web-1 b 1");
         assert_eq!(names.expand("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}"), "linux/aarch64");
         assert_eq!(names.expand("{{ $labels.x }} {{{.Task.Slot}}} {{"), "{{ $labels.x }} {1} {{");
+    }
+
+    #[test]
+    fn index_short_id_addresses_and_literals_expand_for_everyone() {
+        let id = crate::TaskId::from_random(7);
+        let names = TemplateContext { task_id: id.to_string(), task_slot: "3".into(), ..TemplateContext::default() };
+        let text = r#"{{.Task.Index}} {{.Task.ShortID}} {{ .Task.IP }} {{.Node.IP}} {{"{{"}}.Task.Slot}}"#;
+
+        for is_confined in [false, true] {
+            let mut container = ContainerSpec { env: [("A".into(), text.into())].into(), ..ContainerSpec::default() };
+            container.labels.extend(is_confined.then(|| (CONFINED_LABEL.to_owned(), "shop".to_owned())));
+
+            names.expand_spec(&mut container);
+            container.expand_addresses([10, 0, 0, 2].into(), [192, 0, 2, 1].into());
+            assert_eq!(container.env["A"], format!("2 {} 10.0.0.2 192.0.2.1 {{{{.Task.Slot}}}}", id.short()));
+        }
     }
 
     #[test]

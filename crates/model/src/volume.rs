@@ -167,7 +167,7 @@ impl<'a> SlotVolume<'a> {
 
     /// Returns whether each slot has its own name for the volume.
     pub fn is_per_slot(&self) -> bool {
-        self.template.contains(".Task.Slot")
+        crate::depends_on_slot(self.template)
     }
 
     /// Returns whether `copy` is a copy of this volume.

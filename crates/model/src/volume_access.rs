@@ -25,7 +25,7 @@ pub fn has_shared_label(labels: &BTreeMap<String, String>) -> bool {
 
 /// Returns whether each task expands this volume name differently.
 pub(crate) fn is_per_task(template: &str) -> bool {
-    template.contains(".Task.ID") || template.contains(".Task.Name")
+    template.contains(".Task.ID") || template.contains(".Task.ShortID") || template.contains(".Task.Name")
 }
 
 impl VolumeSpec {

@@ -27,6 +27,8 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
         labels, annotations, privileged, cap_add, cap_drop, security, mounts, secrets, configs, extra_hosts, sysctls,
         ulimits, devices, device_requests, resources, device_cgroup_rules, pid, ipc, uts, userns, cgroupns,
         cgroup_parent, runtime, oom_score_adj, log, post_start, pre_stop,
+        // The node bounds the expansion, and changes the group only of volumes that the container can write to.
+        expand: _, fs_group: _, non_root: _,
     } = spec;
 
     let mut files = secrets.iter().map(|it| &it.file).chain(configs.iter().map(|it| &it.file));
@@ -68,6 +70,7 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
     check_security(security)?;
     check_resources(resources)?;
     check_logging(log)?;
+    super::scratch::check(spec)?;
     mounts.iter().try_for_each(|mount| check_mount(mount, stack))
 }
 
@@ -161,6 +164,7 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
         MountSource::Bind { path, .. } => Err(Forbidden::entry("volumes", "a bind mount of the host path", path)),
         MountSource::VolumesOf { .. } => Err(Forbidden::new("volumes_from", "volumes_from")),
         MountSource::Image { image: _, id, subpath: _ } => forbid([(id.is_some(), "volumes", "an image mount by ID")]),
+        MountSource::Scratch { name: _, memory: _, size: _, subpath: _ } => Ok(()),
         MountSource::Tmpfs { options, size: _, mode: _, long_syntax: _ } => {
             let is_unsafe = |it: &&String| !model::is_tmpfs_option(it) || *it == "dev" || it.ends_with("shared");
             let found = options.iter().find(is_unsafe);
@@ -168,7 +172,7 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
         }
         MountSource::Volume {
             name: _,
-            spec: VolumeSpec { labels, driver, driver_opts, external: _ },
+            spec: VolumeSpec { labels, driver, driver_opts, external: _, create_subpath: _ },
             no_copy: _,
             subpath: _,
         } => {

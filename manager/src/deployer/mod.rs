@@ -12,6 +12,7 @@ mod limits;
 mod network;
 mod ownership;
 mod quota;
+mod scratch;
 mod service;
 mod template;
 #[cfg(test)]

@@ -92,6 +92,12 @@ pub struct CommonFlags {
     /// Store your registry credentials with the service, so that its nodes can pull the image
     #[arg(long)]
     pub with_registry_auth: bool,
+    /// Give this group access to the volumes, secrets and configs, and add the user to it ("none" to unset)
+    #[arg(long, value_name = "GID")]
+    pub fs_group: Option<String>,
+    /// Refuse to start a container whose user is root
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub non_root: Option<bool>,
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,

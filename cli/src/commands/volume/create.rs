@@ -39,7 +39,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         labels: flags::labels(&args.label),
         driver,
         driver_opts: flags::labels(&args.opt),
-        external: false,
+        ..VolumeSpec::default()
     };
     let volume = client::volumes::create(&client, args.name.or(args.named), spec).await?;
 

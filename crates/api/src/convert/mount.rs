@@ -11,7 +11,7 @@ messages! {
 
     FileTarget as "file" { path, uid, gid, mode }
 
-    VolumeSpec as "volume" { labels, driver, driver_opts, external }
+    VolumeSpec as "volume" { labels, driver, driver_opts, external, create_subpath }
 }
 
 impl From<model::Mount> for types::Mount {
@@ -33,6 +33,9 @@ impl From<model::Mount> for types::Mount {
             }
             model::MountSource::Tmpfs { size, mode, options, long_syntax } => {
                 Source::Tmpfs(types::TmpfsMount { size, mode, options, long_syntax })
+            }
+            model::MountSource::Scratch { name, memory, size, subpath } => {
+                Source::Scratch(types::ScratchMount { name, memory, size, subpath })
             }
             model::MountSource::Image { image, id, subpath } => Source::Image(types::ImageMount { image, id, subpath }),
             model::MountSource::VolumesOf { container } => Source::VolumesOf(container),
@@ -61,6 +64,9 @@ impl TryFrom<types::Mount> for model::Mount {
             }
             Source::Tmpfs(types::TmpfsMount { size, mode, options, long_syntax }) => {
                 model::MountSource::Tmpfs { size, mode, options, long_syntax }
+            }
+            Source::Scratch(types::ScratchMount { name, memory, size, subpath }) => {
+                model::MountSource::Scratch { name, memory, size, subpath }
             }
             Source::Image(types::ImageMount { image, id, subpath }) => model::MountSource::Image { image, id, subpath },
             Source::VolumesOf(container) => model::MountSource::VolumesOf { container },

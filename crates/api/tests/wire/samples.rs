@@ -38,6 +38,7 @@ fn mounts() -> Vec<Mount> {
             driver: None,
             driver_opts: map([("type", text("tmpfs"))]),
             external: true,
+            create_subpath: false,
         },
     };
 
@@ -59,6 +60,9 @@ fn container(test: HealthTest) -> ContainerSpec {
         unset_env: Vec::new(),
         working_dir: some("/srv"),
         user: some("www:33"),
+        fs_group: None,
+        non_root: false,
+        expand: false,
         group_add: strings(&["video"]),
         hostname: some("web"),
         domainname: some("nis"),

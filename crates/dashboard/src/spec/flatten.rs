@@ -243,6 +243,10 @@ impl Settings {
                 self.fields(&format!("{name}[{index}]"), &hook);
             }
         }
+
+        self.set_some("x-orca-fs-group", rest.fs_group.take());
+        self.set_some("x-orca-non-root", take(&mut rest.non_root).then_some(true));
+        self.set_some("x-orca-expand", take(&mut rest.expand).then_some(true));
         self.fields("", &rest);
     }
 
@@ -272,6 +276,10 @@ impl Settings {
                 self.set_some(&format!("{key}.mode"), mode.take().map(|mode| format!("{mode:04o}")));
                 "tmpfs".to_owned()
             }
+            MountSource::Scratch { name, size, .. } => {
+                self.set_some(&format!("{key}.size"), size.take().map(binary_size));
+                format!("scratch volume {}", take(name))
+            }
             MountSource::Image { image, .. } => format!("image {}", take(image)),
             MountSource::VolumesOf { container } => format!("volumes of {}", take(container)),
         };
@@ -280,7 +288,8 @@ impl Settings {
         let defaults = json!({
             "path": "", "image": "", "container": "", "no_copy": false, "create": false, "long_syntax": false,
             "spec": model::VolumeSpec::default(), "propagation": Propagation::default(),
-            "recursive": Recursive::default(),
+            "recursive": Recursive::default(), "memory": false,
+            "name": matches!(source, MountSource::Scratch { .. }).then_some(""),
         });
 
         for options in to_json(&source).as_object().into_iter().flat_map(|variant| variant.values()) {
@@ -291,7 +300,9 @@ impl Settings {
     /// Adds a secret or config. Its ID is the only sign that the content changed under the same name.
     fn file(&mut self, kind: &str, name: &str, id: Option<impl ToString>, file: &FileTarget) {
         let FileTarget { path, uid, gid, mode } = file;
-        self.set(&format!("{kind}[{path}]"), format!("{name}, owner {uid}:{gid}, mode {mode:04o}"));
+        let is_variable = path.starts_with(model::variables::TARGET_PREFIX);
+        let value = if is_variable { name.to_owned() } else { format!("{name}, owner {uid}:{gid}, mode {mode:04o}") };
+        self.set(&format!("{kind}[{path}]"), value);
         self.set_some(&format!("{kind}[{path}].id"), id);
     }
 }

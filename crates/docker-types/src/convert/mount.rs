@@ -42,6 +42,11 @@ pub fn mount(mount: &model::Mount) -> Mount {
             },
             ..base("tmpfs", "")
         },
+        MountSource::Scratch { name, memory, size, subpath } => Mount {
+            volume_options: VolumeOptions { subpath: subpath.clone().unwrap_or_default(), ..VolumeOptions::default() },
+            tmpfs_options: TmpfsOptions { size_bytes: *size, ..TmpfsOptions::default() },
+            ..base(if *memory { "scratch-memory" } else { "scratch" }, name)
+        },
         MountSource::Image { image, subpath, .. } => Mount {
             image_options: ImageOptions { subpath: subpath.clone().unwrap_or_default() },
             ..base("image", image)
@@ -61,7 +66,7 @@ pub fn needs_long_syntax(mount: &model::Mount) -> bool {
             let from_compose = spec.labels.keys().any(|key| key.starts_with("com.docker."));
             subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.is_plain())
         }
-        MountSource::Image { .. } => true,
+        MountSource::Image { .. } | MountSource::Scratch { .. } => true,
         MountSource::Tmpfs { long_syntax, .. } => *long_syntax,
         MountSource::VolumesOf { .. } => false,
     }

@@ -37,8 +37,9 @@ pub fn host_line(entry: &model::HostEntry) -> String {
 }
 
 fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
+    let is_file_name = |name: &&str| !name.starts_with(model::variables::TARGET_PREFIX);
     let secret = |secret: &model::SecretFile| SecretReference {
-        file: file_target(&secret.file, secret.file.path.strip_prefix("/run/secrets/")),
+        file: file_target(&secret.file, secret.file.path.strip_prefix("/run/secrets/").filter(is_file_name)),
         secret_id: secret.id.map(|id| id.to_string()).unwrap_or_default(),
         secret_name: secret.secret.clone(),
     };

@@ -17,6 +17,10 @@ pub fn mount(mount: Mount) -> Result<model::Mount, ValueError> {
 }
 
 fn convert(mount: Mount) -> Result<model::Mount, ValueError> {
+    if matches!(mount.kind.as_str(), "scratch" | "scratch-memory") {
+        return scratch(mount);
+    }
+
     let options = [
         ("bind", "BindOptions", mount.bind_options != BindOptions::default()),
         ("volume", "VolumeOptions", mount.volume_options != VolumeOptions::default()),
@@ -37,6 +41,25 @@ fn convert(mount: Mount) -> Result<model::Mount, ValueError> {
         "cluster" => return Err("cluster volumes require CSI plugins, which Orca does not support".into()),
         _ => return Err("mount type unknown: expected bind, volume, tmpfs or image".into()),
     };
+    Ok(model::Mount { target: checked_target(&mount.target)?, read_only: mount.read_only, source })
+}
+
+/// Converts Orca's own mount types. They use only Docker's fields, so that every client can write them back.
+fn scratch(mut mount: Mount) -> Result<model::Mount, ValueError> {
+    let source = MountSource::Scratch {
+        name: non_zero(mount.source).ok_or("field Source must not be empty")?,
+        memory: mount.kind == "scratch-memory",
+        size: mount.tmpfs_options.size_bytes.take().and_then(non_zero),
+        subpath: non_zero(std::mem::take(&mut mount.volume_options.subpath)),
+    };
+
+    if mount.bind_options != BindOptions::default()
+        || mount.volume_options != VolumeOptions::default()
+        || mount.tmpfs_options != TmpfsOptions::default()
+        || !mount.image_options.subpath.is_empty()
+    {
+        return Err("the only options are volume-subpath and tmpfs-size".into());
+    }
     Ok(model::Mount { target: checked_target(&mount.target)?, read_only: mount.read_only, source })
 }
 
@@ -64,7 +87,8 @@ fn volume(name: Option<String>, options: VolumeOptions) -> Result<MountSource, V
     let driver = options.driver_config.unwrap_or_default();
     let plugin = model::parse_volume_driver(&driver.name)?;
     volume_by_name(name.as_deref())?;
-    let spec = VolumeSpec { labels: options.labels, driver: plugin, driver_opts: driver.options, external: false };
+    let spec =
+        VolumeSpec { labels: options.labels, driver: plugin, driver_opts: driver.options, ..VolumeSpec::default() };
     Ok(MountSource::Volume { name, no_copy: options.no_copy, subpath: non_zero(options.subpath), spec })
 }
 

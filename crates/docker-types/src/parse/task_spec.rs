@@ -131,6 +131,9 @@ fn hosts(lines: &[String]) -> Result<Vec<HostEntry>> {
 // The managers resolve the IDs of secrets and configs from their names.
 fn secret(given: SecretReference) -> Result<SecretFile> {
     let secret = non_zero(given.secret_name).ok_or("malformed secret reference: SecretName is missing")?;
+    if let Some(name) = given.file.name.strip_prefix(model::variables::TARGET_PREFIX) {
+        return Ok(SecretFile::for_variable(name, &secret));
+    }
     Ok(SecretFile { secret, id: None, template: false, file: file(given.file, "/run/secrets/")? })
 }
 

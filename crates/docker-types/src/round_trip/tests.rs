@@ -78,6 +78,21 @@ fn volume_policy_lasts_as_long_as_its_mount() {
 }
 
 #[test]
+fn update_keeps_scratch_volumes_secret_variables_and_fs_group() {
+    let mut stored = orca_spec();
+    let source = MountSource::Scratch { name: "work".into(), memory: true, size: Some(9), subpath: Some("a".into()) };
+    stored.container.mounts.push(model::Mount { target: "/work".into(), read_only: false, source });
+    stored.container.secrets.push(model::SecretFile::for_variable("KEY", "key"));
+    stored.container.fs_group = Some(7);
+
+    let mut given = read(&stored);
+    assert_eq!(submit(given.clone(), Some(&stored)).unwrap().container, stored.container);
+
+    given["Labels"] = json!({"io.orca.fs-group": "8"});
+    assert_eq!(submit(given, Some(&stored)).unwrap().container.fs_group, Some(8));
+}
+
+#[test]
 fn schedule_label_makes_a_job_that_is_not_retried() {
     let given = json!({
         "Labels": {"io.orca.schedule": "@daily"},

@@ -11,11 +11,13 @@
 //! - [`layer`]: converts an overlayfs upper directory to an image layer
 //! - [`changes`]: lists the differences from the lower layers
 //! - [`dir_size`]: computes the size of a directory
+//! - [`share_with_group`]: gives a group access to a tree
 //! - [`exact`]: copies, synchronizes and archives a tree without losing anything, for volumes
 
 mod changes;
 mod cursor;
 pub mod exact;
+mod group;
 mod layer;
 mod node;
 mod remove;
@@ -34,6 +36,7 @@ use crate::archive::{Entry, Kind};
 use crate::error::Result;
 
 pub use changes::{Change, ChangeKind, changes};
+pub use group::share_with_group;
 pub use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, PackStats, extract};
 pub use layer::{LayerOptions, pack_layer};
 pub use remove::{remove, remove_directory};

@@ -252,9 +252,9 @@ impl ServiceSpec {
 fn belongs_to_slot(mount: &Mount) -> bool {
     match &mount.source {
         MountSource::Volume { name: Some(name), spec, .. } => {
-            spec.is_plain() || mount.exclusive_volume().is_some() || name.contains(".Task.Slot")
+            spec.is_plain() || mount.exclusive_volume().is_some() || crate::depends_on_slot(name)
         }
-        MountSource::Bind { path, .. } => path.contains(".Task.Slot"),
+        MountSource::Bind { path, .. } => crate::depends_on_slot(path),
         _ => false,
     }
 }

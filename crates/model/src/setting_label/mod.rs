@@ -31,6 +31,8 @@ pub const AUTOSCALE: &str = "io.orca.autoscale";
 pub const BACKUP: &str = "io.orca.backup";
 /// Holds a value of `--volume-standby`. Further volumes have the keys `io.orca.standby.NAME`.
 pub const STANDBY: &str = "io.orca.standby";
+/// Holds a value of `--fs-group`.
+pub const FS_GROUP: &str = "io.orca.fs-group";
 
 /// Why these labels have no effect on a container.
 pub const SERVICES_ONLY: &str = "it applies only as a label of a swarm service (`service create --label`, or \
@@ -75,6 +77,7 @@ pub fn is_route(key: &str) -> bool {
 /// Returns whether the label `key` holds a setting, such as a route, a probe or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
     key == CANARY
+        || key == FS_GROUP
         || key == AUTOSCALE
         || [ROUTE, ENDPOINT, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
@@ -110,6 +113,7 @@ struct Settings {
     autoscale: Option<crate::Autoscale>,
     backups: Policies<BackupPolicy>,
     standbys: Policies<StandbyPolicy>,
+    fs_group: Option<u32>,
 }
 
 impl Settings {
@@ -154,6 +158,8 @@ impl Settings {
         } else if belongs_to(key, BACKUP) {
             let given = VolumeSettings::parse(value, spec)?;
             add_policy(&mut self.backups, key, &given.volume, given.backup(None)?)?;
+        } else if key == FS_GROUP {
+            self.fs_group = Some(value.parse().map_err(|_| "expected a numeric group ID")?);
         } else if belongs_to(key, STANDBY) {
             let given = VolumeSettings::parse(value, spec)?;
             add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
@@ -185,6 +191,7 @@ impl Settings {
             update.canary = update.canary.or(self.canary);
         }
 
+        spec.container.fs_group = spec.container.fs_group.or(self.fs_group);
         for (volume, (_, backup)) in &self.backups {
             spec.volume_policies.entry(volume.clone()).or_default().backup.get_or_insert_with(|| backup.clone());
         }
@@ -220,6 +227,9 @@ impl Settings {
             return Err(contradiction(CANARY, "the canary"));
         }
 
+        if self.fs_group.is_some() && self.fs_group != spec.container.fs_group {
+            return Err(contradiction(FS_GROUP, "the group of the volumes"));
+        }
         for (volume, (key, backup)) in &self.backups {
             if spec.volume_policies.get(volume).and_then(|it| it.backup.as_ref()) != Some(backup) {
                 return Err(contradiction(key, &format!("the backups of volume {volume}")));
@@ -281,6 +291,7 @@ impl ServiceSpec {
             policy.standby.take_if(|_| old.standbys.contains_key(volume) || new.standbys.contains_key(volume));
         }
         self.drop_unused_volume_policies();
+        self.container.fs_group.take_if(|_| old.fs_group.is_some() || new.fs_group.is_some());
 
         new.add_to(self);
         Ok(())

@@ -82,6 +82,8 @@ fn backup_needs_a_local_volume_and_standby_one_that_can_move() {
         ("ext4", true, false),
         ("cache", true, false),
         ("data-{{.Task.ID}}", false, false),
+        ("data-{{.Task.ShortID}}", false, false),
+        ("data-{{.Task.Index}}", true, true),
         ("nfs", false, false),
     ] {
         let mut spec = backed_up(&[name], "a");

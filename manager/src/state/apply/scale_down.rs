@@ -37,7 +37,7 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
 /// Returns whether replicas differ in their data or name. Such a service loses its highest slots, so that the user can
 /// predict which members remain.
 fn has_slot_identity(container: &ContainerSpec) -> bool {
-    let has_number = |text: &String| text.contains(".Task.Slot");
+    let has_number = |text: &String| model::depends_on_slot(text);
     container.env.values().chain(&container.hostname).any(has_number)
         || container.mounts.iter().any(|mount| match &mount.source {
             MountSource::Volume { name: Some(name), spec, .. } => spec.is_local() || has_number(name),

@@ -55,8 +55,9 @@ prop_compose! {
         driver in maybe(text()).boxed(),
         driver_opts in labels(),
         external in any::<bool>(),
+        create_subpath in any::<bool>(),
     ) -> VolumeSpec {
-        VolumeSpec { labels, driver, driver_opts, external }
+        VolumeSpec { labels, driver, driver_opts, external, create_subpath }
     }
 }
 
@@ -86,6 +87,9 @@ fn mount_source() -> impl Strategy<Value = MountSource> {
             id,
             subpath
         }),
+        (text(), any::<bool>(), any::<Option<u64>>(), maybe(text()))
+            .prop_map(|(name, memory, size, subpath)| MountSource::Scratch { name, memory, size, subpath })
+            .boxed(),
         text().prop_map(|container| MountSource::VolumesOf { container }),
     ]
 }
@@ -250,7 +254,7 @@ prop_compose! {
         (cgroup_parent, systemd) in (maybe(text()), one_of(&[SystemdMode::Detect, SystemdMode::Never, SystemdMode::Always])),
         device_cgroup_rules in texts(),
         runtime in maybe(text()),
-        oom_score_adj in any::<Option<i32>>(),
+        (oom_score_adj, fs_group, non_root, expand) in any::<(Option<i32>, Option<u32>, bool, bool)>().boxed(),
         restart in restart_policy().boxed(),
         log in log_config().boxed(),
         (exposed, init, unset_env) in (texts(), any::<bool>(), texts()),
@@ -258,6 +262,7 @@ prop_compose! {
     ) -> ContainerSpec {
         ContainerSpec {
             probes,
+            fs_group, non_root, expand,
             image, entrypoint, command, env, working_dir, user, group_add, hostname, domainname, labels, annotations,
             tty, open_stdin, stop_signal, stop_grace_period, read_only, privileged, cap_add, cap_drop, security, mounts,
             secrets, configs, healthcheck, extra_hosts, dns, dns_search, dns_options, sysctls, ulimits, shm_size,

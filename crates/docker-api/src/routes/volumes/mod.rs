@@ -49,7 +49,7 @@ async fn create(engine: Engine, Json(body): Json<VolumeCreateRequest>) -> Result
             "ClusterVolumeSpec is not supported: Orca has no CSI plugins; use a local volume",
         ));
     }
-    let spec = VolumeSpec { labels, driver, driver_opts, external: false };
+    let spec = VolumeSpec { labels, driver, driver_opts, ..VolumeSpec::default() };
     let volume = volumes::create(&engine, Some(name), spec).await?;
     Ok((StatusCode::CREATED, Json(convert::volume(&volume))))
 }

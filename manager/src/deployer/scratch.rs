@@ -1,0 +1,48 @@
+//! The scratch volumes that a deployer may use. Files in memory outlive the cgroup of the run that wrote them, so a
+//! container could evade its memory limit by restarting.
+
+use std::collections::BTreeSet;
+
+use model::{ContainerSpec, MountSource};
+
+use super::{Verdict, forbid};
+
+/// Checks the number and sizes of a container's scratch volumes in memory.
+pub fn check(spec: &ContainerSpec) -> Verdict {
+    let volumes = BTreeSet::from_iter(spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Scratch { name, memory: true, size, .. } => Some((name, *size)),
+        _ => None,
+    }));
+    let total = volumes.iter().map(|(_, size)| size.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
+
+    forbid([
+        (volumes.len() > 8, "volumes", "more than 8 scratch volumes in memory"),
+        (
+            spec.resources.limits.memory.is_some_and(|limit| limit > 0 && total > limit),
+            "volumes",
+            "scratch volumes in memory that have no size, or that together exceed the memory limit",
+        ),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_allowed(volumes: &[(&str, Option<u64>)]) -> bool {
+        let mut spec = ContainerSpec::default();
+        spec.resources.limits.memory = Some(100);
+        for &(name, size) in volumes {
+            let source = MountSource::Scratch { name: name.into(), memory: true, size, subpath: None };
+            spec.mounts.push(model::Mount { target: "/a".into(), read_only: false, source });
+        }
+        check(&spec).is_ok()
+    }
+
+    #[test]
+    fn volumes_in_memory_must_fit_into_the_memory_limit() {
+        assert!(is_allowed(&[("a", Some(60)), ("a", Some(60)), ("b", Some(40))]));
+        assert!(!is_allowed(&[("a", Some(60)), ("b", Some(60))]));
+        assert!(!is_allowed(&[("a", None)]));
+    }
+}
