@@ -46,7 +46,8 @@ fn initial_spec(rule: Rule) -> ServiceSpec {
         Rule::StartFirstFallback => {
             (spec.mode, spec.placement.max_replicas) = (ServiceMode::Replicated { replicas: 2 }, 1)
         }
-        Rule::ScaleDownSpread => spec.mode = ServiceMode::Replicated { replicas: 2 },
+        Rule::OrderedStart | Rule::OrderedStop => spec.ordered = true,
+        Rule::ScaleDownSpread | Rule::AntiAffinity => spec.mode = ServiceMode::Replicated { replicas: 2 },
         Rule::ShortOutage | Rule::SharedVolume => container.mounts = vec![volume_mount("data")],
         Rule::UnhealthyNotCounted => {
             (container.command, container.healthcheck) = (Some(Behaviour::Unhealthy.command()), Some(healthcheck()))
@@ -93,6 +94,13 @@ fn execute(rule: Rule, world: &mut World, mut spec: ServiceSpec) -> Result<(), S
             deploy(world, &spec);
             expect_serving(world, [1, 1])
         }
+        Rule::AntiAffinity => separate(world, spec),
+        Rule::OrderedStart | Rule::OrderedStop => {
+            deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 4 }, ..spec.clone() });
+            expect_serving(world, [2, 2])?;
+            deploy(world, &spec);
+            expect_serving(world, [1, 0])
+        }
         Rule::SharedVolume => {
             deploy(world, &ServiceSpec { name: "backup".into(), ..spec });
             expect_serving(world, [2, 0])
@@ -102,6 +110,22 @@ fn execute(rule: Rule, world: &mut World, mut spec: ServiceSpec) -> Result<(), S
             expect_serving(world, [1, 0])
         }
     }
+}
+
+/// Adds rules to two replicas on one node, updates them without a spare node, and frees a node for a waiting service.
+fn separate(world: &mut World, mut spec: ServiceSpec) -> Result<(), String> {
+    let other = ServiceSpec { name: "db".into(), ..spec.clone() };
+    spec.placement.anti_affinity = ["web", "db"].into_iter().filter_map(|rule| rule.parse().ok()).collect();
+    deploy(world, &spec);
+    expect_serving(world, [1, 1])?;
+
+    spec.force_update += 1;
+    deploy(world, &spec);
+    deploy(world, &other);
+    expect_serving(world, [1, 1])?;
+
+    deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..spec });
+    expect_serving(world, [1, 2])
 }
 
 /// Creates or updates a service.

@@ -48,6 +48,9 @@ fn placement_rules_survive_leader_kills_and_their_invariants_detect_mutants() {
         (Rule::ScaleDownSpread, "removed the wrong task"),
         (Rule::SharedVolume, "services that share volume"),
         (Rule::JobRunsOnce, "must run at most once"),
+        (Rule::AntiAffinity, "despite anti-affinity"),
+        (Rule::OrderedStart, "created out of order"),
+        (Rule::OrderedStop, "removed out of order"),
     ] {
         with_every_kill_point(|kill_point| placement::run(rule, None, kill_point))
             .unwrap_or_else(|error| panic!("\n{error}"));

@@ -105,6 +105,7 @@ pub fn dry_run(
     let declared = draft.clone();
     compare(ObjectKind::Route, &routes(state, stack), &routes(&declared, stack), &mut steps);
     touched.extend(service_diff::affected_services(&declared, &events));
+    touched.extend(avoided_siblings(&declared, &touched));
 
     // Scaling a service or draining a node does not decide a canary release that is in progress.
     let keeps_canary = |id: &ServiceId| {
@@ -198,6 +199,18 @@ fn services_affected_by_node(state: &State, node: NodeId) -> BTreeSet<ServiceId>
     tasks.map(|task| task.service).chain(global.map(|service| service.id)).collect()
 }
 
+/// Returns the services that may have to move away from one of `services` in their stack.
+fn avoided_siblings(state: &State, services: &BTreeSet<ServiceId>) -> Vec<ServiceId> {
+    let mut found = Vec::new();
+    for service in services.iter().filter_map(|id| state.services.get(id)) {
+        for (rule, other) in state.avoided_by(service, service.spec_version) {
+            let is_sibling = other.spec.owning_stack() == service.spec.owning_stack();
+            found.extend((rule.is_required && is_sibling).then_some(other.id));
+        }
+    }
+    found
+}
+
 /// Ends the canary releases of `services`, to predict the state after their promotion.
 fn promote_canaries(draft: &mut State, services: impl Iterator<Item = ServiceId>) {
     for id in services {
@@ -227,6 +240,7 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
     for service in touched {
         let Some(service) = draft.services.get_mut(service) else { continue };
         let tasks = service.spec.mode.slots().map_or(nodes, |slots| slots as usize);
+        service.spec.ordered &= tasks <= MAX_STEPWISE_TASKS;
         let without_delays = |config: UpdateConfig| UpdateConfig {
             parallelism: if tasks > MAX_STEPWISE_TASKS { 0 } else { config.parallelism },
             delay: Duration::ZERO,

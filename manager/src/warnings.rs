@@ -7,6 +7,7 @@ use model::{
     Availability, Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby, UpdateOrder, has_shared_label,
 };
 
+use crate::scheduler::anti_affinity::Neighbours;
 use crate::scheduler::standby::check_holder;
 use crate::state::{State, loses_protection, matching_names};
 
@@ -18,6 +19,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
             DiffItem::Add(_, new) => {
                 warnings.extend(overridden_wildcard(after, new));
                 warnings.extend(overlap(&new.spec));
+                warnings.extend(unmet_anti_affinity(after, new));
                 warnings.extend(failover_lease(after, new));
                 warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(unreachable_ports(after, &new.spec));
@@ -33,6 +35,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                 warnings.extend(failover_lease(after, new).filter(|_| failover_lease(before, old).is_none()));
                 warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(unmet_anti_affinity(after, new));
                 warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
                 if old.spec.routes != new.spec.routes {
                     warnings.extend(overridden_wildcard(after, new));
@@ -227,6 +230,26 @@ fn unreachable_ports(state: &State, spec: &ServiceSpec) -> Option<String> {
             "the published ports of service {} reach no task: on network {network}, clients connect to each task's \
              own address; to publish them, also attach the service to an overlay network",
             spec.name
+        )
+    })
+}
+
+/// Warns if an anti-affinity rule names no service, or a task breaks a required one.
+fn unmet_anti_affinity(state: &State, service: &Service) -> Option<String> {
+    let name = &service.spec.name;
+    let rules = &service.spec.placement.anti_affinity;
+    if let Some(rule) = rules.iter().find(|rule| state.avoided_service(service, rule).is_none()) {
+        return Some(format!("service {name} has anti-affinity with {}, but finds no such service", rule.service));
+    }
+
+    rules.iter().find(|rule| rule.is_required)?;
+    let mut tasks = state.tasks_of(service.id).filter(|task| task.is_live()).peekable();
+    let newest = model::Task { spec_version: service.spec_version, ..model::Task::clone(tasks.peek()?) };
+    let neighbours = Neighbours::of(state, &newest);
+    tasks.any(|task| neighbours.is_too_close(task)).then(|| {
+        format!(
+            "service {name} does not meet its anti-affinity rules yet: replicas move when another node suits them, \
+             but those with volumes need `orca volume move`"
         )
     })
 }

@@ -26,6 +26,12 @@ pub enum Rule {
     SharedVolume,
     /// A drain does not repeat a job whose restart condition is `none`.
     JobRunsOnce,
+    /// A service stays away from one whose anti-affinity rule names it.
+    AntiAffinity,
+    /// A new replica of an ordered service waits until the previous one serves.
+    OrderedStart,
+    /// An ordered service loses one replica at a time, from the highest slot down.
+    OrderedStop,
 }
 
 impl Rule {
@@ -39,6 +45,22 @@ impl Rule {
             Self::StartFirstFallback => Mutant::KeepsOldTasks.mutate_plan(state, commands),
             Self::SharedVolume => {
                 redirect_assignments(state, commands, |_, node| state.volumes.on(node.id).next().is_none())
+            }
+            Self::AntiAffinity => redirect_assignments(state, commands, |_, node| state.load_of(node.id).tasks > 0),
+            Self::OrderedStart => {
+                for command in commands {
+                    if let Command::CreateTask { task, .. } = command
+                        && task.slot == 2
+                    {
+                        task.slot = 3;
+                    }
+                }
+            }
+            Self::OrderedStop => {
+                let is_excess =
+                    |task: &&Task| state.services.get(&task.service).is_some_and(|it| !it.has_slot(task.slot));
+                let excess = state.tasks.in_order().filter(is_excess).filter(|task| task.slot == 2);
+                stop_first(excess, TaskState::Remove, commands);
             }
             Self::JobRunsOnce => {
                 let drained = state.nodes.values().filter(|node| node.spec.availability == Availability::Drain);

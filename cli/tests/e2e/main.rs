@@ -94,6 +94,7 @@ mod runtimes;
 mod safe_mode;
 mod scale_from_zero;
 mod schedules;
+mod scheduling;
 mod scratch_volumes;
 mod secrets;
 mod security;

@@ -10,6 +10,7 @@ use crate::node::Node;
 pub const STACK_ONLY: &str = "it applies only to stack deploy";
 
 const MIN_AVAILABLE: &str = "x-orca-min-available";
+const ORDERED: &str = "x-orca-ordered";
 const PROGRESS_DEADLINE: &str = "x-orca-progress-deadline";
 
 /// Applies the mode, the replica count and the other service-level settings of `deploy` to `spec`.
@@ -36,7 +37,7 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
         if deploy.text("mode").is_some_and(|mode| mode != "replicated") && spec.schedule.is_none() {
             deploy.no_effect("mode", STACK_ONLY, diagnostics);
         }
-        deploy.ignore(&["labels", "placement", "update_config", "rollback_config"], STACK_ONLY, diagnostics);
+        deploy.ignore(&["labels", "placement", "update_config", "rollback_config", ORDERED], STACK_ONLY, diagnostics);
         deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer", MIN_AVAILABLE], STACK_ONLY, diagnostics);
     }
     deploy.finish(diagnostics);
@@ -103,6 +104,12 @@ fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         }
     }
 
+    match deploy.take(ORDERED).map(|node| node.scalar_text().unwrap_or_default().parse()) {
+        None => {}
+        Some(Ok(ordered)) => spec.ordered = ordered,
+        Some(Err(_)) => deploy.invalid(ORDERED, "expected true or false", diagnostics),
+    }
+
     match deploy.take(MIN_AVAILABLE).map(|node| node.scalar_text().unwrap_or_default().parse()) {
         None => {}
         Some(Ok(minimum)) => spec.min_available = Some(minimum),
@@ -128,6 +135,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         preference.finish(diagnostics);
     }
 
+    spec.placement.anti_affinity = super::anti_affinity::read(section, diagnostics);
     match section.integer("max_replicas_per_node").map(u32::try_from) {
         None => {}
         Some(Ok(max)) => spec.placement.max_replicas = max,

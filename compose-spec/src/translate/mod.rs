@@ -3,6 +3,7 @@
 //! No attribute is silently ignored. Each one is translated, gets a warning that it has no effect, or is rejected,
 //! with its file, line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
 
+mod anti_affinity;
 mod api_socket;
 mod autoscale;
 mod build;

@@ -16,6 +16,7 @@ mod groups;
 mod probes;
 mod routes;
 mod schedule;
+mod scheduling;
 mod scratch;
 mod setting_labels;
 mod swarm;

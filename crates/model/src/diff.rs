@@ -32,7 +32,7 @@ impl ServiceSpec {
             autoscale: "deploy.x-orca-autoscale",
             schedule: "deploy.x-orca-schedule", routes: "x-orca-routes", endpoints: "x-orca-endpoints",
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
-            min_available: "deploy.x-orca-min-available",
+            min_available: "deploy.x-orca-min-available", ordered: "deploy.x-orca-ordered",
             depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
             container, group, network, placement, balancing, verbatim, volume_policies

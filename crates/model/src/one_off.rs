@@ -66,6 +66,8 @@ impl OneOff {
 
         let mut placement = origin.placement_for(origin.serving_version()).clone();
         placement.constraints.extend_from_slice(&self.constraints);
+        // The replicas may occupy every node, and a command must not move or block them.
+        placement.anti_affinity.iter_mut().for_each(|rule| rule.is_required = false);
 
         ServiceSpec {
             name: format!("{}-run-{random:08x}", serving.name),

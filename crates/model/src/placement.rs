@@ -21,6 +21,9 @@ pub struct Placement {
     pub preferences: Vec<Attribute>,
     /// The maximum number of the service's tasks per node. 0 means unlimited.
     pub max_replicas: u32,
+    /// The services whose tasks these tasks stay away from.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub anti_affinity: Vec<crate::AntiAffinity>,
     /// The platforms that the image supports, such as `linux/amd64`. Empty if unknown.
     pub platforms: Vec<String>,
 }
@@ -128,6 +131,9 @@ pub enum PlacementError {
     /// The constraint has no value.
     #[error("invalid constraint {0:?}: missing value after the operator")]
     Value(String),
+    /// The anti-affinity rule is malformed.
+    #[error("invalid anti-affinity rule: {0}")]
+    AntiAffinity(String),
 }
 
 /// Truncates user input for an error message.

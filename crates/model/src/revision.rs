@@ -104,6 +104,7 @@ impl Service {
             schedule: self.spec.schedule.clone(),
             kind: self.spec.kind,
             min_available: self.spec.min_available,
+            ordered: self.spec.ordered,
             volume_policies: policies.map(|(name, policy)| (name.clone(), policy.clone())).collect(),
             ..serving.spec.clone()
         };

@@ -77,6 +77,9 @@ pub struct ServiceSpec {
     /// parallelism may be unavailable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_available: Option<u32>,
+    /// Whether new replicas start in ascending order, and replicas are updated and removed in descending order.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
     /// A counter that is incremented to recreate the tasks without any other change.
     pub force_update: u64,
     /// Whether at most one container of the service may run at any time, even during node failures and network

@@ -38,6 +38,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
     }
     spec.validate_volume_policies().map_err(invalid)?;
     spec.validate_group().map_err(invalid)?;
+    spec.validate_scheduling().map_err(invalid)?;
 
     let preferences = spec.placement.preferences.len();
     if preferences > PREFERENCES_MAX {

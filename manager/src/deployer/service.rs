@@ -17,7 +17,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         name: _, stack: _, ports: _, routes: _, container_name: _, endpoint_mode: _, volume_policies: _,
         // These affect only the stack's own tasks. Only Compose projects use the container prefix.
         mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
-        min_available: _, autoscale: _,
+        min_available: _, autoscale: _, ordered: _,
         container_prefix: _, schedule: _, verbatim: _,
         labels, container, group, network, placement, kind,
     } = spec;

@@ -135,10 +135,14 @@ impl WorkQueue {
         let is_updated = |service: &&Service| service.update.as_ref().is_some_and(|it| it.state.is_in_progress());
         let exclusive =
             Vec::from_iter(state.services.values().filter(is_updated).filter(|it| it.spec.has_exclusive_container()));
-        let is_waiting = !exclusive.is_empty() || state.unassigned_tasks().next().is_some();
+
+        // A replica that breaks an anti-affinity rule moves as soon as a node has room.
+        let kept_apart = state.services_kept_apart();
+        let is_waiting = !exclusive.is_empty() || !kept_apart.is_empty() || state.unassigned_tasks().next().is_some();
 
         if is_waiting && scheduler::may_unblock(&before, state) {
             exclusive.iter().for_each(|service| self.dirty.add(service.id));
+            kept_apart.into_iter().for_each(|service| self.dirty.add(service));
             for task in state.unassigned_tasks().filter(is_replacement) {
                 self.dirty.add_slot(task.service, task.slot_key());
             }

@@ -35,7 +35,7 @@ pub fn is_in_progress(state: &State, node: NodeId) -> bool {
 }
 
 /// Returns whether the task is a replica that leaves no data behind. Unlike a drained node, this one is expected back.
-fn is_movable(state: &State, service: &Service, task: &Task) -> bool {
+pub(super) fn is_movable(state: &State, service: &Service, task: &Task) -> bool {
     let is_replica = service.spec.is_swarm() && !service.is_scheduled() && !state.is_one_off(service);
     let is_bound = task.is_tied_to_node() || leaves_data_behind(task);
     is_replica && !task.is_canary() && !is_bound

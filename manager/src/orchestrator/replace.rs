@@ -95,8 +95,10 @@ impl Replacer<'_> {
     /// Advances a replacement whose new task exists.
     fn hand_over(&mut self, target: &Service, slot: &Slot<'_>, current: &Task, old: &Task) {
         // The slot is being rebalanced, or its drain was undone. The old task can stay if the move does not work.
-        let is_optional =
-            old.spec_version == target.spec_version && may_run(old) && !must_evict(self.state, target, old);
+        let is_optional = old.spec_version == target.spec_version
+            && may_run(old)
+            && !slot.is_separating
+            && !must_evict(self.state, target, old);
         let waits = current.desired < TaskState::Running;
         if is_optional && (waits || current.node.is_none() || slot.is_failing) {
             let end = Command::SetRebalance { service: target.id, on: false, expected_version: target.meta.version };

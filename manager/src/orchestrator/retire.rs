@@ -6,7 +6,7 @@ use model::{RevisionOutcome, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{is_available, remove};
-use super::{Plan, dependencies, reaper};
+use super::{Plan, dependencies, ordered, reaper};
 use crate::scheduler;
 use crate::state::{Command, State, loses_protection, matching_names};
 
@@ -114,7 +114,9 @@ pub fn remove_service(state: &State, service: &Service, plan: &mut Plan) {
     if tasks().next().is_none() {
         plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
     } else if dependencies::dependents_are_removed(state, service) {
-        plan.commands.extend(tasks().filter(|task| task.desired < TaskState::Remove).map(remove));
+        let waiting = ordered::awaiting_stop(state, service, |_| true);
+        let due = tasks().filter(|task| task.desired < TaskState::Remove && !waiting.contains(&task.id));
+        plan.commands.extend(due.map(remove));
     }
 
     reaper::reap_tasks(state, service, tasks(), plan);

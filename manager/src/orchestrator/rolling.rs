@@ -14,7 +14,7 @@ use super::replace::Replacer;
 use super::slots::{self, Slot};
 use super::task::{last_writer, may_run, new_task};
 use super::update::{self, Turns};
-use super::{Plan, open_slots, progress};
+use super::{Plan, open_slots, ordered, progress, separation};
 use crate::scheduler;
 use crate::state::{IdSource, State};
 
@@ -25,9 +25,16 @@ const WAKE_GRACE: Duration = Duration::from_secs(60);
 
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let slots = slots::replicas(state, service, plan);
+    let mut slots = slots::replicas(state, service, plan);
+    slots.truncate(ordered::admitted(state, service, &slots));
+    let is_kept_apart = state.is_kept_apart(service);
+    if is_kept_apart {
+        separation::mark(state, service, &mut slots, plan);
+    }
+
+    // With an order or anti-affinity, slots depend on each other, so each pass visits all of them.
     let dependencies = dependencies::check_start(state, service);
-    if dependencies.is_met() {
+    if dependencies.is_met() && !service.spec.ordered && !is_kept_apart {
         plan.open_slots = Some(open_slots::select(service, &slots, now, plan.limits));
     }
     reconcile_slots(state, service, &slots, &dependencies, now, ids, plan);
@@ -63,8 +70,13 @@ pub fn reconcile_slots(
         replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
     };
 
-    let unavailable = slots.iter().filter(|slot| !slot.is_available);
-    for slot in unavailable.chain(slots.iter().filter(|slot| slot.is_available)) {
+    let mut queue = Vec::from_iter(slots);
+    if service.spec.ordered {
+        queue.reverse();
+    }
+
+    let unavailable = queue.iter().filter(|slot| !slot.is_available);
+    for slot in unavailable.chain(queue.iter().filter(|slot| slot.is_available)) {
         if rollout.replacer.plan.is_full() {
             return;
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
 
-use super::Plan;
 use super::task::{is_available, is_earlier_migration, is_failing, is_terminated, may_run, must_evict, set_desired};
+use super::{Plan, ordered};
 use crate::state::State;
 
 /// The slots of a service that should have a task.
@@ -86,6 +86,8 @@ pub struct Slot<'a> {
     pub is_available: bool,
     /// Whether a running task must leave its node.
     pub is_evicted: bool,
+    /// Whether `current` replaces a task that breaks an anti-affinity rule.
+    pub is_separating: bool,
     /// Whether a task is still shutting down.
     pub has_stopping_task: bool,
 }
@@ -104,6 +106,7 @@ impl<'a> Slot<'a> {
             is_failing: current.is_some_and(|task| is_failing(state, service, task)),
             is_available: live().any(|task| is_available(state, task)),
             is_evicted: old.iter().any(|task| may_run(task) && must_evict(state, service, task)),
+            is_separating: false,
             has_stopping_task: tasks.iter().any(|task| !task.is_live() && !is_terminated(task)),
             old,
             tasks,
@@ -138,7 +141,8 @@ pub fn replicas_among<'a>(
 ) -> Vec<Slot<'a>> {
     let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
         keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
-    for task in tasks.filter(|task| !task.is_canary()) {
+    let waiting = ordered::awaiting_stop(state, service, |key| !desired.keeps(key));
+    for task in tasks.filter(|task| !task.is_canary() && !waiting.contains(&task.id)) {
         if !desired.keeps(task.slot_key()) {
             let end = if must_remember(state, service, task) { TaskState::Shutdown } else { TaskState::Remove };
             let must_end = task.desired < end && !is_earlier_migration(state, service, task);

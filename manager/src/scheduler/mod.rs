@@ -1,5 +1,6 @@
 //! The scheduler: assigns tasks to nodes, and explains every task that it cannot place. Pure.
 
+pub mod anti_affinity;
 mod filter;
 mod image_locality;
 mod incremental;
@@ -20,6 +21,7 @@ use model::{Attribute, NodeId, Service, ServiceId, SlotKey, SlotVolume, Task, Ta
 
 use crate::allocator::{exhausted_pools, network_missing_vip};
 use crate::state::{Command, State, Volumes};
+use anti_affinity::Neighbours;
 use filter::{rejection_reason, unallocated_network};
 use image_locality::ImageLocality;
 use node_info::AvailableResources;
@@ -124,7 +126,9 @@ pub fn check_fit(state: &State, task: &Task, predecessors: &[&Task]) -> Result<(
 
 /// Returns whether a node other than its own could run `task`.
 pub fn fits_elsewhere(state: &State, task: &Task) -> bool {
-    state.nodes.values().any(|node| Some(node.id) != task.node && fits_on(state, task, node))
+    let neighbours = Neighbours::of(state, task);
+    let mut others = state.nodes.values().filter(|node| Some(node.id) != task.node);
+    others.any(|node| fits_on(state, task, node) && neighbours.conflict(task, node.id).is_none())
 }
 
 fn fits_on(state: &State, task: &Task, node: &model::Node) -> bool {
@@ -151,7 +155,11 @@ fn fits_only_without(state: &State, task: &Task, old: &Task) -> bool {
     }
     let service = state.services.get(&task.service);
     let affinity = service.and_then(|service| volume_affinity::required(state, &state.volumes, service, task));
-    fits_on(&with_stopped(state, &[old]), task, node)
+    let is_too_close =
+        affinity.is_none() && task.pinned_node.is_none() && Neighbours::of(state, task).is_too_close(old);
+
+    !is_too_close
+        && fits_on(&with_stopped(state, &[old]), task, node)
         && affinity.is_none_or(|affinity| affinity.nodes.contains(&node.id))
 }
 
@@ -171,9 +179,15 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     pending.values_mut().for_each(|same_spec| same_spec.sort_by_key(|task| task.slot_key()));
     let mut pending: Vec<_> = pending.into_iter().collect();
     pending.sort_by_cached_key(|((service, _), _)| {
+        let service = state.services.get(service)?;
+        // Among services that exclude each other, one that could spread over all nodes goes last.
+        let reach = state
+            .is_kept_apart(service)
+            .then_some((service.spec.placement.constraints.is_empty(), service.spec.mode.slots()));
+
         // A task that can run anywhere must not take the room of one whose data is on a returning node.
-        let (is_replicated, name) = priority(state.services.get(service)?);
-        Some((is_replicated, state.volumes.of_service(name).next().is_none(), name))
+        let (is_replicated, name) = priority(service);
+        Some((is_replicated, state.volumes.of_service(name).next().is_none(), reach, name))
     });
     pending
 }
@@ -261,6 +275,11 @@ struct ServiceScheduler<'a, 'b> {
     preferences: &'a [Attribute],
     /// The candidates by placement preference, for first attempts (`false`) and for retries. Built on first use.
     trees: BTreeMap<bool, SpreadTree>,
+    /// What the tasks of the revision `neighbours_version` stay away from, if any anti-affinity rule applies.
+    neighbours: Option<Neighbours<'a>>,
+    neighbours_version: Option<u64>,
+    /// Why no node is left for a further replica of that revision.
+    refusal: Option<String>,
 }
 
 impl<'a, 'b> ServiceScheduler<'a, 'b> {
@@ -306,6 +325,9 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             reasons,
             preferences,
             trees: BTreeMap::new(),
+            neighbours: None,
+            neighbours_version: None,
+            refusal: None,
         };
 
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
@@ -335,6 +357,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
         let own = self.task_counts.get(&node).copied().unwrap_or_default();
         rejection_reason(self.nodes.state, task, node, self.nodes.resources(node).as_deref(), own, &self.nodes.placed)
+            .or_else(|| self.anti_affinity_conflict(task, node))
     }
 
     /// Assigns a task to a node, or returns the reason why no node is suitable.
@@ -348,6 +371,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Finds the best node for a task, or returns the reason why no node is suitable.
     fn find(&mut self, task: &Task) -> Result<NodeId, String> {
         check_prerequisites(self.nodes.state, &self.nodes.volumes, task)?;
+        self.load_neighbours(task);
         let service = self.nodes.state.services.get(&task.service);
         if let Some(found) = service.and_then(|service| self.find_near_volumes(service, task)) {
             return found;
@@ -358,6 +382,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
                 Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
                 None => Some(node),
             },
+            (None, _) if self.neighbours.is_some() => return self.find_apart(task),
             (None, []) if task.failed_attempts == 0 => {
                 // The task being replaced will stop, so its node counts as having one task fewer.
                 let current = self.slot_nodes.get(&task.slot_key()).copied();
@@ -398,7 +423,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             let loads = self.branch_loads(*node, current, self.preferences, &branches);
             // A retry tries the nodes without a failure first, and then the node that failed longest ago.
             let failure = self.last_failures.get(node).filter(|_| task.failed_attempts > 0);
-            (failure, self.nodes.has_conditions(*node), loads, self.rank_after_replacement(task, self.rank(*node)))
+            let rank = self.rank_after_replacement(task, self.rank(*node));
+            (failure, self.nodes.has_conditions(*node), self.penalty(task, *node), loads, rank)
         })
     }
 
@@ -439,6 +465,10 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     fn assign(&mut self, task: &'a Task, node: NodeId) {
         self.remove_candidate(self.rank(node));
+        if let Some(neighbours) = &mut self.neighbours {
+            neighbours.add(task, node);
+        }
+
         *self.task_counts.entry(node).or_default() += 1;
         *self.live_counts.entry(node).or_default() += 1;
         let state = self.nodes.state;

@@ -16,7 +16,7 @@ pub struct AvailableResources<'a> {
     /// The resources reserved by the node's tasks.
     load: Load,
     /// Tasks assigned in this scheduling pass, which are not in the state yet.
-    assigned: Vec<&'a Task>,
+    pub assigned: Vec<&'a Task>,
 }
 
 impl<'a> AvailableResources<'a> {

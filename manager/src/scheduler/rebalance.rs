@@ -58,7 +58,8 @@ impl ServiceScheduler<'_, '_> {
         // The load on a node, not counting this task.
         let load = |node: NodeId| {
             let Rank { service_tasks, load, .. } = self.rank_after_replacement(task, self.rank(node));
-            (self.branch_loads(node, Some(from), self.preferences, branches), service_tasks, load)
+            let branch_loads = self.branch_loads(node, Some(from), self.preferences, branches);
+            (self.penalty(task, node), branch_loads, service_tasks, load)
         };
         let service_tasks = |node: NodeId| self.live_counts.get(&node).copied().unwrap_or_default();
         let tasks = (self.nodes.tasks(from), self.nodes.tasks(to));

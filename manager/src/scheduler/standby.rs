@@ -9,6 +9,7 @@ use model::{
     StandbyCopy, StandbyPolicy, StandbyPromotion, StandbySettings, Task, TaskNeeds, VolumeClaims, VolumeMove,
 };
 
+use super::anti_affinity::Neighbours;
 use super::volume_move::{self, bind_sources, check_target, host_ports};
 use crate::state::{Command, State};
 
@@ -116,8 +117,13 @@ pub fn choose_holder(state: &State, standby: &Standby) -> Result<NodeId, String>
 
     let is_other = |node: &&Node| node.id != standby.source && standby.copies.iter().all(|it| it.holder != node.id);
     let mut candidates = Vec::from_iter(state.nodes.values().filter(is_other));
-    candidates
-        .sort_by_cached_key(|it| (it.description.conditions.is_impaired(), count(it.id), state.load_of(it.id).tasks));
+
+    // Anti-affinity only ranks, because it must prevent neither a copy nor a failover.
+    let neighbours = Vec::from_iter(tasks(state, standby).into_iter().map(|task| (task, Neighbours::of(state, task))));
+    candidates.sort_by_cached_key(|node| {
+        let penalty: usize = neighbours.iter().map(|(task, it)| it.penalty(task, node.id)).sum();
+        (node.description.conditions.is_impaired(), penalty, count(node.id), state.load_of(node.id).tasks)
+    });
 
     let mut reasons = BTreeMap::new();
     for node in candidates {

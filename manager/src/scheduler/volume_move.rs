@@ -8,6 +8,7 @@ use model::{
     TemplateContext, VolumeClaims, VolumeMove, VolumeUser,
 };
 
+use super::anti_affinity::{self, Neighbours};
 use super::filter::rejection_reason;
 use super::node_info::AvailableResources;
 use crate::state::State;
@@ -45,6 +46,7 @@ pub fn prepare(
     let standby = volumes.keys().find_map(|name| state.standby_of(name, source.id));
     let copy_on = |node: NodeId| standby?.live_copies().find(|it| it.holder == node && it.report.as_of.is_set());
 
+    let neighbours = Vec::from_iter(tasks(state, &volumes, source).map(|task| (task, Neighbours::of(state, task))));
     let is_wanted = |node: &&Node| node.id != source.id && target.is_none_or(|target| target == node.id);
     let mut candidates: Vec<&Node> = state.nodes.values().filter(is_wanted).collect();
     candidates.sort_by_cached_key(|node| {
@@ -55,13 +57,16 @@ pub fn prepare(
             lacks_copy,
             is_emptying,
             node.description.conditions.is_impaired(),
+            neighbours.iter().map(|(task, it)| it.penalty(task, node.id)).sum::<usize>(),
             AvailableResources::new(state, node).tasks(),
         )
     });
 
     let mut reasons = BTreeMap::new();
     for node in candidates {
-        let reason = match check_target(state, &volumes, source, node) {
+        let checked = check_target(state, &volumes, source, node)
+            .and_then(|()| anti_affinity::check(state, tasks(state, &volumes, source), node.id));
+        let reason = match checked {
             Err(reason) => reason,
             Ok(()) => {
                 let moving = Vec::from_iter(tasks(state, &volumes, source));

@@ -30,6 +30,8 @@ pub struct Index {
     pub services_by_volume: OrdMap<String, OrdSet<ServiceId>>,
     /// Services by the host of each of their routes. A service that is being removed holds no host.
     pub services_by_host: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services by the name in each of their anti-affinity rules.
+    pub services_by_avoided: OrdMap<String, OrdSet<ServiceId>>,
     /// Services that have routes.
     pub routed: OrdSet<ServiceId>,
     /// Services that publish ports on every node through the routing mesh.
@@ -223,6 +225,10 @@ impl Index {
             self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
         }
 
+        for rule in service.anti_affinity() {
+            self.services_by_avoided.entry(rule.service.clone()).or_default().insert(id);
+        }
+
         for route in service.claimed_routes() {
             if !service.removing {
                 self.services_by_host.entry(route.host.clone()).or_default().insert(id);
@@ -257,6 +263,10 @@ impl Index {
 
         for route in service.claimed_routes() {
             remove(&mut self.services_by_host, &route.host, &id);
+        }
+
+        for rule in service.anti_affinity() {
+            remove(&mut self.services_by_avoided, &rule.service, &id);
         }
 
         self.routed.remove(&id);

@@ -3,6 +3,7 @@
 //!
 //! [`apply`] is the only way to change the state. [`codec`] encodes commands and states as protobuf.
 
+mod anti_affinity;
 mod apply;
 mod audit;
 pub mod backups;

@@ -4,6 +4,7 @@
 
 mod access;
 mod addresses;
+mod anti_affinity;
 mod budget;
 mod canary;
 mod conditions;
@@ -21,6 +22,7 @@ mod moves;
 mod no_spurious_restart;
 mod one_off;
 mod one_writer;
+mod ordered;
 mod paused_drain;
 pub mod placement;
 pub mod ports;
@@ -69,6 +71,8 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(one_writer::OneWriter::default()),
         Box::new(canary::Canary),
         Box::new(placement::Placement),
+        Box::new(anti_affinity::AntiAffinity),
+        Box::new(ordered::Ordered),
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
         Box::new(evacuation::Evacuation),

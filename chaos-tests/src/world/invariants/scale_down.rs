@@ -20,7 +20,7 @@ impl Invariant for ScaleDown {
             else {
                 continue;
             };
-            if to >= from || !new.spec.is_swarm() || new.spec.mounts().next().is_some() {
+            if to >= from || !new.spec.is_swarm() || new.spec.ordered || new.spec.mounts().next().is_some() {
                 continue;
             }
 

@@ -134,6 +134,12 @@ pub struct CommonFlags {
     /// Number of replicas that updates, drains and volume moves leave available ("none" for all but the parallelism)
     #[arg(long, value_name = "NUMBER")]
     pub min_available: Option<String>,
+    /// Keep tasks away from a service: "db", "db,required=false,topology=node.labels.zone" or "none"
+    #[arg(long, value_name = "RULE")]
+    pub anti_affinity: Vec<String>,
+    /// Start new replicas in ascending order, and update and remove replicas in descending order
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub ordered: Option<bool>,
     /// Never run two containers of the service at the same time, even during node or network failures
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub singleton: Option<bool>,

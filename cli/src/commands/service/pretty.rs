@@ -37,6 +37,9 @@ pub fn pretty(service: &Service) -> String {
     if let Some(autoscale) = spec.autoscale {
         line(" Autoscale:\t", &autoscale.to_string());
     }
+    if spec.ordered {
+        line(" Ordered:\t", "true");
+    }
     if let Some(minimum) = spec.min_available {
         line(" Min available:\t", &minimum.to_string());
     }
@@ -65,6 +68,10 @@ pub fn pretty(service: &Service) -> String {
     if !placement.preferences.is_empty() {
         let spread: Vec<String> = placement.preferences.iter().map(|over| format!("spread={over}")).collect();
         line(" Preferences:   ", &format!("[{}]", spread.join(" ")));
+    }
+
+    for rule in &placement.anti_affinity {
+        line(" Anti-affinity:\t", &rule.to_string());
     }
 
     if placement.max_replicas > 0 {

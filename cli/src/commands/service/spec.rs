@@ -18,6 +18,8 @@ impl CommonFlags {
     /// Applies the flags that Docker's format cannot express. `before` is the spec without any flag applied.
     pub fn apply_extensions(&self, spec: &mut ServiceSpec, before: &ServiceSpec) -> Result<()> {
         self.apply_autoscale(spec, before)?;
+        self.apply_anti_affinity(spec)?;
+        set_if_given(&mut spec.ordered, self.ordered);
         if let Some(text) = &self.min_available {
             let minimum = (text != "none").then(|| text.parse()).transpose();
             spec.min_available = minimum
@@ -70,6 +72,18 @@ impl CommonFlags {
         }
         self.volumes.apply(spec)?;
         self.schedule.apply(spec)
+    }
+
+    fn apply_anti_affinity(&self, spec: &mut ServiceSpec) -> Result<()> {
+        if !self.anti_affinity.is_empty() {
+            spec.placement.anti_affinity.clear();
+        }
+
+        for text in self.anti_affinity.iter().filter(|text| *text != "none") {
+            let rule = text.parse::<model::AntiAffinity>().map_err(|error| error.to_string());
+            spec.placement.anti_affinity.push(rule.map_err(|reason| invalid("--anti-affinity", text)(reason.into()))?);
+        }
+        Ok(())
     }
 
     fn apply_autoscale(&self, spec: &mut ServiceSpec, before: &ServiceSpec) -> Result<()> {

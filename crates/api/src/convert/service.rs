@@ -30,6 +30,7 @@ messages! {
         kind as update: Kind,
         rollback: Optional<Message>,
         min_available,
+        ordered,
         force_update,
         singleton,
         verbatim,
@@ -50,6 +51,7 @@ messages! {
         constraints: List<Text>,
         preferences: List<Text>,
         max_replicas,
+        anti_affinity: List<Text>,
         platforms,
     }
 

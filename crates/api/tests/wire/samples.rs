@@ -201,6 +201,7 @@ pub fn service_spec() -> ServiceSpec {
         rollback: None,
         autoscale: None,
         min_available: None,
+        ordered: false,
         volume_policies: Default::default(),
         endpoints: Vec::new(),
         force_update: 0,

@@ -60,6 +60,10 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
     settings.group(&take(&mut rest.group), spec.key());
     settings.mode(take(&mut rest.mode));
     settings.set_some("deploy.x-orca-autoscale", rest.autoscale.take());
+    settings.set_some("deploy.x-orca-ordered", take(&mut rest.ordered).then_some(true));
+    for rule in take(&mut rest.placement.anti_affinity) {
+        settings.set("deploy.placement.x-orca-anti-affinity", rule);
+    }
     settings.labels("deploy.labels", take(&mut rest.labels));
     settings.update("deploy.update_config", spec.update_config());
     settings.update("deploy.rollback_config", rest.rollback.take());

@@ -28,6 +28,8 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         update_status: super::projection::update_status(service).as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
         autoscale: service.spec.autoscale.map(|autoscale| autoscale.to_string()),
+        anti_affinity: service.spec.placement.anti_affinity.iter().map(ToString::to_string).collect(),
+        ordered: service.spec.ordered,
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),
         named_endpoints: service.active_endpoints().iter().map(ToString::to_string).collect(),

@@ -35,11 +35,11 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
         take: name, labels, mode, endpoint_mode, kind, force_update;
         custom: placement, rollback, ports, network, container, singleton;
         keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available,
-            autoscale, volume_policies, endpoints, group, verbatim;
+            autoscale, ordered, volume_policies, endpoints, group, verbatim;
     );
     merge_fields!(Placement, stored.placement, unchanged.placement, given.placement;
         take: constraints, preferences, max_replicas, platforms;
-        keep: node;
+        keep: node, anti_affinity;
     );
 
     // `insertDefaults` makes the default explicit.

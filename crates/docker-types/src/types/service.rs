@@ -31,6 +31,12 @@ pub struct Service {
     pub autoscale: Option<String>,
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]
+    pub anti_affinity: Vec<String>,
+    /// An Orca extension.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ordered: bool,
+    /// An Orca extension.
+    #[serde(skip_serializing_if = "is_default")]
     pub schedule: Option<super::JobSchedule>,
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]

@@ -5,6 +5,7 @@ mod backup;
 pub mod container;
 mod node;
 pub mod routes;
+mod scheduling;
 mod service;
 mod standby;
 mod task;

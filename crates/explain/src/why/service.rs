@@ -23,6 +23,7 @@ impl Explainer<'_> {
             lines: [
                 self.describe_replicas(service),
                 self.describe_autoscaling(service),
+                self.describe_scheduling(service),
                 self.describe_changes(service),
                 self.describe_standbys(service),
                 self.describe_backups(service),

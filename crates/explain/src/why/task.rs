@@ -41,6 +41,9 @@ impl Explainer<'_> {
             }
             // Rebalancing moves no volumes, and leaves no task without a node.
             _ if task.node.is_none() || !task.volumes.is_empty() => return None,
+            _ if self.state.service(task.service).is_some_and(|it| it.anti_affinity().count() > 0) => {
+                "this suits the anti-affinity rules, or spreads the tasks more evenly"
+            }
             _ => "this spreads the tasks more evenly",
         };
         Some(format!("moved from node {} because {reason}", node.description.hostname))

@@ -27,6 +27,10 @@ pub const SCHEDULE: &str = "io.orca.schedule";
 pub const CANARY: &str = "io.orca.canary";
 /// Holds a value of `--autoscale`.
 pub const AUTOSCALE: &str = "io.orca.autoscale";
+/// Holds values of `--anti-affinity`, separated by semicolons.
+pub const ANTI_AFFINITY: &str = "io.orca.anti-affinity";
+/// Holds a value of `--ordered`.
+pub const ORDERED: &str = "io.orca.ordered";
 /// Holds a value of `--volume-backup`. Further volumes have the keys `io.orca.backup.NAME`.
 pub const BACKUP: &str = "io.orca.backup";
 /// Holds a value of `--volume-standby`. Further volumes have the keys `io.orca.standby.NAME`.
@@ -76,9 +80,7 @@ pub fn is_route(key: &str) -> bool {
 
 /// Returns whether the label `key` holds a setting, such as a route, a probe or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
-    key == CANARY
-        || key == FS_GROUP
-        || key == AUTOSCALE
+    [CANARY, AUTOSCALE, ANTI_AFFINITY, ORDERED, FS_GROUP].contains(&key)
         || [ROUTE, ENDPOINT, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
 
@@ -111,6 +113,8 @@ struct Settings {
     schedule: Option<Schedule>,
     canary: Option<CanaryConfig>,
     autoscale: Option<crate::Autoscale>,
+    anti_affinity: Vec<crate::AntiAffinity>,
+    ordered: Option<bool>,
     backups: Policies<BackupPolicy>,
     standbys: Policies<StandbyPolicy>,
     fs_group: Option<u32>,
@@ -153,6 +157,12 @@ impl Settings {
                 .set(setting, value)?;
         } else if key == AUTOSCALE {
             self.autoscale = Some(value.parse()?);
+        } else if key == ANTI_AFFINITY {
+            let rules: Result<_, crate::PlacementError> =
+                value.split(';').map(str::parse::<crate::AntiAffinity>).collect();
+            self.anti_affinity = rules.map_err(|error| error.to_string())?;
+        } else if key == ORDERED {
+            self.ordered = Some(value.parse().map_err(|_| "expected true or false")?);
         } else if key == CANARY {
             self.canary = Some(CanaryConfig::default().edited(value)?);
         } else if belongs_to(key, BACKUP) {
@@ -166,7 +176,8 @@ impl Settings {
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
                 "expected {ROUTE}, {ROUTE}.NAME, {ENDPOINT}, {PROBE}.KIND, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, \
-                 {AUTOSCALE}, {BACKUP} or {STANDBY}; give your own labels another prefix"
+                 {AUTOSCALE}, {ANTI_AFFINITY}, {ORDERED}, {FS_GROUP}, {BACKUP} or {STANDBY}; give your own labels \
+                 another prefix"
             ));
         }
         Ok(())
@@ -187,6 +198,10 @@ impl Settings {
 
         spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
         spec.autoscale = spec.autoscale.or(self.autoscale);
+        spec.ordered |= self.ordered == Some(true);
+        if spec.placement.anti_affinity.is_empty() {
+            spec.placement.anti_affinity.clone_from(&self.anti_affinity);
+        }
         if let Some(update) = spec.update_config_mut() {
             update.canary = update.canary.or(self.canary);
         }
@@ -222,6 +237,12 @@ impl Settings {
         }
         if self.autoscale.is_some() && self.autoscale != spec.autoscale {
             return Err(contradiction(AUTOSCALE, "autoscaling"));
+        }
+        if !self.anti_affinity.is_empty() && self.anti_affinity != spec.placement.anti_affinity {
+            return Err(contradiction(ANTI_AFFINITY, "anti-affinity"));
+        }
+        if self.ordered.is_some_and(|ordered| ordered != spec.ordered) {
+            return Err(contradiction(ORDERED, "the order of the replicas"));
         }
         if self.canary.is_some() && self.canary != spec.canary() {
             return Err(contradiction(CANARY, "the canary"));
@@ -278,6 +299,11 @@ impl ServiceSpec {
         self.schedule.take_if(|_| old.schedule.is_some() || new.schedule.is_some());
         if let Some(update) = self.update_config_mut() {
             update.canary.take_if(|_| old.canary.is_some() || new.canary.is_some());
+        }
+
+        self.ordered &= old.ordered.is_none() && new.ordered.is_none();
+        if !old.anti_affinity.is_empty() || !new.anti_affinity.is_empty() {
+            self.placement.anti_affinity.clear();
         }
 
         if new.autoscale.is_some() {

@@ -13,6 +13,7 @@ use super::forecast::Forecast;
 use crate::backups::plan::{Activity, FIRST_RESTORE_RETRY, FIRST_RETRY, HOUR, retry_at};
 use crate::backups::records::DAY;
 use crate::backups::restore::Restore;
+use crate::scheduler::anti_affinity;
 use crate::scheduler::volume_move::check_room;
 use crate::state::backups::BackupChange;
 use crate::state::{IdSource, State};
@@ -199,7 +200,12 @@ fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<Node
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
     let suitable = ready.filter(|node| group.iter().all(|copy| suits(state, copy, node)));
     let with_room = suitable.filter(|node| check_room(state, tasks.iter(), node).is_ok());
-    with_room.map(|node| node.id).min_by_key(|id| (Some(*id) != successor, state.volumes.on(*id).count()))
+
+    // Anti-affinity only ranks, because the new cluster may have fewer nodes.
+    let is_too_close = |id| anti_affinity::check(state, tasks.iter(), id).is_err();
+    with_room
+        .map(|node| node.id)
+        .min_by_key(|id| (is_too_close(*id), Some(*id) != successor, state.volumes.on(*id).count()))
 }
 
 /// Returns whether `other` is used only by higher slots of the services that use `copy`.

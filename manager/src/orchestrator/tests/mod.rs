@@ -1,6 +1,7 @@
 //! Orchestrator tests, run in a closed loop with simulated agents.
 
 mod adoption;
+mod anti_affinity;
 mod budget;
 mod canary;
 mod compose;
@@ -13,6 +14,7 @@ mod handover;
 mod interim_rules;
 mod jobs;
 mod one_off;
+mod ordered;
 mod orphans;
 mod placement;
 mod progress;

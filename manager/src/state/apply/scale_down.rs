@@ -25,7 +25,7 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
     }
 
     let mut slots: Vec<u32> = service.slots.numbers(old).collect();
-    if !after.containers().any(has_slot_identity) {
+    if !after.ordered && !after.containers().any(has_slot_identity) {
         slots = by_priority(state, service, slots);
     }
 

@@ -123,8 +123,9 @@ prop_compose! {
         platforms in proptest::collection::vec(text(), 0..2),
     ) -> Placement {
         let constraint = format!("node.labels.{label}{operator}{value}").parse::<Constraint>().unwrap();
+        let anti_affinity = vec![format!("{value},required=false,topology=node.labels.{label}").parse().unwrap()];
         let preferences = vec![Attribute::EngineLabel(label)];
-        Placement { node, constraints: vec![constraint], preferences, max_replicas, platforms }
+        Placement { node, constraints: vec![constraint], preferences, max_replicas, anti_affinity, platforms }
     }
 }
 
@@ -194,13 +195,13 @@ prop_compose! {
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
         (depends_on, volume_policies) in
             (btree_map(text(), dependency(), 0..3), super::volume_policy::volume_policies()),
-        (placement, step_of, verbatim) in (placement(), maybe(text()), text()),
+        (placement, step_of, verbatim, ordered) in (placement(), maybe(text()), text(), any::<bool>()),
         (update, rollback, force_update, singleton) in
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         let group = group_of(&container);
         ServiceSpec {
-            schedule, routes, autoscale, min_available, volume_policies,
+            schedule, routes, autoscale, min_available, ordered, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim, endpoints,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),

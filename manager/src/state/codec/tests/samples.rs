@@ -426,6 +426,7 @@ fn rolling_spec() -> ServiceSpec {
         constraints: vec!["node.labels.disk!=tape".parse().unwrap()],
         preferences: vec!["engine.labels.rack".parse().unwrap()],
         max_replicas: 4,
+        anti_affinity: Vec::new(),
         platforms: Vec::new(),
     };
 

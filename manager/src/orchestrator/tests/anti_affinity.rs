@@ -1,0 +1,152 @@
+//! Tests for anti-affinity.
+
+use model::confinement::CONFINED_LABEL;
+use model::{Availability, Mount, MountSource, NodeId, NodeState, ServiceSpec, Task, UpdateOrder, UpdateState};
+
+use super::placement::{running, set_availability, web};
+use crate::scheduler::anti_affinity::check;
+use crate::scheduler::{check_fit, rebalance, schedule};
+use crate::state::Command;
+use crate::test_fixture::{STACK, TestCluster, description, node, replicas, rolling, stack};
+
+fn avoiding(mut spec: ServiceSpec, rule: &str) -> ServiceSpec {
+    spec.placement.anti_affinity.push(rule.parse().unwrap());
+    spec
+}
+
+fn deploy(world: &mut TestCluster, spec: ServiceSpec) {
+    world.up(stack([spec])).unwrap();
+    world.finish();
+}
+
+fn scale(world: &mut TestCluster, key: &str, count: u32) {
+    world.update(key, |spec| spec.mode = replicas(count));
+    world.finish();
+}
+
+fn join(world: &mut TestCluster, number: u128) {
+    world.apply([Command::RegisterNode { node: node(number), description: description() }]);
+}
+
+fn nodes(world: &TestCluster, key: &str) -> Vec<Option<NodeId>> {
+    world.live(key).iter().map(|task| task.node).collect()
+}
+
+fn database() -> ServiceSpec {
+    let mut spec = rolling("db", |_| ());
+    let source =
+        MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
+    spec.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+    spec
+}
+
+#[test]
+fn rule_binds_the_named_service_until_the_owner_leaves() {
+    let mut world = running(1, avoiding(rolling("db", |_| ()), "web"));
+    deploy(&mut world, web(1, UpdateOrder::StopFirst));
+    let reasons = Vec::from_iter(schedule(&world.state).unschedulable.into_values());
+    assert_eq!(reasons, ["no suitable node (1 node: anti-affinity with shop-db)"]);
+
+    scale(&mut world, "db", 0);
+    assert_eq!(nodes(&world, "web"), [Some(node(1))]);
+}
+
+#[test]
+fn larger_service_leaves_a_node_to_the_smaller_one() {
+    let mut world = TestCluster::new(2);
+    world.up(stack([avoiding(web(2, UpdateOrder::StopFirst), "worker"), rolling("worker", |_| ())])).unwrap();
+    world.finish();
+    assert_eq!(nodes(&world, "worker"), [Some(node(1))]);
+    assert_eq!(nodes(&world, "web"), [Some(node(2)); 2]);
+}
+
+#[test]
+fn preferred_rule_only_ranks() {
+    let mut world = running(2, rolling("db", |_| ()));
+    deploy(&mut world, avoiding(web(2, UpdateOrder::StopFirst), "db,required=false"));
+    assert_eq!(nodes(&world, "web"), [Some(node(2)); 2]);
+    assert_eq!(rebalance::next_move(&world.state, world.service("web")), None);
+
+    set_availability(&mut world, node(2), Availability::Drain);
+    world.finish();
+    assert_eq!(nodes(&world, "web"), [Some(node(1)); 2]);
+}
+
+#[test]
+fn zone_takes_one_replica_and_so_does_a_node_without_a_zone() {
+    let mut world = TestCluster::new(4);
+    for number in [1, 2] {
+        super::global::update_node(&mut world, number, |spec| spec.labels = [("zone".into(), "a".into())].into());
+    }
+    deploy(&mut world, avoiding(web(4, UpdateOrder::StopFirst), "web,topology=node.labels.zone"));
+    assert_eq!(nodes(&world, "web"), [Some(node(1)), Some(node(3)), Some(node(4)), None]);
+}
+
+#[test]
+fn updates_and_canaries_need_no_spare_node() {
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        let mut world = running(2, avoiding(web(2, order), "web"));
+        world.update("web", |spec| spec.force_update += 1);
+        world.finish();
+        assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::Completed);
+
+        let fits = |slot| check_fit(&world.state, &Task { slot, ..world.live("web").remove(0) }, &[]).is_ok();
+        assert_eq!([3, model::CANARY_SLOT_BASE + 1].map(fits), [false, true]);
+    }
+}
+
+#[test]
+fn added_rule_moves_replicas_within_the_budget_once_there_is_room() {
+    for (order, fewest) in [(UpdateOrder::StartFirst, 3), (UpdateOrder::StopFirst, 2)] {
+        let mut world = running(1, web(3, order));
+        let before = world.live("web");
+        deploy(&mut world, avoiding(web(3, order), "web"));
+        assert_eq!(world.live("web"), before);
+
+        join(&mut world, 2);
+        join(&mut world, 3);
+        for _ in 0..20 {
+            world.reconcile();
+            assert!(world.live("web").iter().filter(|task| task.status.is_serving()).count() >= fewest);
+            world.run_agents();
+        }
+        assert_eq!(nodes(&world, "web"), [1, 3, 2].map(|number| Some(node(number))));
+    }
+}
+
+#[test]
+fn volume_reserves_its_node() {
+    let mut world = running(2, avoiding(database(), "web"));
+    deploy(&mut world, web(1, UpdateOrder::StopFirst));
+    assert!(check(&world.state, world.live("db").iter(), node(2)).is_err());
+
+    scale(&mut world, "db", 0);
+    world.apply([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
+    world.finish();
+    assert_eq!(nodes(&world, "web"), [None]);
+}
+
+#[test]
+fn task_returns_to_its_volume_and_the_other_one_moves() {
+    let mut world = running(1, database());
+    scale(&mut world, "db", 0);
+    deploy(&mut world, web(1, UpdateOrder::StopFirst));
+    deploy(&mut world, avoiding(database(), "web"));
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+
+    join(&mut world, 2);
+    world.finish();
+    assert_eq!(nodes(&world, "web"), [Some(node(2))]);
+}
+
+#[test]
+fn rule_of_a_deployer_stays_within_its_stack() {
+    let world = running(1, rolling("db", |_| ()));
+    let rule: model::AntiAffinity = format!("{STACK}-db").parse().unwrap();
+    let mut owner = world.service("db").clone();
+    owner.spec.stack = Some(model::StackMember { stack: "other".into(), key: "web".into() });
+    assert!(world.state.avoided_service(&owner, &rule).is_some());
+
+    owner.spec.labels.insert(CONFINED_LABEL.into(), "other".into());
+    assert!(world.state.avoided_service(&owner, &rule).is_none());
+}
