@@ -11,6 +11,9 @@ use crate::{
 /// affect placement, so a task may find it empty.
 pub const CACHE_VOLUME_LABEL: &str = "io.orca.volume.cache";
 
+/// The label that makes all replicas of a service use one copy of a volume, and thus one node, if it is `true`.
+pub const SINGLE_COPY_LABEL: &str = "io.orca.volume.single-copy";
+
 /// The volumes that a task must use, by name. Each has the ID that the node's copy must have, or `None` if the node may
 /// create the volume.
 pub type VolumeClaims = BTreeMap<String, Option<VolumeId>>;
@@ -108,6 +111,7 @@ pub struct SlotVolume<'a> {
     /// The volume's name before its templates are expanded.
     template: &'a str,
     is_exclusive: bool,
+    has_single_copy: bool,
 }
 
 impl<'a> SlotVolume<'a> {
@@ -151,6 +155,7 @@ impl<'a> SlotVolume<'a> {
                 slot,
                 template,
                 is_exclusive,
+                has_single_copy: spec.labels.get(SINGLE_COPY_LABEL).is_some_and(|it| it == "true"),
             })
         })
     }
@@ -158,6 +163,11 @@ impl<'a> SlotVolume<'a> {
     /// Returns whether the slot writes to the volume, and the volume is not marked as shared.
     pub fn is_exclusive(&self) -> bool {
         self.is_exclusive
+    }
+
+    /// Returns whether the volume has [`SINGLE_COPY_LABEL`].
+    pub fn has_single_copy(&self) -> bool {
+        self.has_single_copy
     }
 
     /// Returns the volume's own `x-orca-standby` settings.

@@ -96,7 +96,7 @@ fn first_use(
     // files, unless a per-node limit or anti-affinity asks for the replicas to be spread.
     let mut required = placement.anti_affinity.iter().filter(|rule| rule.is_required);
     let avoids_itself = required.any(|rule| state.avoided_service(service, rule).is_some_and(|it| it.id == service.id));
-    let may_spread = !is_shared || placement.max_replicas > 0 || avoids_itself;
+    let may_spread = !wanted.has_single_copy() && (!is_shared || placement.max_replicas > 0 || avoids_itself);
     let may_add_copy = uses_all && may_spread;
     if !recorded.is_empty() && !may_add_copy {
         return Some(affinity(state, &name, &current_copies(state, placement, wanted, recorded), &[]));

@@ -78,6 +78,17 @@ fn reason(world: &TestCluster) -> String {
 }
 
 #[test]
+fn replicas_share_the_node_of_a_single_copy_volume() {
+    let mut world = cluster();
+    let mut web = with_volumes("web", 3, &["uploads"]);
+    let MountSource::Volume { spec, .. } = &mut web.container.mounts[0].source else { unreachable!() };
+    spec.labels.insert(model::SINGLE_COPY_LABEL.into(), "true".into());
+
+    deploy(&mut world, [web]);
+    assert_eq!(nodes(&world, "web"), [Some(node(1)); 3]);
+}
+
+#[test]
 fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
     for name in ["data", "data-{{.Task.Slot}}", "data-{{.Node.Hostname}}", "{{.Service.Name}}"] {
         let mut world = cluster();
