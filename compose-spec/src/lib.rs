@@ -77,3 +77,4 @@ pub use translate::{
 };
 pub use uninterpolated::UninterpolatedModel;
 pub use validate::{check_container_names, dependency_order};
+pub use yaml::parse_manifests;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::scalar::{self, CORE_TAG_PREFIX};
-use super::{DEPTH_LIMIT, NODE_BUDGET};
+use super::{DEPTH_LIMIT, Dialect, NODE_BUDGET};
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::node::{Directive, Map, Node, Span, Value};
@@ -63,6 +63,7 @@ enum Slot {
 
 #[derive(Default)]
 pub struct TreeBuilder<'a> {
+    dialect: Dialect,
     stack: Vec<Frame<'a>>,
     /// The latest definition of each anchor. As in go-yaml, later documents can use it too.
     anchors: HashMap<&'a str, Anchor>,
@@ -74,6 +75,10 @@ pub struct TreeBuilder<'a> {
 }
 
 impl<'a> TreeBuilder<'a> {
+    pub fn new(dialect: Dialect) -> Self {
+        Self { dialect, ..Self::default() }
+    }
+
     /// Returns the documents.
     pub fn finish(self) -> Vec<Node> {
         self.done
@@ -118,7 +123,11 @@ impl<'a> TreeBuilder<'a> {
         self.count_node(span)?;
         let is_implicit = plain && properties.tag.is_none();
         let value = match properties.core_tag() {
-            None if is_implicit => scalar::resolve(text),
+            None if is_implicit => match (self.dialect, self.slot()) {
+                (Dialect::Compose, _) => scalar::resolve(text),
+                (Dialect::Kubernetes, Slot::Key) => Value::String(text.to_owned()),
+                (Dialect::Kubernetes, Slot::Value) => scalar::resolve_for_kubernetes(text),
+            },
             None => Value::String(text.to_owned()),
             Some(tag) => scalar::tagged(tag, text)
                 .ok_or_else(|| Self::error(span, format!("cannot read {text:?} as !!{tag}")))?,
@@ -162,7 +171,7 @@ impl<'a> TreeBuilder<'a> {
 
     fn key(&mut self, key: String, span: Span) -> Result<(), Error> {
         let Some(frame) = self.stack.last_mut() else { return Ok(()) };
-        if let Some(earlier) = frame.node.get(&key) {
+        if let Some(earlier) = frame.node.get(&key).filter(|_| self.dialect == Dialect::Compose) {
             return Err(Error::DuplicateKey { at: span.into(), first: earlier.key_span.line, key });
         }
         frame.key = Some((key, span));

@@ -20,13 +20,34 @@ pub const NODE_BUDGET: usize = 400_000;
 /// Maximum nesting depth of a document.
 pub const DEPTH_LIMIT: usize = 100;
 
+/// The program whose rules for keys and plain scalars apply.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Dialect {
+    #[default]
+    Compose,
+    Kubernetes,
+}
+
 /// Parses a file into its documents, in order. An empty file has no documents.
 ///
 /// # Errors
 /// Returns [`Error::Yaml`], [`Error::DuplicateKey`] or [`Error::NonStringKey`], with the position.
 pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
+    parse_dialect(bytes, source, Dialect::Compose)
+}
+
+/// Parses a file as kubectl does: the last of several equal keys wins, every key is a string, `yes` and `off` are
+/// booleans, and a date is a string.
+///
+/// # Errors
+/// Returns the position of invalid YAML.
+pub fn parse_manifests(bytes: &[u8]) -> Result<Vec<Node>, Error> {
+    parse_dialect(bytes, SourceId::default(), Dialect::Kubernetes)
+}
+
+fn parse_dialect(bytes: &[u8], source: SourceId, dialect: Dialect) -> Result<Vec<Node>, Error> {
     let text = read_text(bytes, source)?;
-    parser::Parser::new(text.strip_prefix('\u{feff}').unwrap_or(&text), source).documents()
+    parser::Parser::new(text.strip_prefix('\u{feff}').unwrap_or(&text), source, dialect).documents()
 }
 
 /// Returns the text of a YAML file.

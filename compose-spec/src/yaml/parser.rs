@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 
+use super::Dialect;
 use super::builder::{Properties, TreeBuilder};
 use super::cursor::{Cursor, is_break, is_flow_indicator};
 use super::scalar::CORE_TAG_PREFIX;
@@ -26,9 +27,9 @@ pub struct Parser<'a> {
 const TAG_PREFIX_MAX: usize = 1024;
 
 impl<'a> Parser<'a> {
-    pub fn new(text: &'a str, source: SourceId) -> Self {
+    pub fn new(text: &'a str, source: SourceId, dialect: Dialect) -> Self {
         let cursor = Cursor::new(text, source);
-        Self { cursor, tree: TreeBuilder::default(), can_open_block: true, tag_prefixes: HashMap::new() }
+        Self { cursor, tree: TreeBuilder::new(dialect), can_open_block: true, tag_prefixes: HashMap::new() }
     }
 
     /// Parses every document of the file.

@@ -33,6 +33,16 @@ pub fn resolve(text: &str) -> Value {
         .unwrap_or_else(|| Value::String(text.into()))
 }
 
+/// Like [`resolve`], with the booleans of YAML 1.1 and without timestamps.
+pub fn resolve_for_kubernetes(text: &str) -> Value {
+    match (text, resolve(text)) {
+        ("y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON", _) => Value::Bool(true),
+        ("n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF", _) => Value::Bool(false),
+        (_, Value::Time(_)) => Value::String(text.into()),
+        (_, value) => value,
+    }
+}
+
 /// Resolves a scalar that has a YAML core schema tag. Returns `None` if the text is invalid for that tag.
 pub fn tagged(tag: &str, text: &str) -> Option<Value> {
     match (tag, resolve(text)) {
