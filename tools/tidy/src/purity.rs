@@ -10,6 +10,7 @@ const PURE: &[&str] = &[
     "crates/model/src",
     "compose-spec/src",
     "crates/docker-types/src",
+    "crates/kube/src",
     "crates/explain/src/why",
     "manager/src/state",
     "manager/src/orchestrator",

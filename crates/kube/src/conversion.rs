@@ -1,0 +1,89 @@
+//! Runs the steps of a conversion, and presents the result to the Compose loader.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use compose_spec::{FileError, Files, LoadOptions};
+use model::SecretData;
+use serde_json::Value;
+
+use crate::diagnostic::{Diagnostic, Errors};
+use crate::document::Document;
+use crate::manifests::Manifests;
+use crate::options::{Input, Options};
+use crate::{api_access, hooks, ingress, network_policy, placement, pod, rollout, scaling, services, unread, workload};
+
+/// The directory in which the loader finds the document. It exists only in memory.
+const DIRECTORY: &str = "/converted";
+const FILE: &str = "compose.yaml";
+
+/// A Compose document, with the files that it refers to.
+#[derive(Debug, Clone)]
+pub struct Conversion {
+    /// The document. It contains no value of a secret.
+    pub document: Value,
+    /// The contents of secrets and binary configs, by their paths relative to the document.
+    pub files: BTreeMap<String, SecretData>,
+    /// One warning for each field that has no effect, or another effect than in Kubernetes.
+    pub warnings: Vec<Diagnostic>,
+}
+
+/// Converts manifests to a Compose document.
+///
+/// # Errors
+/// Reports invalid manifests, and settings that a stack can neither provide nor safely ignore.
+pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors> {
+    let manifests = Manifests::read(inputs, options)?;
+    let workloads = workload::find(&manifests, options.release);
+    let mut document = Document::new(workloads.iter().map(|workload| workload.key.as_str()));
+
+    for workload in &workloads {
+        pod::convert(workload, &manifests, &mut document);
+        placement::apply(workload, &workloads, document.service(&workload.key));
+        rollout::apply(workload, &mut document);
+    }
+    scaling::apply(&manifests, &workloads, &mut document);
+    hooks::order(&workloads, &mut document);
+    ingress::apply(&manifests, &workloads, &mut document);
+    services::apply(&manifests, &workloads, &mut document);
+
+    network_policy::check(&manifests, &workloads, &document, options);
+    api_access::check(&manifests, &workloads, options);
+    manifests.check()?;
+    if workloads.is_empty() {
+        let message = "the input has nothing to run: add a workload, such as a Deployment".into();
+        return Err(Errors(vec![Diagnostic { message, ..Diagnostic::default() }]));
+    }
+
+    manifests.all().for_each(unread::report);
+    let (document, files) = document.finish(options.network.as_deref());
+    Ok(Conversion { document, files, warnings: manifests.warnings() })
+}
+
+impl Conversion {
+    /// Formats the document as a Compose file.
+    pub fn yaml(&self) -> String {
+        compose_spec::yaml(&self.document)
+    }
+
+    /// Returns the options with which [`compose_spec::load`] reads a conversion as the stack `stack`.
+    pub fn load_options(stack: &str) -> LoadOptions {
+        LoadOptions {
+            files: vec![FILE.into()],
+            project_name: Some(stack.to_owned()),
+            working_dir: DIRECTORY.into(),
+            is_stack: true,
+            ..LoadOptions::default()
+        }
+    }
+}
+
+impl Files for Conversion {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+        Ok(match path.strip_prefix(DIRECTORY).ok().and_then(Path::to_str) {
+            Some(FILE) => Some(self.yaml().into_bytes()),
+            Some(name) => self.files.get(name).map(|data| data.reveal().to_vec()),
+            None => None,
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! Resolves references to ConfigMaps and Secrets.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+
+use crate::document::{Content, File, Section};
+use crate::manifests::{INVALID_NAME, Manifests, is_name};
+use crate::object::{Field, Object};
+
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
+const INVALID_KEY: &str = "expected a key of letters, digits, -, _ and .";
+
+/// A reference to a ConfigMap or Secret.
+pub struct Source<'a> {
+    section: Section,
+    /// The field that names the object.
+    name: Field<'a>,
+    is_optional: bool,
+    /// The object's data, if it is in the input.
+    entries: Option<BTreeMap<&'a str, Vec<u8>>>,
+}
+
+impl<'a> Source<'a> {
+    /// Resolves a mapping with `optional`, and `name` or `secretName`.
+    pub fn new(manifests: &'a Manifests, section: Section, reference: &Field<'a>) -> Self {
+        let name = Some(reference.get("secretName")).filter(Field::exists).unwrap_or_else(|| reference.get("name"));
+        Self { is_optional: reference.get("optional").is_true(), ..Self::named(manifests, section, name) }
+    }
+
+    /// Resolves a field that holds the object's name.
+    pub fn named(manifests: &'a Manifests, section: Section, name: Field<'a>) -> Self {
+        let text = name.text().unwrap_or_default();
+        if !is_name(text) {
+            name.error(INVALID_NAME);
+        }
+
+        let entries = manifests.find(section.kind(), &name.object.namespace, text).map(entries);
+        Self { section, name, is_optional: false, entries }
+    }
+
+    pub fn is_in_input(&self) -> bool {
+        self.entries.is_some()
+    }
+
+    /// Returns the value of `key`. It is external if the object is required and not in the input.
+    pub fn file(&self, key: &str) -> Option<File> {
+        let name = self.name.object.qualify(&format!("{}.{key}", self.name.text()?));
+        let content = match self.entries.as_ref().map(|entries| entries.get(key)) {
+            _ if !is_key(key) => return self.name.fail(INVALID_KEY),
+            Some(Some(bytes)) => Content::Bytes(bytes.clone()),
+            Some(None) if self.is_optional => return None,
+            Some(None) => return self.name.fail(format!("{} has no key {key}", self.title())),
+            None if self.is_optional => {
+                self.report_missing();
+                return None;
+            }
+            None => {
+                let command = format!("orca {} create {name} FILE", self.section.key().trim_end_matches('s'));
+                self.name.warn(format!("{} is not in the input, so it must exist: `{command}`", self.title()));
+                Content::External
+            }
+        };
+        Some(File { section: self.section, name, content })
+    }
+
+    /// Returns all keys and values.
+    pub fn files(&self) -> Vec<(&'a str, File)> {
+        if !self.is_in_input() {
+            self.report_missing();
+        }
+        self.entries.iter().flatten().filter_map(|(key, _)| Some((*key, self.file(key)?))).collect()
+    }
+
+    fn report_missing(&self) {
+        if self.is_optional {
+            self.name.no_effect(format!("the optional {} is not in the input", self.title()));
+        } else {
+            self.name.error(format!("{} is not in the input, so its keys are unknown: add it with -f", self.title()));
+        }
+    }
+
+    fn title(&self) -> String {
+        format!("{} {}/{}", self.section.kind(), self.name.object.namespace, self.name.required().escape_debug())
+    }
+}
+
+fn is_key(key: &str) -> bool {
+    !matches!(key, "" | "." | "..") && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+}
+
+fn entries(object: &Object) -> BTreeMap<&str, Vec<u8>> {
+    let (encoded, plain) = if object.kind == "Secret" { ("data", "stringData") } else { ("binaryData", "data") };
+    object.get("type").accept();
+
+    let mut entries = BTreeMap::new();
+    for (key, field) in object.get(encoded).entries() {
+        let decoded = BASE64.decode(field.text().unwrap_or_default().replace(['\r', '\n'], "")).ok();
+        let decoded = decoded.filter(|_| field.peek().is_none_or(|node| node.as_str().is_some()));
+        entries.insert(key, decoded.or_else(|| field.fail("expected a string in base64")).unwrap_or_default());
+    }
+    entries.extend(object.get(plain).strings().into_iter().map(|(key, text)| (key, text.into())));
+    entries
+}

@@ -1,0 +1,219 @@
+//! Converts Ingresses to routes.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::data::Source;
+use crate::document::{Document, Section, push, set};
+use crate::manifests::Manifests;
+use crate::object::{Field, Object, Usage};
+use crate::services;
+use crate::workload::Workload;
+
+/// Parts of the annotations with which ingress controllers restrict access.
+const PROTECTIONS: &str = "access allowlist allow-list auth blacklist block cidr deny filter jwt middleware \
+    modsecurity oidc plugin policy policies security-group snippet source-range verify-client tls.options waf whitelist";
+/// Parts of the names of classes, schemes and entry points that are not public.
+const PRIVATE_NAMES: [&str; 4] = ["internal", "private", "tailscale", "vpn"];
+
+/// Adds the routes of all Ingresses to their workloads.
+pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document) {
+    let mut routes = Routes { manifests, workloads, document, by_location: BTreeMap::new() };
+    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
+    manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
+
+    for (key, route) in routes.by_location.into_values() {
+        push(routes.document.service(key), "x-orca-routes", route);
+    }
+}
+
+struct Routes<'a> {
+    manifests: &'a Manifests,
+    workloads: &'a [Workload<'a>],
+    document: &'a mut Document,
+    /// The service key and route for each host and path prefix.
+    by_location: BTreeMap<(&'a str, &'a str), (&'a str, Value)>,
+}
+
+impl<'a> Routes<'a> {
+    fn add_rules(&mut self, ingress: &'a Object) {
+        for rule in ingress.get("spec.rules").items() {
+            let Some(host) = rule.get("host").text() else {
+                rule.no_effect("a route needs a host");
+                continue;
+            };
+            for path in rule.get("http.paths").items() {
+                self.add(host, prefix(&path), &path.get("backend"));
+            }
+        }
+    }
+
+    fn add_default_backend(&mut self, ingress: &'a Object) {
+        let backend = ingress.get("spec.defaultBackend");
+        for host in ingress.get("spec.rules").items().iter().filter_map(|rule| rule.get("host").text()) {
+            if backend.exists() && !self.by_location.contains_key(&(host, "")) {
+                self.add(host, Prefix::default(), &backend);
+            }
+        }
+        if backend.usage() == Usage::Unread {
+            backend.no_effect("it serves only the remaining paths of the hosts in this Ingress");
+        }
+    }
+
+    fn add(&mut self, host: &'a str, prefix: Prefix<'a>, backend: &Field<'a>) {
+        // Without this route, its requests could reach a less protected one.
+        let Some((workload, target)) = self.resolve(backend) else {
+            return backend.error("expected a port of a Service that selects a workload in the input");
+        };
+
+        let mut route = json!({ "host": host });
+        if !prefix.path.is_empty() {
+            set(&mut route, "path", prefix.path);
+            set(&mut route, "strip_path", prefix.is_stripped);
+        }
+        set(&mut route, "target", target);
+        set(&mut route, "tls", self.tls(host));
+        apply_options(backend.object, &mut route);
+        self.protect(backend.object, &mut route);
+
+        let entry = (workload.key.as_str(), route);
+        if self.by_location.insert((host, prefix.path), entry.clone()).is_some_and(|earlier| earlier != entry) {
+            backend.error("another rule has the same host and path: remove one of them");
+        }
+    }
+
+    fn resolve(&self, backend: &Field) -> Option<(&'a Workload<'a>, u16)> {
+        let service = self.manifests.find("Service", &backend.object.namespace, backend.get("service.name").text()?)?;
+        let name = backend.get("service.port.name").text();
+        let number = backend.get("service.port.number").port();
+        let is_wanted =
+            |port: &Field| port.get("port").port() == number || name.is_some() && port.get("name").text() == name;
+
+        let port = service.get("spec.ports").items().into_iter().find(is_wanted)?;
+        services::single_backend(&port, &services::backends(service, self.workloads))
+    }
+
+    /// Returns the `tls` of all routes of a host. Any Ingress can set it.
+    fn tls(&mut self, host: &str) -> Option<Value> {
+        let wildcard = format!("*.{}", host.split_once('.').map_or("", |(_, parent)| parent));
+        let covers = |entry: &Field| match entry.get("hosts").texts().as_slice() {
+            [] => entry.object.get("spec.rules").items().iter().any(|rule| rule.get("host").text() == Some(host)),
+            hosts => hosts.contains(&host) || hosts.contains(&wildcard.as_str()),
+        };
+        let entries = self.manifests.of_kind("Ingress").flat_map(|ingress| ingress.get("spec.tls").items());
+        let names = Vec::from_iter(entries.filter(covers).map(|entry| entry.get("secretName")));
+        if names.is_empty() {
+            return Some("off".into());
+        }
+
+        let name = names.iter().find(|name| name.text().is_some())?;
+        for other in names.iter().filter(|other| other.text() != name.text()) {
+            other.no_effect("another entry sets the certificate of this host");
+        }
+        let secret = Source::named(self.manifests, Section::Secrets, name.clone());
+        if !secret.is_in_input() {
+            name.warn("the Secret is not in the input, so Orca obtains a certificate");
+            return None;
+        }
+
+        let certificate = self.document.declare(secret.file("tls.crt")?);
+        Some(json!({ "certificate": certificate, "key": self.document.declare(secret.file("tls.key")?) }))
+    }
+
+    /// Converts the access rules, and rejects those that the route would lose.
+    fn protect(&mut self, ingress: &'a Object, route: &mut Value) {
+        let ranges = nginx(ingress, "allowlist-source-range").text();
+        let ranges = ranges.or_else(|| nginx(ingress, "whitelist-source-range").text());
+        set(route, "allow", ranges.map(|ranges| Vec::from_iter(ranges.split(',').map(str::trim))));
+
+        if has_value(&nginx(ingress, "auth-type"), "basic") {
+            let secret = Source::named(self.manifests, Section::Secrets, nginx(ingress, "auth-secret"));
+            set(route, "basic_auth", secret.file("auth").map(|file| self.document.declare(file)));
+            nginx(ingress, "auth-secret-type").choice(&["auth-file"]);
+            nginx(ingress, "auth-realm").no_effect("the proxy chooses the realm");
+        }
+
+        let mut settings = ingress.get("metadata.annotations").entries();
+        settings.push(("class", ingress.get("spec.ingressClassName")));
+        for (key, field) in settings.iter().filter(|(_, field)| field.usage() == Usage::Unread) {
+            let value = field.peek().and_then(|node| node.as_str()).unwrap_or_default();
+            let is_protection = PROTECTIONS.split(' ').any(|word| key.contains(word)) && !key.contains("access-log");
+            let is_private = ["class", "scheme", "entrypoints"].iter().any(|suffix| key.ends_with(suffix))
+                && PRIVATE_NAMES.iter().any(|word| value.contains(word));
+
+            if is_protection && !matches!(value, "" | "false") || is_private && ranges.is_none() {
+                field.error(
+                    "this may restrict access, and the route would be open without it: remove it, or replace it with \
+                     nginx.ingress.kubernetes.io/allowlist-source-range or auth-type: basic",
+                );
+            }
+        }
+    }
+}
+
+/// Returns an annotation of ingress-nginx.
+fn nginx<'a>(ingress: &'a Object, name: &str) -> Field<'a> {
+    ingress.get("metadata.annotations").child(&format!("nginx.ingress.kubernetes.io/{name}"))
+}
+
+/// Reads the field only if it has this value, so that any other value gets a diagnostic.
+fn has_value(field: &Field, value: &str) -> bool {
+    field.peek().and_then(|node| node.as_str()) == Some(value) && field.text().is_some()
+}
+
+#[derive(Default)]
+struct Prefix<'a> {
+    /// The path without a final slash.
+    path: &'a str,
+    is_stripped: bool,
+}
+
+fn prefix<'a>(rule: &Field<'a>) -> Prefix<'a> {
+    if rule.get("pathType").choice(&["ImplementationSpecific", "Prefix", "Exact"]) == "Exact" {
+        rule.get("pathType").warn("the route also serves every path below this one");
+    }
+
+    // These endings spell a prefix as a pattern. Each has the `rewrite-target` that removes the prefix.
+    let endings = [("(/|$)(.*)", "/$2"), ("/?(.*)", "/$1"), ("/(.*)", "/$1"), ("/.*", "/"), ("/*", "/")];
+    let text = rule.get("path").text().unwrap_or("/");
+    let pattern = endings.iter().find_map(|(ending, rewrite)| Some((text.strip_suffix(ending)?, *rewrite)));
+    let (path, rewrite) = pattern.unwrap_or((text, "/"));
+    if !text.starts_with('/') || path.contains(['(', '[', '{', '*', '+', '?', '|', '$', '^', '\\']) {
+        rule.get("path").error("expected a prefix such as /api: routes have no regular expressions");
+    }
+
+    nginx(rule.object, "use-regex").accept();
+    let target = nginx(rule.object, "rewrite-target");
+    if target.text().is_some_and(|target| target != rewrite) {
+        // Ignoring the target could expose the paths that it hides.
+        target.error("a route can only remove its prefix: use a path such as /api(/|$)(.*) with the target /$2");
+    }
+    Prefix { path: path.trim_end_matches('/'), is_stripped: target.text().is_some() }
+}
+
+fn apply_options(ingress: &Object, route: &mut Value) {
+    let option = |name| nginx(ingress, name);
+    if route["tls"] != "off" {
+        let is_forced = option("force-ssl-redirect").text() == Some("true");
+        set(route, "allow_http", option("ssl-redirect").text() == Some("false") && !is_forced);
+    }
+
+    match option("backend-protocol").text().unwrap_or("HTTP").to_uppercase().as_str() {
+        "HTTP" | "AUTO_HTTP" => {}
+        "GRPC" => set(route, "protocol", "h2c"),
+        "HTTPS" | "GRPCS" if !has_value(&option("proxy-ssl-verify"), "on") => {
+            set(route, "protocol", "https");
+            set(route, "backend_insecure", true);
+        }
+        _ => option("backend-protocol").error("expected HTTP or GRPC, or HTTPS or GRPCS without proxy-ssl-verify"),
+    }
+
+    let seconds = |name| option(name).text().map(|text| format!("{}s", text.trim_end_matches('s')));
+    set(route, "connect_timeout", seconds("proxy-connect-timeout"));
+    set(route, "response_timeout", seconds("proxy-read-timeout"));
+    set(route, "max_body_size", option("proxy-body-size").text().filter(|size| !size.starts_with('0')));
+    if has_value(&option("affinity"), "cookie") {
+        set(route, "sticky_cookie", option("session-cookie-name").text().unwrap_or("INGRESSCOOKIE"));
+    }
+}

@@ -1,0 +1,197 @@
+//! Converts a pod to a service and the members of its group.
+
+mod claims;
+mod container;
+mod downward;
+mod environment;
+mod files;
+mod mounts;
+mod security;
+mod text;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::document::{COMPLETED, Document, STARTED, depend, free_name, push, set};
+use crate::manifests::{INVALID_NAME, Manifests, is_name};
+use crate::object::Field;
+use crate::workload::{Kind, Phase, Workload, protocol};
+
+/// The kernel's limit for a domain name, in bytes.
+const DOMAIN_NAME_MAX: usize = 64;
+
+/// What the conversion of a container reads and writes.
+struct Pod<'a> {
+    workload: &'a Workload<'a>,
+    manifests: &'a Manifests,
+    document: &'a mut Document,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    InitStep,
+    Sidecar,
+    Main,
+}
+
+/// Adds a service for each container of the workload.
+pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Document) {
+    check_names(&workload.containers());
+    check_names(&workload.pod.get("volumes").items());
+    check_names_of_templates(workload);
+
+    let mut pod = Pod { workload, manifests, document };
+    let mut previous: Option<(String, Role)> = None;
+    let mut pid_mode = workload.pod.get("hostPID").is_true().then(|| "host".to_owned());
+    for (container, role) in start_order(workload) {
+        let mut service = pod.container(&container);
+        let mut key = workload.key.clone();
+        if role == Role::Main {
+            identity(workload, &mut service);
+            network(workload, &mut service);
+        } else {
+            set(&mut service, "network_mode", format!("service:{key}"));
+            set(&mut service, "x-orca-init-step", role == Role::InitStep);
+            let name = format!("{key}-{}", container.get("name").required());
+            key = free_name(&name, |key| !pod.document.services.contains_key(key));
+        }
+
+        set(&mut service, "pid", pid_mode.clone());
+        if role != Role::InitStep && workload.pod.get("shareProcessNamespace").is_true() {
+            pid_mode.get_or_insert_with(|| format!("service:{key}"));
+        }
+        if let Some((earlier, role)) = previous.replace((key.clone(), role)) {
+            depend(&mut service, &earlier, if role == Role::InitStep { COMPLETED } else { STARTED });
+        }
+        pod.document.services.insert(key, service);
+    }
+    mounts::report_unmounted(workload);
+}
+
+fn check_names(items: &[Field]) {
+    let mut seen = BTreeSet::new();
+    for name in items.iter().map(|item| item.get("name")) {
+        if !name.text().is_some_and(is_name) {
+            name.error(INVALID_NAME);
+        } else if !seen.insert(name.text()) {
+            name.error("the name is used twice");
+        }
+    }
+}
+
+fn check_names_of_templates(workload: &Workload) {
+    let templates = workload.spec.get("volumeClaimTemplates").items();
+    check_names(&Vec::from_iter(templates.iter().map(|template| template.get("metadata"))));
+}
+
+/// Returns the containers in the order in which they start.
+fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
+    let mut order = Vec::new();
+    for container in workload.pod.get("initContainers").items() {
+        let is_sidecar = container.get("restartPolicy").text() == Some("Always");
+        order.push((container, if is_sidecar { Role::Sidecar } else { Role::InitStep }));
+    }
+
+    let list = workload.pod.get("containers");
+    let count = list.items().len();
+    if count == 0 {
+        list.error("a container is required");
+    } else if count > 1 && workload.is_job() {
+        list.warn(
+            "the containers of a job run one after another; if one serves the others, move it to initContainers \
+             with restartPolicy: Always",
+        );
+    }
+
+    let (main, others) = if workload.is_job() { (count, Role::InitStep) } else { (1, Role::Sidecar) };
+    let roles = (1..).map(|number| if number == main { Role::Main } else { others });
+    let mut regular = Vec::from_iter(list.items().into_iter().zip(roles));
+    if !workload.is_job() {
+        // A startup probe holds back later containers, unlike in Kubernetes, and may pass only once they run.
+        regular.sort_by_key(|(container, _)| container.get("startupProbe").exists());
+    }
+    [order, regular].concat()
+}
+
+/// Sets the pod's names and labels.
+fn identity(workload: &Workload, service: &mut Value) {
+    workload.metadata.entries().iter().filter(|(key, _)| *key != "annotations").for_each(|(_, field)| field.accept());
+    // A changed label, such as the chart's version, would repeat a job. That is right only for a hook.
+    if !workload.is_job() || workload.phase != Phase::Main {
+        let mut labels = workload.labels.clone();
+        labels.retain(|key, _| !key.starts_with("io.orca.") && !key.starts_with("com.docker."));
+        set(service, "labels", json!(labels));
+    }
+
+    if workload.has_host_network() {
+        return;
+    }
+    let (hostname, subdomain) = match workload.kind {
+        Kind::StatefulSet => (None, workload.spec.get("serviceName")),
+        _ => (workload.pod.get("hostname").text(), workload.pod.get("subdomain")),
+    };
+    if hostname.is_some_and(|name| !is_name(name)) {
+        workload.pod.get("hostname").error(INVALID_NAME);
+    }
+    set(service, "hostname", hostname.map_or_else(|| workload.pod_name(), str::to_owned));
+
+    let Some(name) = subdomain.text() else { return };
+    let mut domain = format!("{name}.{}.svc.cluster.local", workload.object.namespace);
+    if domain.len() > DOMAIN_NAME_MAX {
+        subdomain
+            .warn(format!("the full domain exceeds {DOMAIN_NAME_MAX} bytes, so `hostname -d` prints only this name"));
+        domain = name.to_owned();
+    }
+    set(service, "domainname", domain);
+}
+
+/// Converts the settings of the network namespace, which the group shares.
+fn network(workload: &Workload, service: &mut Value) {
+    let pod = &workload.pod;
+    set(service, "network_mode", workload.has_host_network().then_some("host"));
+    resolver(workload, service);
+
+    for alias in pod.get("hostAliases").items() {
+        for name in alias.get("hostnames").texts() {
+            push(service, "extra_hosts", format!("{name}={}", alias.get("ip").required()));
+        }
+    }
+    for sysctl in pod.get("securityContext.sysctls").items() {
+        service["sysctls"][sysctl.get("name").required()] = sysctl.get("value").required().into();
+    }
+
+    for port in workload.ports() {
+        port.accept();
+        let Some(published) = port.get("hostPort").port().filter(|_| !workload.has_host_network()) else { continue };
+        let target = port.get("containerPort").port();
+        let mut entry = json!({ "target": target, "published": published.to_string(), "mode": "host" });
+        set(&mut entry, "protocol", protocol(&port));
+        set(&mut entry, "host_ip", port.get("hostIP").text());
+        push(service, "ports", entry);
+    }
+}
+
+/// Sets the contents of `/etc/resolv.conf`.
+fn resolver(workload: &Workload, service: &mut Value) {
+    let field = workload.pod.get("dnsPolicy");
+    let policy = field.choice(&["ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"]);
+    if policy == "ClusterFirstWithHostNet" && workload.has_host_network() {
+        field.no_effect("the names of Services do not resolve on the host's network");
+    }
+
+    let mut options = BTreeMap::new();
+    if policy.starts_with("ClusterFirst") && !workload.has_host_network() {
+        let own = format!("{}.svc.cluster.local", workload.object.namespace);
+        set(service, "dns_search", [own.as_str(), "svc.cluster.local", "cluster.local"]);
+        options.insert("ndots", Some("5"));
+    }
+
+    let config = workload.pod.get("dnsConfig");
+    set(service, "dns", config.get("nameservers").texts());
+    config.get("searches").texts().into_iter().for_each(|domain| push(service, "dns_search", domain));
+    options.extend(config.get("options").items().iter().map(|it| (it.get("name").required(), it.get("value").text())));
+    for (name, value) in options {
+        push(service, "dns_opt", value.map_or_else(|| name.to_owned(), |value| format!("{name}:{value}")));
+    }
+}

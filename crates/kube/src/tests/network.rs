@@ -1,0 +1,84 @@
+//! Services, Ingresses and NetworkPolicies.
+
+use super::*;
+
+/// Returns a Deployment and a Service with this addition to its spec.
+fn served(name: &str, spec: &str) -> String {
+    let body = format!("spec: {{selector: {{app: web}}, ports: [{{port: 80, targetPort: http}}], {spec}}}");
+    workload("Deployment", name, ["", "", "ports: [{name: http, containerPort: 8080}]"])
+        + &object("v1", "Service", name, &body)
+}
+
+fn routed(annotations: &str, path: &str, spec: &str) -> String {
+    let name = format!("web, annotations: {{{}}}", annotations.replace("NGINX", "nginx.ingress.kubernetes.io"));
+    let path = format!("{{path: '{path}', backend: {{service: {{name: web, port: {{number: 80}}}}}}}}");
+    let body = format!("spec: {{rules: [{{host: a.example.com, http: {{paths: [{path}]}}}}], {spec}}}");
+    served("web", "type: LoadBalancer") + &object("networking.k8s.io/v1", "Ingress", &name, &body)
+}
+
+#[test]
+fn a_service_maps_and_publishes_ports() {
+    let alias = object("v1", "Service", "x", "spec: {type: ExternalName, externalName: example.com}");
+    let web = service(&(served("web", "type: LoadBalancer, sessionAffinity: ClientIP") + &alias), "web");
+
+    assert_eq!(web["x-orca-endpoints"][0]["ports"], json!([{"port": 80, "target": 8080}]));
+    assert_eq!(web["x-orca-endpoints"][1]["external"], "example.com");
+    assert_eq!(web["ports"], json!([{"published": "80", "target": 8080}]));
+}
+
+#[test]
+fn namespaces_keep_their_own_services_in_any_order() {
+    let [one, other] = ["web, namespace: a", "web, namespace: b"].map(|name| served(name, ""));
+    let options = Options { network: Some("shared".into()), ..Options::default() };
+    let conversion = attempt(&format!("{one}{other}"), &options).unwrap();
+    assert_eq!(conversion.yaml(), attempt(&format!("{other}{one}"), &options).unwrap().yaml());
+    assert_eq!(conversion.document["networks"]["default"], json!({"name": "shared", "external": true}));
+
+    let web = &conversion.document["services"]["web-b"];
+    assert_eq!(web["x-orca-endpoints"][0]["names"], json!(["web.b.svc.cluster.local", "web.b.svc", "web.b"]));
+    assert_eq!(web["dns_search"][0], "b.svc.cluster.local");
+}
+
+#[test]
+fn an_ingress_becomes_a_route_with_its_protection() {
+    let annotations = "NGINX/rewrite-target: /$2, NGINX/whitelist-source-range: 10.0.0.0/8, NGINX/auth-type: basic, \
+        NGINX/auth-secret: users";
+    let text = routed(annotations, "/api(/|$)(.*)", "tls: [{hosts: ['*.example.com'], secretName: issued}]");
+    let expected = json!([{
+        "host": "a.example.com", "path": "/api", "strip_path": true, "target": 8080,
+        "allow": ["10.0.0.0/8"], "basic_auth": "users.auth",
+    }]);
+
+    assert_eq!(service(&text, "web")["x-orca-routes"], expected);
+    assert_eq!(service(&text, "web")["ports"], Value::Null);
+    assert_eq!(service(&routed("", "/", ""), "web")["x-orca-routes"][0]["tls"], "off");
+}
+
+#[test]
+fn protection_is_never_dropped() {
+    for annotation in
+        ["NGINX/auth-url: a", "NGINX/auth-type: digest", "traefik.ingress.kubernetes.io/router.middlewares: a"]
+    {
+        assert_rejected(&routed(annotation, "/", ""), "would be open");
+    }
+    assert_rejected(&routed("", "/", "ingressClassName: nginx-internal"), "would be open");
+    assert_rejected(&routed("", "/v[0-9]/admin", ""), "no regular expressions");
+    assert_rejected(&routed("NGINX/rewrite-target: /public/$1", "/(.*)", ""), "only remove its prefix");
+    assert_rejected(&served("web", "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"), "to all clients");
+}
+
+#[test]
+fn only_policies_that_restrict_the_stack_need_the_flag() {
+    let policy = |name, spec| object("networking.k8s.io/v1", "NetworkPolicy", name, &format!("spec: {{{spec}}}"));
+    let within_stack = policy("allow", "ingress: [{from: [{podSelector: {}}]}]");
+    converted(&(web("", "") + &policy("deny", "") + &within_stack));
+    converted(&(web("", "") + &policy("deny", "podSelector: {matchLabels: {app: other}}")));
+    assert_rejected(&(served("web", "type: NodePort") + &within_stack), "--ignore-network-policies");
+
+    let options = Options { ignore_network_policies: true, ..Options::default() };
+    for spec in ["", "ingress: [{ports: [{port: 80}]}]", "ingress: [{}], policyTypes: [Ingress, Egress]"] {
+        let text = web("", "") + &policy("deny", spec);
+        assert_rejected(&text, "--ignore-network-policies");
+        assert_eq!(attempt(&text, &options).unwrap().warnings.len(), 1);
+    }
+}

@@ -1,0 +1,104 @@
+//! Containers, variables and volumes.
+
+use model::MountSource;
+
+use super::*;
+
+#[test]
+fn references_follow_the_order_of_the_variables() {
+    let container = "args: [$(B), $$(A), $HOME], env: [{name: B, value: $(A)}, {name: A, value: '{{.Task.ID}}'}]";
+    let mut container = load(&converted(&web("", container))).services.remove(0).container;
+    model::TemplateContext::default().expand_spec(&mut container);
+
+    assert_eq!(container.command.unwrap(), ["$(A)", "$(A)", "$HOME"]);
+    assert_eq!(container.entrypoint, None);
+    assert_eq!(container.env["A"], "{{.Task.ID}}");
+}
+
+#[test]
+fn secrets_stay_out_of_the_document() {
+    let container = "envFrom: [{prefix: DB_, secretRef: {name: db}}], args: [$(IP), $(date)], env: [\
+        {name: URL, value: 'u:$(DB_password)'}, {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]";
+    let conversion = converted(&(web("", container) + SECRET));
+    assert!(!format!("{conversion:?}").contains("hunter2"));
+    assert_eq!(load(&conversion).secrets[0].data.reveal(), b"hunter2");
+
+    let web = &conversion.document["services"]["web"];
+    assert_eq!(web["environment"], json!({"IP": "{{.Task.IP}}", "URL": "u:$$(DB_password)"}));
+    assert_eq!(web["command"], json!(["$$(IP)", "$$$$(date)"]));
+    assert_eq!(web["x-orca-expand"], true);
+}
+
+#[test]
+fn missing_secrets_are_external_optional_or_errors() {
+    let uses =
+        |rest| web("", &format!("env: [{{name: A, valueFrom: {{secretKeyRef: {{name: db, key: a, {rest}}}}}}}]"));
+    assert_eq!(converted(&uses("")).document["secrets"], json!({"db.a": {"name": "db.a", "external": true}}));
+    assert_eq!(converted(&uses("optional: true")).document["secrets"], Value::Null);
+    assert_rejected(&(uses("") + SECRET), "has no key a");
+    assert_rejected(&web("", "envFrom: [{secretRef: {name: db}}]"), "its keys are unknown");
+}
+
+#[test]
+fn projected_files_keep_their_bytes_and_hide_the_directory() {
+    let map = object("v1", "ConfigMap", "site", r#"data: {80: "$a {{b}}\n \n", empty: null}, binaryData: {raw: /wA=}"#);
+    let pod = "securityContext: {fsGroup: 7}, volumes: [{name: v, projected: {defaultMode: 0500, sources: [\
+        {configMap: {name: site}}, {secret: {name: db, items: [{key: password, path: a/b}]}}, \
+        {downwardAPI: {items: [{path: name, fieldRef: {fieldPath: metadata.name}}]}}]}}]";
+    let mounts = "volumeMounts: [{name: v, mountPath: /all/}, {name: v, mountPath: /one, subPath: a/b}]";
+    let stack = load(&converted(&(web(pod, mounts) + &map + SECRET)));
+
+    let contents = Vec::from_iter(stack.configs.iter().map(|config| config.data.as_slice()));
+    assert_eq!(contents, [b"$a {{b}}\n \n".as_slice(), b"", b"\xff\0", b"web-{{.Task.ShortID}}"]);
+
+    let container = &stack.services[0].container;
+    let files = container.secrets.iter().map(|it| (it.file.path.as_str(), it.file.gid.as_str(), it.file.mode));
+    assert_eq!(Vec::from_iter(files), [("/all/a/b", "7", 0o540), ("/one", "7", 0o540)]);
+    assert_eq!(Vec::from_iter(container.mounts.iter().map(|mount| &mount.target)), ["/all"]);
+}
+
+#[test]
+fn a_claim_is_one_volume_and_a_template_is_one_per_replica() {
+    let mount = "volumeMounts: [{name: data, mountPath: /data, subPath: a}]";
+    let set = workload("StatefulSet", "db", ["volumeClaimTemplates: [{metadata: {name: data}}]", "", mount]);
+    let claim = object("v1", "PersistentVolumeClaim", "files", "spec: {}");
+
+    for (claimed, expected) in [("files", "shop_files"), ("data-db-0", "shop_data-db-0"), ("other", "other")] {
+        let pod = format!("volumes: [{{name: data, persistentVolumeClaim: {{claimName: {claimed}}}}}]");
+        let stack = load(&converted(&(web(&pod, mount) + &set + &claim)));
+        let volume = |key| match &stack.services.iter().find(|it| it.key() == key).unwrap().container.mounts[0].source {
+            MountSource::Volume { name: Some(name), no_copy: true, spec, .. } => {
+                (name.as_str(), spec.labels.contains_key(model::SINGLE_COPY_LABEL))
+            }
+            other => panic!("{other:?}"),
+        };
+
+        assert_eq!(volume("web"), (expected, true));
+        assert_eq!(volume("db"), ("shop_data-db-{{.Task.Index}}", false));
+    }
+}
+
+#[test]
+fn containers_start_in_the_order_of_the_pod() {
+    let pod = "shareProcessNamespace: true, containers: [{name: one, image: a}, {name: two, image: a}], \
+        initContainers: [{name: z, image: a}, {name: proxy, image: a, restartPolicy: Always}, {name: a, image: a}]";
+    let group = |kind| load(&converted(&workload(kind, "w", ["", pod, ""]))).services.remove(0).group;
+    let names = |members: Vec<model::GroupMember>| Vec::from_iter(members.into_iter().map(|member| member.name));
+
+    assert_eq!(names(group("Deployment").before), ["w-z", "w-proxy", "w-a"]);
+    assert_eq!(names(group("Deployment").after), ["w-two"]);
+    assert_eq!(names(group("Job").before), ["w-z", "w-proxy", "w-a", "w-one"]);
+    assert_eq!(group("Job").before[3].role, model::MemberRole::InitStep);
+}
+
+#[test]
+fn a_container_overrides_the_security_context_and_names_its_ports() {
+    let container = "securityContext: {runAsUser: 0, runAsNonRoot: false, allowPrivilegeEscalation: false}, \
+        ports: [{name: http, containerPort: 81}], readinessProbe: {httpGet: {port: http}, initialDelaySeconds: 0}";
+    let web = service(&web("securityContext: {runAsUser: 5, runAsGroup: 6, runAsNonRoot: true}", container), "web");
+
+    assert_eq!(web["user"], "0:6");
+    assert_eq!(web["x-orca-non-root"], Value::Null);
+    assert_eq!(web["security_opt"], json!(["no-new-privileges:true"]));
+    assert_eq!(web["x-orca-probes"], json!({"readiness": {"http": {"port": 81}}}));
+}

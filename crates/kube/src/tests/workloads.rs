@@ -1,0 +1,77 @@
+//! Strategies, jobs, hooks and placement.
+
+use super::*;
+
+#[test]
+fn strategies_set_the_order_and_parallelism() {
+    for (spec, container, order, parallelism) in [
+        ("replicas: 5", "", "start-first", 2),
+        ("strategy: {type: Recreate}", "", "stop-first", 0),
+        ("replicas: 5, strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 50%}}", "", "stop-first", 2),
+        ("", "ports: [{containerPort: 1, hostPort: 2}]", "stop-first", 1),
+    ] {
+        let web = service(&workload("Deployment", "web", [spec, "", container]), "web");
+        assert_eq!(web["deploy"]["update_config"], json!({"order": order, "parallelism": parallelism}), "{spec}");
+    }
+}
+
+#[test]
+fn a_budget_leaves_room_for_updates_at_the_smallest_scale() {
+    let scaler = "spec: {scaleTargetRef: {kind: StatefulSet, name: db}, minReplicas: 3, maxReplicas: 5}";
+    let text = workload("StatefulSet", "db", [""; 3])
+        + &object("autoscaling/v1", "HorizontalPodAutoscaler", "db", scaler)
+        + &object("policy/v1beta1", "PodDisruptionBudget", "db", "spec: {selector: {}, minAvailable: 100%}");
+
+    let deploy = &service(&text, "db")["deploy"];
+    assert_eq!(deploy["x-orca-autoscale"], json!({"min": 3, "max": 5, "cpu": "80%"}));
+    assert_eq!(deploy["x-orca-min-available"], 2);
+}
+
+#[test]
+fn a_cron_job_keeps_its_limits() {
+    let body = "spec: {schedule: '@midnight', concurrencyPolicy: Forbid, suspend: true, jobTemplate: {spec: {\
+        backoffLimit: 0, activeDeadlineSeconds: 9, template: {spec: {containers: [{name: a, image: a}]}}}}}";
+    let deploy = &service(&object("batch/v1", "CronJob", "report", body), "report")["deploy"];
+
+    assert_eq!(deploy["x-orca-schedule"], json!({"cron": "@daily", "overlap": "skip", "history": 4, "timeout": "9s"}));
+    assert_eq!(deploy["restart_policy"], json!({"condition": "none"}));
+    assert_eq!(deploy["replicas"], 0);
+}
+
+#[test]
+fn a_new_label_does_not_change_a_job() {
+    let job = workload("Job", "seed", [""; 3]);
+    assert_eq!(converted(&job).yaml(), converted(&job.replace("app: web", "chart: v2")).yaml());
+}
+
+#[test]
+fn hooks_of_the_release_run_by_weight() {
+    let hooks =
+        [("a", "pre-install, pre-upgrade", 10), ("b", "pre-install", 9), ("c", "post-upgrade", 0), ("d", "test", 0)];
+    let jobs = hooks.map(|(name, events, weight)| {
+        let metadata = format!("{name}, annotations: {{helm.sh/hook: '{events}', helm.sh/hook-weight: '{weight}'}}");
+        workload("Job", &metadata, [""; 3])
+    });
+    let dependencies = |release| {
+        let conversion = attempt(&(web("", "") + &jobs.concat()), &Options { release, ..Options::default() }).unwrap();
+        let services = load(&conversion).services;
+        Value::from_iter(services.iter().map(|it| (it.key(), Vec::from_iter(it.depends_on.keys().cloned()))))
+    };
+
+    assert_eq!(dependencies(Release::Install), json!({"b": [], "a": ["b"], "web": ["a"]}));
+    assert_eq!(dependencies(Release::Upgrade), json!({"a": [], "web": ["a"], "c": ["a", "web"]}));
+    assert_eq!(dependencies(Release::WithoutHooks), json!({"web": []}));
+}
+
+#[test]
+fn selectors_become_placement_rules() {
+    let pod = "nodeSelector: {disk: ssd, kubernetes.io/arch: arm64}, topologySpreadConstraints: [{topologyKey: zone}], \
+        affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack, \
+        labelSelector: {matchExpressions: [{key: app, operator: In, values: [web]}]}}]}}";
+    let expected = json!({
+        "constraints": ["node.labels.disk==ssd", "node.platform.arch==arm64"],
+        "preferences": [{"spread": "node.labels.zone"}],
+        "x-orca-anti-affinity": [{"service": "web", "required": true, "topology": "node.labels.rack"}],
+    });
+    assert_eq!(service(&web(pod, ""), "web")["deploy"]["placement"], expected);
+}

@@ -1,0 +1,204 @@
+//! The objects that run pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::document::free_name;
+use crate::manifests::Manifests;
+use crate::object::{DEFAULT_NAMESPACE, Field, Object};
+use crate::options::Release;
+use crate::selector::{self, Labels};
+
+/// The label with which a Service selects one pod of a StatefulSet.
+pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    StatefulSet,
+    /// Also a ReplicaSet.
+    Deployment,
+    DaemonSet,
+    Pod,
+    CronJob,
+    Job,
+}
+
+/// When a workload starts in a release.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    PreHook,
+    Main,
+    PostHook,
+}
+
+/// An object that becomes a service.
+pub struct Workload<'a> {
+    pub object: &'a Object,
+    pub kind: Kind,
+    /// The key under `services:`.
+    pub key: String,
+    pub phase: Phase,
+    /// The object's spec. For a CronJob, it is that of its jobs.
+    pub spec: Field<'a>,
+    /// The metadata of the pods.
+    pub metadata: Field<'a>,
+    /// The spec of the pods.
+    pub pod: Field<'a>,
+    pub labels: Labels<'a>,
+    pub autoscaler: Option<&'a Object>,
+}
+
+/// Returns the workloads of the release, with distinct keys.
+pub fn find(manifests: &Manifests, release: Release) -> Vec<Workload<'_>> {
+    let mut workloads = Vec::from_iter(manifests.all().filter_map(|object| Workload::new(object, manifests, release)));
+    workloads.sort_by_key(|workload| (workload.phase != Phase::Main, workload.kind));
+
+    let mut namespaces = BTreeMap::<_, BTreeSet<_>>::new();
+    for Workload { object, .. } in &workloads {
+        namespaces.entry(&object.name).or_default().insert(&object.namespace);
+    }
+
+    let mut taken = BTreeSet::new();
+    for workload in &mut workloads {
+        let Object { name, namespace, kind, .. } = workload.object;
+        let mut key = name.replace('.', "-");
+        if namespaces[name].len() > 1 && namespace != DEFAULT_NAMESPACE {
+            key = format!("{key}-{namespace}");
+        }
+        if taken.contains(&key) {
+            key = format!("{key}-{}", kind.to_lowercase());
+        }
+
+        workload.key = free_name(&key, |key| !taken.contains(key));
+        taken.insert(workload.key.clone());
+    }
+    workloads
+}
+
+/// Returns the phase of a Job or Pod, or `None` if it is a hook of another kind of release.
+fn phase(object: &Object, release: Release) -> Option<Phase> {
+    let events = object.hook_events();
+    let has = |prefix: &str| {
+        let mut names = events.iter().filter_map(|event| event.strip_prefix(prefix));
+        names.any(|name| matches!((release, name), (Release::Install, "install") | (Release::Upgrade, "upgrade")))
+    };
+
+    match (has("pre-"), has("post-")) {
+        _ if events.is_empty() => Some(Phase::Main),
+        (true, true) => {
+            object.root().warn("the hook runs only before the other workloads, and not again after them");
+            Some(Phase::PreHook)
+        }
+        (true, false) => Some(Phase::PreHook),
+        (false, true) => Some(Phase::PostHook),
+        (false, false) => {
+            object.root().accept();
+            None
+        }
+    }
+}
+
+impl<'a> Workload<'a> {
+    fn new(object: &'a Object, manifests: &'a Manifests, release: Release) -> Option<Self> {
+        let kind = match object.kind.as_str() {
+            "StatefulSet" => Kind::StatefulSet,
+            "Deployment" | "ReplicaSet" => Kind::Deployment,
+            "DaemonSet" => Kind::DaemonSet,
+            "Pod" => Kind::Pod,
+            "CronJob" => Kind::CronJob,
+            "Job" => Kind::Job,
+            _ => return None,
+        };
+        let phase = if matches!(kind, Kind::Job | Kind::Pod) { phase(object, release)? } else { Phase::Main };
+
+        // The output of `kubectl get all` also has the ReplicaSets and Pods of each Deployment.
+        let resolve = |to: &Field| manifests.find(to.get("kind").text()?, &to.object.namespace, to.get("name").text()?);
+        if object.get("metadata.ownerReferences").items().iter().any(|owner| resolve(owner).is_some()) {
+            object.root().no_effect("its owner is converted instead");
+            return None;
+        }
+
+        let spec = object.get(if kind == Kind::CronJob { "spec.jobTemplate.spec" } else { "spec" });
+        let template = if kind == Kind::Pod { object.root() } else { spec.get("template") };
+        let metadata = template.get("metadata");
+        let labels = metadata.get("labels").strings();
+        if !selector::matches(&spec.get("selector"), &labels) {
+            spec.get("selector").error("does not match the labels of the template");
+        }
+
+        let autoscaler = manifests.of_kind("HorizontalPodAutoscaler").find(|autoscaler| {
+            matches!(kind, Kind::Deployment | Kind::StatefulSet)
+                && resolve(&autoscaler.get("spec.scaleTargetRef")).is_some_and(|target| std::ptr::eq(target, object))
+        });
+        let pod = template.get("spec");
+        Some(Self { object, kind, key: String::new(), phase, spec, metadata, pod, labels, autoscaler })
+    }
+
+    /// Returns whether the pods run to completion. A Pod that declares ports is a server, even if it never restarts.
+    pub fn is_job(&self) -> bool {
+        let may_end = || matches!(self.pod.get("restartPolicy").text(), Some("Never" | "OnFailure"));
+        match self.kind {
+            Kind::Job | Kind::CronJob => true,
+            Kind::Pod => self.phase != Phase::Main || may_end() && self.ports().is_empty(),
+            _ => false,
+        }
+    }
+
+    /// Returns whether each pod has a stable number.
+    pub fn is_indexed(&self) -> bool {
+        self.kind == Kind::StatefulSet
+            || self.spec.get("completionMode").choice(&["NonIndexed", "Indexed"]) == "Indexed"
+    }
+
+    pub fn has_host_network(&self) -> bool {
+        self.pod.get("hostNetwork").is_true()
+    }
+
+    /// Returns the initial number of replicas.
+    pub fn replicas(&self) -> u64 {
+        let replicas = self.spec.get("replicas").number().unwrap_or(1);
+        let Some(autoscaler) = self.autoscaler else { return replicas };
+        let bound = |path| autoscaler.get(path).positive().unwrap_or(1);
+        replicas.min(bound("spec.maxReplicas")).max(bound("spec.minReplicas"))
+    }
+
+    /// Returns the init containers, followed by the others.
+    pub fn containers(&self) -> Vec<Field<'a>> {
+        [self.pod.get("initContainers").items(), self.pod.get("containers").items()].concat()
+    }
+
+    /// Returns the ports that the containers declare.
+    pub fn ports(&self) -> Vec<Field<'a>> {
+        self.containers().iter().flat_map(|container| container.get("ports").items()).collect()
+    }
+
+    /// Returns whether a `LabelSelector` selects the pods from within their namespace.
+    pub fn is_selected_by(&self, selector: &Field) -> bool {
+        selector::matches(selector, &self.labels) && selector.object.namespace == self.object.namespace
+    }
+
+    /// Returns the template of a pod's name.
+    pub fn pod_name(&self) -> String {
+        let name = &self.object.name;
+        match self.kind {
+            Kind::Pod => name.clone(),
+            _ if self.is_indexed() => format!("{name}-{{{{.Task.Index}}}}"),
+            // A hostname has at most 63 characters.
+            _ => format!("{name:.50}-{{{{.Task.ShortID}}}}"),
+        }
+    }
+
+    pub fn service_account(&self) -> &'a str {
+        self.pod.get("serviceAccountName").text().or(self.pod.get("serviceAccount").text()).unwrap_or("default")
+    }
+}
+
+/// Reads a port number, or the name of one of the `declared` container ports.
+pub fn resolve_port(port: &Field, declared: &[Field]) -> Option<u16> {
+    let Some(name) = port.text() else { return port.port() };
+    declared.iter().find(|it| it.get("name").text() == Some(name))?.get("containerPort").port()
+}
+
+/// Reads the protocol of a port in Compose's spelling. Returns `None` for the default, TCP.
+pub fn protocol(port: &Field) -> Option<String> {
+    Some(port.get("protocol").choice(&["TCP", "UDP", "SCTP"]).to_lowercase()).filter(|name| name != "tcp")
+}
