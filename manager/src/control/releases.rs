@@ -25,7 +25,10 @@ pub fn list(state: &State, stack: &str) -> ListReleasesResponse {
         rollback_of: release.rollback_of,
         services: changes(before.map_or(&[][..], |before| &before.services[..]), &release.services),
     };
-    ListReleasesResponse { releases: releases().zip(before).map(summary).collect() }
+    ListReleasesResponse {
+        releases: releases().zip(before).map(summary).collect(),
+        installed: state.is_installed(stack),
+    }
 }
 
 /// Returns one release of the stack, or `NotFound` if it never existed or is no longer retained.
@@ -158,6 +161,33 @@ mod tests {
         assert!(error.message().contains("was already rolled back to release 2"), "{error}");
         deploy(&mut world, "eight", true);
         assert_eq!(last_good(&world.state, STACK).unwrap(), 7, "the rollback has converged");
+    }
+
+    #[test]
+    fn stack_is_installed_from_its_first_success_until_its_removal() {
+        let mut world = TestCluster::new(1);
+        assert!(!list(&world.state, STACK).installed);
+        deploy(&mut world, "one", false);
+        assert!(!list(&world.state, STACK).installed);
+
+        deploy(&mut world, "two", true);
+        assert!(list(&world.state, STACK).installed);
+        deploy(&mut world, "three", false);
+        assert!(list(&world.state, STACK).installed);
+
+        world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+        assert!(!list(&world.state, STACK).installed);
+    }
+
+    #[test]
+    fn late_crash_does_not_undo_the_first_release() {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "one", true);
+        world.shift_clock(DAY);
+        for task in world.live("web") {
+            world.exit(&task, TaskState::Failed, 1);
+        }
+        assert!(list(&world.state, STACK).installed);
     }
 
     #[test]

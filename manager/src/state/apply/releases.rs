@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{
     Mount, Node, Release, Service, ServiceId, ServiceSpec, SlotVolume, TaskState, UpdateState, UpdateStatus,
@@ -17,6 +18,8 @@ use crate::state::{Event, IdSource, Recreate, State, size};
 pub const MAX_RELEASES: usize = 10;
 /// A stack retains only as many releases as would fit into this size, if all were as large as the newest.
 const RELEASES_MAX_BYTES: usize = 16 << 20;
+/// A task that fails after it has served for this long does not make its release a failure.
+const PROVEN_AFTER: Duration = Duration::from_secs(60);
 
 impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
@@ -77,6 +80,22 @@ impl Draft<'_> {
             && let Some(release) = self.state.releases.get_mut(stack).and_then(|releases| releases.back_mut())
         {
             Arc::make_mut(release).converged = true;
+        }
+    }
+
+    /// Records the first success of a stack before `task` is stored. New services have no update whose end would record
+    /// it, so a later crash or a lost node would erase the only evidence.
+    pub(super) fn record_installation(&mut self, task: &model::Task) {
+        if task.status.state != TaskState::Orphaned && self.now.since(task.meta.updated_at) < PROVEN_AFTER {
+            return;
+        }
+
+        let member = self.state.services.get(&task.service).and_then(|service| service.spec.stack.as_ref());
+        if let Some(stack) = member.map(|member| member.stack.clone())
+            && self.state.releases.get(&stack).is_some_and(|releases| releases.iter().all(|it| !it.converged))
+            && self.state.tasks.get(&task.id).is_some_and(|before| before.status.is_serving())
+        {
+            self.record_convergence(&stack);
         }
     }
 
@@ -253,6 +272,13 @@ impl State {
         let exists = |it: &SlotVolume| self.nodes.values().any(|node| has(node, &it.name_on(node)));
         let of_slot = |slot| SlotVolume::of_slot(service, slot).filter(move |it| slot == 1 || it.is_per_slot());
         (1..=slots).flat_map(of_slot).find(|it| !exists(it)).map(|it| it.name())
+    }
+
+    /// Returns whether any release of the stack has converged, and the stack is not being removed.
+    pub(crate) fn is_installed(&self, stack: &str) -> bool {
+        let Some(releases) = self.releases.get(stack) else { return false };
+        let has_worked = releases.iter().any(|release| release.converged) || self.has_converged(stack);
+        has_worked && self.services_of_stack(stack).any(|service| !service.removing)
     }
 
     /// Returns whether all services of the stack's current release serve it, or have done so.

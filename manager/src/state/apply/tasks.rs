@@ -50,6 +50,7 @@ impl Draft<'_> {
     }
 
     pub(super) fn put_task(&mut self, mut task: Task) {
+        self.record_installation(&task);
         task.meta = self.updated_meta(task.meta);
         self.events.insert(Event::Task(task.id));
         self.state.put_task(task);
