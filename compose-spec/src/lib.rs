@@ -27,6 +27,7 @@
 mod budget;
 mod canonical;
 mod config;
+mod content;
 pub mod dotenv;
 mod env;
 mod environment;
@@ -61,6 +62,7 @@ mod yaml;
 pub use typed::{ShellWordsError, shell_words};
 
 pub use config::yaml::to_string as yaml;
+pub use content::{BASE64_ATTRIBUTE, WITHHELD_ATTRIBUTE};
 pub use error::{Error, Errors, Position, Warning};
 pub use files::{FileError, Files};
 pub use interpolate::variables::Variable;

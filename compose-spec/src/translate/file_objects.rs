@@ -15,6 +15,7 @@ use model::{
 use super::TranslateOptions;
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
+use crate::content::{BASE64_ATTRIBUTE, WITHHELD_ATTRIBUTE, decode, is_withheld};
 use crate::error::Error;
 use crate::files::Files;
 use crate::node::{Map, Node};
@@ -140,6 +141,13 @@ impl ObjectReader<'_> {
             return None;
         }
 
+        let may_be_withheld = self.section == "secrets" && fields.flag(WITHHELD_ATTRIBUTE);
+        if may_be_withheld && is_withheld(node) && !self.options.allows_withheld_secrets {
+            let reason = "only a stack keeps a stored value: use `stack deploy` or `plan --stack`, or set file";
+            fields.invalid(WITHHELD_ATTRIBUTE, reason, diagnostics);
+            return None;
+        }
+
         let plain = decrypt(&fields, self.files).map_err(|error| diagnostics.push(error)).ok()?;
         let is_decrypted = plain.is_some();
         if !is_decrypted && template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
@@ -202,6 +210,14 @@ fn content(
     files: &dyn Files,
     diagnostics: &mut Diagnostics,
 ) -> Option<Vec<u8>> {
+    if let Some(node) = fields.take(BASE64_ATTRIBUTE) {
+        let data = decode(node);
+        if data.is_none() {
+            fields.invalid(BASE64_ATTRIBUTE, "expected a string in base64", diagnostics);
+        }
+        return data;
+    }
+
     if let Some(variable) = fields.text("environment") {
         let value = variable_value(project, path, &variable);
         if value.is_none() {
@@ -241,7 +257,7 @@ pub fn build_secret(
     let path = format!("secrets.{key}");
     let fields = Fields::new(node, path.clone());
     match fields.text("environment") {
-        _ if fields.flag("external") => None,
+        _ if fields.flag("external") || is_withheld(node) => None,
         Some(variable) => Some(variable_value(project, &path, &variable).unwrap_or_default().into_bytes()),
         None => {
             let plain = decrypt(&fields, files).map_err(|error| diagnostics.push(error)).ok()?;

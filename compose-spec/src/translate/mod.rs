@@ -76,6 +76,8 @@ pub struct TranslateOptions {
     pub is_stack: bool,
     /// Whether the deployment of the stack builds its images.
     pub builds_images: bool,
+    /// Whether the caller deals with [`Project::withheld_secrets`], which are translated with empty values.
+    pub allows_withheld_secrets: bool,
     /// The absolute paths given with `--env-file`, which are recorded in a label.
     pub env_files: Vec<String>,
     /// Whether the daemon runs on another machine, where the project's files cannot be bind-mounted.

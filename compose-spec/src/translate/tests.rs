@@ -11,6 +11,7 @@ mod api_socket;
 mod autoscale;
 mod canary;
 mod compose;
+mod content;
 mod endpoints;
 mod groups;
 mod probes;

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use crate::content::{BASE64_ATTRIBUTE, is_withheld};
 use crate::error::{Error, Errors};
 use crate::node::{Map, Node};
 
@@ -20,7 +21,7 @@ pub fn check_structure(model: &Node) -> Result<(), Errors> {
         check_single_source(&format!("configs.{name}"), config, &["file", "environment", "content"], &mut errors);
     }
 
-    for (name, secret) in model.entries("secrets") {
+    for (name, secret) in model.entries("secrets").filter(|(_, secret)| !is_withheld(secret)) {
         check_single_source(&format!("secrets.{name}"), secret, &["file", "environment"], &mut errors);
     }
 
@@ -47,7 +48,8 @@ fn check_external(path: &str, resource: &Node, errors: &mut Vec<Error>) {
 }
 
 fn check_single_source(path: &str, resource: &Node, keys: &[&str], errors: &mut Vec<Error>) {
-    let set: Vec<&str> = keys.iter().copied().filter(|key| resource.get(key).is_some()).collect();
+    let set: Vec<&str> =
+        keys.iter().copied().chain([BASE64_ATTRIBUTE]).filter(|key| resource.get(key).is_some()).collect();
     if set.len() > 1 {
         errors.push(Error::invalid(
             resource.key_span,

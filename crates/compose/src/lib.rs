@@ -22,6 +22,7 @@
 //! - [`watch`]: detect file changes and apply them to containers
 //! - [`stack`]: apply Swarm's defaults to a stack
 //! - [`stack_build`]: build the images of a stack on its cluster
+//! - [`withheld`]: keep the stored values of the secrets that a stack file omits
 //! - [`teardown`]: plan and run `down`
 //! - [`rm`]: stop and select the containers that `rm` removes
 #![forbid(unsafe_code)]
@@ -77,6 +78,7 @@ pub mod teardown;
 pub mod up;
 mod volumes;
 pub mod watch;
+pub mod withheld;
 
 pub use deployment::Deployment;
 pub use error::{Error, Result};

@@ -227,8 +227,14 @@ impl LoadedProject {
     }
 
     /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
+    /// Pass the result to [`withheld::resolve`](crate::withheld::resolve).
     pub fn cluster_stack(&self, builds_images: bool) -> Result<Stack> {
-        self.translate(&TranslateOptions { is_stack: true, builds_images, ..self.translate_options(&[], false, &[]) })
+        self.translate(&TranslateOptions {
+            is_stack: true,
+            builds_images,
+            allows_withheld_secrets: true,
+            ..self.translate_options(&[], false, &[])
+        })
     }
 
     /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment

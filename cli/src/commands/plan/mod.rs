@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use api::control::{PlanAction, PlanKind, PlanStep};
 use compose::create::PreparedRequest;
 use compose::dry_run;
+use compose::withheld::Purpose;
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::compose::{ProjectArgs, assume_yes, prepare_request};
@@ -70,10 +71,22 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         Some(name) => {
             let resolve = args.resolve_image.unwrap_or_default();
             let options = stack::ImageOptions { build: args.build, quiet: false, resolve };
-            let project = args.project.with_name(name);
-            let (request, project, _) =
-                stack::build_request(&mut client, &project, name, args.prune, options, args.with_registry_auth).await?;
-            (PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }, project)
+            let mut loaded = args.project.with_name(name).as_stack().load(&[])?;
+            let purpose = if saves { Purpose::Apply } else { Purpose::Preview };
+            let (request, _) = stack::build_request(
+                &mut client,
+                &mut loaded,
+                name,
+                args.prune,
+                options,
+                args.with_registry_auth,
+                purpose,
+            )
+            .await?;
+            (
+                PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request },
+                loaded.project,
+            )
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
     };

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use api::control::{ApplyStackRequest, Recreate};
 use client::releases::Baseline;
+use compose::project::LoadedProject;
 use compose::routes;
 use compose::stack_build::BuiltImages;
-use compose_spec::Project;
+use compose::withheld::{self, Purpose};
 use model::Service;
 
 use super::images::{self, ImageOptions};
@@ -44,25 +45,26 @@ pub struct DeployArgs {
     stack: String,
 }
 
-/// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
-/// managers and registries. Also returns the loaded project, and the images that were built.
+/// Builds the request that deploys a project as a stack. Image tags are resolved through the managers and registries.
+/// Also returns the images that were built.
 pub async fn build_request(
     client: &mut Client,
-    files: &ProjectArgs,
+    loaded: &mut LoadedProject,
     name: &str,
     prune: bool,
     image_options: ImageOptions,
     with_registry_auth: bool,
-) -> Result<(ApplyStackRequest, Project, BuiltImages)> {
-    let mut loaded = files.as_stack().load(&[])?;
+    purpose: Purpose,
+) -> Result<(ApplyStackRequest, BuiltImages)> {
     loaded.project.needs_owned_images = !client::is_admin(client).await;
     let mut stack = loaded.cluster_stack(image_options.build)?;
     let keep_replicas = loaded.kept_replicas()?;
     compose::stack::apply_defaults(&mut stack, &loaded.project, name);
+    withheld::resolve(&reporter::session(client), &loaded.project, &mut stack, purpose).await?;
 
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
-    let built = images::pin(client, &loaded, &mut stack.services, &before, image_options).await?;
+    let built = images::pin(client, loaded, &mut stack.services, &before, image_options).await?;
     let request = ApplyStackRequest {
         registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,
         stack: Some(stack.into()),
@@ -72,7 +74,7 @@ pub async fn build_request(
         keep_replicas,
         ..ApplyStackRequest::default()
     };
-    Ok((request, loaded.project, built))
+    Ok((request, built))
 }
 
 /// Deploys a stack and waits for it to converge.
@@ -82,38 +84,60 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let baseline = if args.build { Some(Baseline::read(&client, &args.stack).await?) } else { None };
     let options = ImageOptions { build: args.build, quiet: !args.wait.shows_progress(), resolve: args.resolve_image };
-    let (request, project, built) =
-        build_request(&mut client, &files, &args.stack, args.prune, options, args.with_registry_auth).await?;
+    let mut loaded = files.as_stack().load(&[])?;
+    let (request, built) = build_request(
+        &mut client,
+        &mut loaded,
+        &args.stack,
+        args.prune,
+        options,
+        args.with_registry_auth,
+        Purpose::Apply,
+    )
+    .await?;
+    submit(&mut client, &loaded, request, built, baseline, args.with_registry_auth, &args.wait).await
+}
+
+/// Applies the result of [`build_request`], prints its changes, and waits for the stack to converge.
+pub async fn submit(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    request: ApplyStackRequest,
+    built: BuiltImages,
+    baseline: Option<Baseline>,
+    with_registry_auth: bool,
+    wait: &service::WaitFlags,
+) -> Result<()> {
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
-    let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await;
-    let plan = plan.map_err(|error| routes::locate_rejection(&project, error))?;
+    let plan = compose::dry_run::plan(&reporter::session(client), request.clone(), false).await;
+    let plan = plan.map_err(|error| routes::locate_rejection(&loaded.project, error))?;
     let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
     let routed = routed.map(|service| service.name.clone()).collect();
 
     for network in request.stack.as_ref().map(|stack| stack.networks.as_slice()).unwrap_or_default() {
-        client::networks::check_not_local(&mut client, &network.name).await?;
+        client::networks::check_not_local(client, &network.name).await?;
     }
 
-    if args.with_registry_auth {
+    if with_registry_auth {
         let specs = request.stack.iter().flat_map(|stack| &stack.services).cloned().map(model::ServiceSpec::try_from);
         let specs = specs.collect::<Result<Vec<_>, api::Error>>()?;
         let containers = specs.iter().flat_map(model::ServiceSpec::containers);
         let images = containers.map(|container| container.image.clone()).collect();
-        pull_private(&mut client, images, !args.wait.shows_progress()).await?;
+        pull_private(client, images, !wait.shows_progress()).await?;
     }
 
     if let Some(baseline) = baseline {
-        baseline.check(&client).await?;
+        baseline.check(client).await?;
     }
-    let since = client::services::apply_stack(&client, request).await.map_err(service::change_failed)?;
-    built.tag(&reporter::session(&client)).await;
+    let since = client::services::apply_stack(client, request).await.map_err(service::change_failed)?;
+    built.tag(&reporter::session(client)).await;
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let operation = service::Operation::Update;
-    service::wait_for_stack(&mut client, &args.stack, is_declared, since, operation, &args.wait).await?;
-    if args.wait.shows_progress() {
-        routes::report_urls(&reporter::session(&client), routed).await;
+    service::wait_for_stack(client, &plan.name, is_declared, since, operation, wait).await?;
+    if wait.shows_progress() {
+        routes::report_urls(&reporter::session(client), routed).await;
     }
     Ok(())
 }
