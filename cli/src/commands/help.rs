@@ -5,7 +5,7 @@ use clap::Command;
 /// Each heading with the names of its commands, in the order in which they are shown.
 const GROUPS: [(&str, &str); 6] = [
     ("Common Commands", "up down compose run exec ps logs build pull push images why dashboard"),
-    ("Cluster Commands", "swarm node stack service plan apply secret config user alert"),
+    ("Cluster Commands", "swarm node stack kube service plan apply secret config user alert"),
     ("Network and Storage Commands", "network route port-forward firewall volume backup"),
     (
         "Container Commands",

@@ -16,6 +16,7 @@ mod firewall;
 mod help;
 mod image;
 mod inspect;
+mod kube;
 mod manifest;
 #[cfg(feature = "daemon")]
 mod migrate;
@@ -237,6 +238,9 @@ enum Command {
     /// Manage stacks (Compose files deployed to the cluster)
     #[command(subcommand)]
     Stack(stack::Command),
+    /// Run Kubernetes manifests and Helm charts as stacks
+    #[command(subcommand)]
+    Kube(kube::Command),
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Command),
@@ -407,6 +411,7 @@ pub fn main() -> ExitCode {
     let wait_flags = match &command {
         Command::Service(subcommand) => subcommand.wait_flags(),
         Command::Stack(subcommand) => subcommand.wait_flags(),
+        Command::Kube(kube::Command::Deploy(args)) => Some(&args.wait),
         Command::Apply(args) => Some(&args.wait),
         _ => None,
     };
@@ -430,6 +435,7 @@ pub fn main() -> ExitCode {
     let result = runtime.block_on(async {
         match command {
             Command::Context(subcommand) => context::run(&choice, subcommand).await,
+            Command::Kube(kube::Command::Convert(args)) => kube::convert(&args),
             Command::System(SystemCommand::DialStdio) => {
                 system::run_system(&crate::context::resolve(&choice.for_incoming())?, SystemCommand::DialStdio).await
             }
@@ -476,6 +482,7 @@ fn works_on_any_manager(command: &Command) -> bool {
         Command::Backup(subcommand) => subcommand.works_on_any_manager(),
         Command::Network(subcommand) => subcommand.works_on_any_manager(),
         Command::Stack(_)
+        | Command::Kube(_)
         | Command::Service(_)
         | Command::Node(_)
         | Command::Secret(_)
@@ -567,6 +574,7 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         Command::Why(args) => why::why(host, args).await,
         Command::Service(subcommand) => service::run(host, subcommand).await,
         Command::Stack(subcommand) => stack::run(host, subcommand).await,
+        Command::Kube(subcommand) => kube::run(host, subcommand).await,
         Command::Swarm(subcommand) => swarm::run(host, subcommand).await,
         Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
         #[cfg(feature = "daemon")]

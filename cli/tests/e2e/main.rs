@@ -59,6 +59,8 @@ mod ipv6;
 mod isolation;
 mod kernel;
 mod kill_daemon;
+mod kube;
+mod kube_cluster;
 mod leak_check;
 mod leaks;
 mod load;

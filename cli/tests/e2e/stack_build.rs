@@ -132,7 +132,7 @@ fn overtaken_build_and_rollback_to_a_lost_image_are_refused() {
     let host = cluster.host(1);
 
     let slow = deploy_around(host, "v0", || assert!(deploy_around(host, "v1", || ()).status.success()));
-    assert!(String::from_utf8_lossy(&slow.stderr).contains("release 1 of stack shop during this build"), "{slow:?}");
+    assert!(String::from_utf8_lossy(&slow.stderr).contains("release 1 of stack shop in the meantime"), "{slow:?}");
     assert_eq!(host.ok(&["stack", "history", "--format", "{{.Release}}", "shop"]), "1\n");
     let id = host.ok(&["image", "inspect", "--format", "{{.Id}}", &image(host)]);
 

@@ -51,10 +51,11 @@ fn check_single_source(path: &str, resource: &Node, keys: &[&str], errors: &mut 
     let set: Vec<&str> =
         keys.iter().copied().chain([BASE64_ATTRIBUTE]).filter(|key| resource.get(key).is_some()).collect();
     if set.len() > 1 {
+        let named = if set.contains(&BASE64_ATTRIBUTE) { set.as_slice() } else { keys };
         errors.push(Error::invalid(
             resource.key_span,
             path,
-            format!("{} attributes are mutually exclusive", keys.join("|")),
+            format!("{} attributes are mutually exclusive", named.join("|")),
         ));
     }
     if set.is_empty() && resource.get("driver").is_none() && resource.get("external").is_none() {

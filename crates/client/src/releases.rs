@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::private_images::private_images;
 
-/// The release that a stack had when a build began. Scaling and changes to other stacks create no release.
+/// The release that a stack had when a command began. Scaling and changes to other stacks create no release.
 pub struct Baseline {
     stack: String,
     /// The number and time of the release. Numbers start again after the stack is removed.
@@ -33,10 +33,16 @@ impl Baseline {
         let newer = newest(client, stack).await?.filter(|it| Some((it.number, it.at)) != *release);
         let Some(ReleaseSummary { number, actor, .. }) = newer else { return Ok(()) };
         Err(Status::failed_precondition(format!(
-            "{actor} deployed release {number} of stack {stack} during this build, so nothing was changed; see \
+            "{actor} deployed release {number} of stack {stack} in the meantime, so nothing was changed; see \
              `orca stack history {stack}`, and run the command again to replace that release"
         )))
     }
+}
+
+/// Returns whether any release of the stack has converged, and the stack is not being removed.
+pub async fn is_installed(client: &Connection, stack: &str) -> Result<bool, Status> {
+    let request = ListReleasesRequest { stack: stack.to_owned() };
+    Ok(client.control.clone().list_releases(request).await?.into_inner().installed)
 }
 
 async fn newest(client: &Connection, stack: &str) -> Result<Option<ReleaseSummary>, Status> {

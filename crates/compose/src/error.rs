@@ -33,6 +33,20 @@ pub enum Error {
     /// The Compose files are invalid. The message lists each error with its location.
     #[error("{}", crate::sops::redact(.0.to_string()))]
     InvalidFiles(#[from] compose_spec::Errors),
+    /// Kubernetes manifests cannot be converted. The message lists each error with its object.
+    #[error(transparent)]
+    InvalidManifests(#[from] kube::Errors),
+    /// A source of manifests is empty. Deploying the others would prune its workloads.
+    #[error("{0} has no manifests, so nothing was changed: check the command that should have produced them")]
+    NoManifests(String),
+    /// A chart has other values for these secrets than the stack has.
+    #[error(
+        "these Secrets differ from the stored ones, so nothing was changed:\n  {}\n\
+         `helm template` generates new passwords and keys each time, which can lock an application out of its data.\n\
+         Add --secrets keep to keep the stored values, --secrets replace to replace all, or --replace-secret NAME",
+        .0.join("\n  ")
+    )]
+    ChangedSecrets(Vec<String>),
     /// The project or its settings do not allow the operation.
     #[error("{0}")]
     Compose(String),

@@ -4,6 +4,7 @@
 //! with a [`Reporter`], which receives progress and warnings.
 //!
 //! - [`project`], [`remote`], [`settings`]: load a project from local or remote files, on behalf of a [`Frontend`]
+//! - [`kubernetes`]: read and load Kubernetes manifests, and protect the generated passwords of charts
 //! - [`sops`]: decrypt env files and secrets
 //! - [`provider`]: run the programs that provide services
 //! - [`pull`], [`build`]: decide which images to pull and build
@@ -47,6 +48,7 @@ mod frontend;
 mod graph;
 mod hooks;
 mod inherited_mounts;
+pub mod kubernetes;
 pub mod lifecycle;
 mod local_node;
 mod models;

@@ -118,6 +118,8 @@ pub struct LoadedProject {
     pub proxies: Vec<(String, String)>,
     variables_read: BTreeSet<String>,
     files_read: BTreeSet<PathBuf>,
+    /// The source of all files, if the project comes from Kubernetes manifests.
+    conversion: Option<kube::Conversion>,
     pub(crate) frontend: &'static dyn Frontend,
 }
 
@@ -137,9 +139,24 @@ impl LoadedProject {
         let loaded = compose_spec::load(options, &LocalFiles(frontend))?;
         warn_once(frontend, loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
+        Ok(Self::new(frontend, options, loaded))
+    }
 
+    /// Loads converted manifests as the stack `name`. Reads neither local files nor the environment.
+    pub(crate) fn converted(
+        frontend: &'static dyn Frontend,
+        conversion: &kube::Conversion,
+        name: &str,
+    ) -> Result<Self> {
+        let options = kube::Conversion::load_options(name);
+        let loaded = compose_spec::load(&options, conversion)?;
+        warn_once(frontend, loaded.warnings.iter().map(|warning| conversion.relocate(&warning.to_string())));
+        Ok(Self { conversion: Some(conversion.clone()), ..Self::new(frontend, &options, loaded) })
+    }
+
+    fn new(frontend: &'static dyn Frontend, options: &LoadOptions, loaded: compose_spec::LoadResult) -> Self {
         let env_files = options.env_files.iter().filter_map(|path| sys::path::absolute(path).ok());
-        Ok(Self {
+        Self {
             project: loaded.project,
             all_resources: options.keep_unused,
             env_files: env_files.map(|path| model::path::clean(&path.to_string_lossy())).collect(),
@@ -147,8 +164,9 @@ impl LoadedProject {
             proxies: Vec::new(),
             variables_read: loaded.variables,
             files_read: loaded.files_read,
+            conversion: None,
             frontend,
-        })
+        }
     }
 
     /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
@@ -319,6 +337,12 @@ impl LoadedProject {
             is_daemon_remote: self.is_daemon_remote,
             ..options.clone()
         };
+
+        if let Some(conversion) = &self.conversion {
+            let translation = compose_spec::translate(&self.project, &options, conversion)?;
+            warn_once(self.frontend, translation.warnings.iter().map(|it| conversion.relocate(&it.to_string())));
+            return Ok(translation.stack);
+        }
 
         let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend))?;
         warn_once(self.frontend, translation.warnings.iter());

@@ -11,6 +11,7 @@ use crate::diagnostic::{Diagnostic, Errors};
 use crate::document::Document;
 use crate::manifests::Manifests;
 use crate::options::{Input, Options};
+use crate::origin::{self, Origins};
 use crate::{api_access, hooks, ingress, network_policy, placement, pod, rollout, scaling, services, unread, workload};
 
 /// The directory in which the loader finds the document. It exists only in memory.
@@ -26,6 +27,8 @@ pub struct Conversion {
     pub files: BTreeMap<String, SecretData>,
     /// One warning for each field that has no effect, or another effect than in Kubernetes.
     pub warnings: Vec<Diagnostic>,
+    /// The objects from which the parts of the document come.
+    pub origins: Origins,
 }
 
 /// Converts manifests to a Compose document.
@@ -56,14 +59,22 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors
     }
 
     manifests.all().for_each(unread::report);
+    let mut origins = std::mem::take(&mut document.origins);
+    origin::mark_charts(&mut origins, inputs);
+
     let (document, files) = document.finish(options.network.as_deref());
-    Ok(Conversion { document, files, warnings: manifests.warnings() })
+    Ok(Conversion { document, files, warnings: manifests.warnings(), origins })
 }
 
 impl Conversion {
     /// Formats the document as a Compose file.
     pub fn yaml(&self) -> String {
         compose_spec::yaml(&self.document)
+    }
+
+    /// Replaces the positions in a message about the document with the objects that it concerns.
+    pub fn relocate(&self, message: &str) -> String {
+        origin::relocate(&self.origins, &format!("{DIRECTORY}/{FILE}"), message)
     }
 
     /// Returns the options with which [`compose_spec::load`] reads a conversion as the stack `stack`.

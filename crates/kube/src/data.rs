@@ -18,6 +18,8 @@ pub struct Source<'a> {
     section: Section,
     /// The field that names the object.
     name: Field<'a>,
+    /// The object, or else the one that refers to it.
+    owner: &'a Object,
     is_optional: bool,
     /// The object's data, if it is in the input.
     entries: Option<BTreeMap<&'a str, Vec<u8>>>,
@@ -37,8 +39,8 @@ impl<'a> Source<'a> {
             name.error(INVALID_NAME);
         }
 
-        let entries = manifests.find(section.kind(), &name.object.namespace, text).map(entries);
-        Self { section, name, is_optional: false, entries }
+        let object = manifests.find(section.kind(), &name.object.namespace, text);
+        Self { section, owner: object.unwrap_or(name.object), name, is_optional: false, entries: object.map(entries) }
     }
 
     pub fn is_in_input(&self) -> bool {
@@ -63,7 +65,7 @@ impl<'a> Source<'a> {
                 Content::External
             }
         };
-        Some(File { section: self.section, name, content })
+        Some(File { section: self.section, name, content, origin: self.owner.origin() })
     }
 
     /// Returns all keys and values.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use model::SecretData;
 use serde_json::{Value, json};
 
+use crate::origin::{Origin, Origins};
+
 /// The top-level section that holds a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Section {
@@ -35,6 +37,7 @@ pub struct File {
     pub section: Section,
     pub name: String,
     pub content: Content,
+    pub origin: Origin,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -51,6 +54,7 @@ pub enum Content {
 pub struct Document {
     pub services: BTreeMap<String, Value>,
     pub volumes: BTreeMap<String, Value>,
+    pub origins: Origins,
     files: BTreeMap<(Section, String), File>,
 }
 
@@ -64,6 +68,14 @@ impl Document {
         self.services.entry(key.to_owned()).or_default()
     }
 
+    /// Appends an item from another object to a list of the service `key`.
+    pub fn append(&mut self, key: &str, list: &str, item: Value, origin: Origin) {
+        let service = self.service(key);
+        push(service, list, item);
+        let index = service[list].as_array().map_or(0, |items| items.len() - 1);
+        self.origins.entry(format!("services.{key}.{list}[{index}]")).or_insert(origin);
+    }
+
     /// Declares a secret or config, and returns its key.
     pub fn declare(&mut self, file: File) -> String {
         // The key is also a file name, and some file systems ignore case.
@@ -71,6 +83,7 @@ impl Document {
             let other = self.files.get(&(file.section, key.to_owned()));
             other.is_none_or(|other| other.name == file.name && other.content == file.content)
         });
+        self.origins.insert(format!("{}.{key}", file.section.key()), file.origin.clone());
         self.files.insert((file.section, key.clone()), file);
         key
     }

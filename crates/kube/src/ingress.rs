@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::data::Source;
-use crate::document::{Document, Section, push, set};
+use crate::document::{Document, Section, set};
 use crate::manifests::Manifests;
 use crate::object::{Field, Object, Usage};
 use crate::services;
@@ -23,17 +23,20 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
 
-    for (key, route) in routes.by_location.into_values() {
-        push(routes.document.service(key), "x-orca-routes", route);
+    for ((key, route), ingress) in routes.by_location.into_values() {
+        routes.document.append(key, "x-orca-routes", route, ingress.origin());
     }
 }
+
+/// A service key and a route.
+type Entry<'a> = (&'a str, Value);
 
 struct Routes<'a> {
     manifests: &'a Manifests,
     workloads: &'a [Workload<'a>],
     document: &'a mut Document,
-    /// The service key and route for each host and path prefix.
-    by_location: BTreeMap<(&'a str, &'a str), (&'a str, Value)>,
+    /// The route and its Ingress for each host and path prefix.
+    by_location: BTreeMap<(&'a str, &'a str), (Entry<'a>, &'a Object)>,
 }
 
 impl<'a> Routes<'a> {
@@ -78,7 +81,8 @@ impl<'a> Routes<'a> {
         self.protect(backend.object, &mut route);
 
         let entry = (workload.key.as_str(), route);
-        if self.by_location.insert((host, prefix.path), entry.clone()).is_some_and(|earlier| earlier != entry) {
+        let earlier = self.by_location.insert((host, prefix.path), (entry.clone(), backend.object));
+        if earlier.is_some_and(|(earlier, _)| earlier != entry) {
             backend.error("another rule has the same host and path: remove one of them");
         }
     }

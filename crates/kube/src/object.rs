@@ -8,6 +8,7 @@ use std::ptr;
 use compose_spec::node::{Node, Value};
 
 use crate::diagnostic::Diagnostic;
+use crate::origin::Origin;
 
 /// The namespace of objects that name none.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -48,6 +49,16 @@ impl Object {
             file: file.to_owned(),
             node: Box::new(node),
             usage: RefCell::default(),
+        }
+    }
+
+    pub fn origin(&self) -> Origin {
+        Origin {
+            file: self.file.clone(),
+            line: self.node.span.line,
+            kind: self.kind.clone(),
+            name: self.name.clone(),
+            ..Origin::default()
         }
     }
 

@@ -179,7 +179,7 @@ fn publish<'a>(port: &Field, backends: &[&'a Workload<'a>], taken: &mut Ports, d
         let mut entry = json!({ "target": target });
         set(&mut entry, "published", number.map(|number| number.to_string()));
         set(&mut entry, "protocol", protocol(port));
-        push(document.service(&workload.key), "ports", entry);
+        document.append(&workload.key, "ports", entry, port.object.origin());
     }
 }
 

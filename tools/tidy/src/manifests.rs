@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-types", &["model", "api", "oci"]),
     ("client", &["model", "api", "docker-types", "oci"]),
     ("docker-api", &["model", "api", "client", "docker-types", "oci", "request-target"]),
-    ("compose", &["model", "api", "client", "compose-spec", "docker-types", "oci", "registry", "sys"]),
+    ("compose", &["model", "api", "client", "compose-spec", "docker-types", "kube", "oci", "registry", "sys"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
     ("manager", &["model", "api", "backup", "oci", "registry", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),

@@ -5,12 +5,12 @@ mod file;
 mod images;
 mod render;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use api::control::{PlanAction, PlanKind, PlanStep};
 use compose::create::PreparedRequest;
-use compose::dry_run;
 use compose::withheld::Purpose;
+use compose::{DryRunStep, Plan, dry_run};
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::compose::{ProjectArgs, assume_yes, prepare_request};
@@ -22,7 +22,7 @@ use crate::registry::ResolveImage;
 pub use apply::{ApplyArgs, apply};
 
 /// Exit code of `orca plan` when the plan contains changes.
-const EXIT_CHANGES: u8 = 2;
+pub const EXIT_CHANGES: u8 = 2;
 
 /// Arguments of `orca plan`.
 #[derive(Debug, clap::Args)]
@@ -121,9 +121,22 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         file::write(path, &planned, &images, &image_ids, &networks, host.for_projects)?;
     }
 
-    format::write(&match args.format.as_str() {
-        "json" => format!("{}\n", render::json(&planned, &images, &pre_steps)),
-        _ => render::text(&planned, &images, &pre_steps),
+    print(&planned, &images, &pre_steps, &args.format)
+}
+
+/// Prints the plan of a stack, and saves it to `output`. Exits with code 2 if it has changes.
+pub async fn show_for_stack(client: &Client, planned: &Plan, output: Option<&Path>, style: &str) -> Result<()> {
+    let images = images::missing(client, planned).await?;
+    if let Some(path) = output {
+        file::write(path, planned, &images, &images::ResolvedImages::new(), &[], false)?;
+    }
+    print(planned, &images, &[], style)
+}
+
+fn print(planned: &Plan, images: &[images::MissingImage], pre_steps: &[DryRunStep], style: &str) -> Result<()> {
+    format::write(&match style {
+        "json" => format!("{}\n", render::json(planned, images, pre_steps)),
+        _ => render::text(planned, images, pre_steps),
     })?;
     match planned.reply.services.is_empty()
         && render::object_changes(&planned.reply).next().is_none()

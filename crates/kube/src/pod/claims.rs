@@ -22,6 +22,7 @@ impl Pod<'_> {
         let object = self.workload.object;
         let prefix = object.qualify(&format!("{name}-{}", object.name));
         let key = format!("{prefix}-N");
+        self.document.origins.insert(format!("volumes.{key}"), object.origin());
         self.document.volumes.insert(key.clone(), json!({ "name": format!("{prefix}-{{{{.Task.Index}}}}") }));
         Some(key)
     }
@@ -46,6 +47,7 @@ impl Pod<'_> {
             None => external(reference, &key),
         };
         self.check_sharing(reference, &definition);
+        self.document.origins.insert(format!("volumes.{key}"), reference.object.origin());
         self.document.volumes.insert(key.clone(), definition);
 
         // An external volume cannot have labels, but its mounts can.

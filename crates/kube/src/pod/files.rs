@@ -53,7 +53,12 @@ impl<'a> Pod<'a> {
             None => Content::Template(text.to_template(false)),
         };
         let path = item.get("path").required().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        Some(File { section: Section::Configs, name: format!("{}.pod.{path}", self.workload.key), content })
+        Some(File {
+            section: Section::Configs,
+            name: format!("{}.pod.{path}", self.workload.key),
+            content,
+            origin: item.object.origin(),
+        })
     }
 }
 

@@ -64,6 +64,7 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         if let Some((earlier, role)) = previous.replace((key.clone(), role)) {
             depend(&mut service, &earlier, if role == Role::InitStep { COMPLETED } else { STARTED });
         }
+        pod.document.origins.insert(format!("services.{key}"), workload.object.origin());
         pod.document.services.insert(key, service);
     }
     mounts::report_unmounted(workload);

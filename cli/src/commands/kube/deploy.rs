@@ -1,0 +1,157 @@
+//! `orca kube deploy` and `orca kube plan`.
+
+use std::path::PathBuf;
+
+use api::control::ApplyStackRequest;
+use client::releases::{self, Baseline};
+use compose::kubernetes::{self, OnChange, SecretPolicy};
+use compose::project::LoadedProject;
+use compose::routes::locate_rejection;
+use compose::stack_build::BuiltImages;
+use compose::withheld::Purpose;
+use kube::{Conversion, Release};
+
+use super::manifests::{ManifestArgs, relocate};
+use crate::client::{Client, DaemonTarget};
+use crate::commands::plan::{EXIT_CHANGES, show_for_stack};
+use crate::commands::service::WaitFlags;
+use crate::commands::stack::{self, ImageOptions};
+use crate::error::{Error, Result};
+use crate::output::reporter::{self, StderrReporter};
+use crate::registry::ResolveImage;
+
+/// Arguments of `orca kube deploy`.
+#[derive(Debug, clap::Args)]
+pub struct DeployArgs {
+    #[command(flatten)]
+    release: ReleaseArgs,
+    /// Show what would be done without making changes
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub wait: WaitFlags,
+}
+
+/// Arguments of `orca kube plan`.
+#[derive(Debug, clap::Args)]
+pub struct PlanArgs {
+    #[command(flatten)]
+    release: ReleaseArgs,
+    /// Save the plan to a file, for `orca apply`
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Output format: text or json
+    #[arg(long, default_value = "text", value_parser = ["text", "json"], hide_possible_values = true)]
+    format: String,
+}
+
+/// The arguments that describe a release.
+#[derive(Debug, clap::Args)]
+struct ReleaseArgs {
+    #[command(flatten)]
+    manifests: ManifestArgs,
+    /// Remove the services that are no longer in the manifests; volumes always stay (default: true)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    prune: Option<bool>,
+    /// What to do with the stored values of changed Secrets: keep, replace (default: fail if Helm rendered them)
+    #[arg(long, value_enum, value_name = "ACTION", hide_possible_values = true)]
+    secrets: Option<SecretAction>,
+    /// Replace the stored values of this Secret, or only NAME.KEY, regardless of --secrets
+    #[arg(long, value_name = "NAME")]
+    replace_secret: Vec<String>,
+    /// Query the registry to resolve image digests: always, changed, never
+    #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
+    resolve_image: ResolveImage,
+    /// Store your registry credentials with the services, so that their nodes can pull the images
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Name of the stack
+    stack: String,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum SecretAction {
+    Keep,
+    Replace,
+}
+
+/// A release that is ready to be planned or applied.
+struct Prepared {
+    client: Client,
+    /// The release on which the choice of hooks and secrets is based.
+    baseline: Baseline,
+    conversion: Conversion,
+    loaded: LoadedProject,
+    request: ApplyStackRequest,
+}
+
+impl ReleaseArgs {
+    async fn prepare(&self, host: &DaemonTarget) -> Result<Prepared> {
+        let inputs = self.manifests.read()?;
+        let mut client = Client::connect_or_start(host).await?;
+        let baseline = Baseline::read(&client, &self.stack).await?;
+        let is_installed = releases::is_installed(&client, &self.stack).await?;
+
+        let conversion =
+            self.manifests.convert(&inputs, if is_installed { Release::Upgrade } else { Release::Install })?;
+        let (loaded, request) = self.request(&mut client, &conversion).await.map_err(|it| relocate(&conversion, it))?;
+        Ok(Prepared { client, baseline, conversion, loaded, request })
+    }
+
+    async fn request(
+        &self,
+        client: &mut Client,
+        conversion: &Conversion,
+    ) -> Result<(LoadedProject, ApplyStackRequest)> {
+        let mut loaded = kubernetes::load(&StderrReporter, conversion, &self.stack)?;
+        let images = ImageOptions { build: false, quiet: false, resolve: self.resolve_image };
+        let prune = self.prune.unwrap_or(true);
+        let (mut request, _) = stack::build_request(
+            client,
+            &mut loaded,
+            &self.stack,
+            prune,
+            images,
+            self.with_registry_auth,
+            Purpose::Apply,
+        )
+        .await?;
+
+        let on_change = match self.secrets {
+            None => OnChange::Check,
+            Some(SecretAction::Keep) => OnChange::Keep,
+            Some(SecretAction::Replace) => OnChange::Replace,
+        };
+        let policy = SecretPolicy { on_change, replaced: &self.replace_secret };
+        let applied = policy.apply(&reporter::session(client), conversion, &mut request).await;
+        applied.map_err(|error| locate_rejection(&loaded.project, error))?;
+        Ok((loaded, request))
+    }
+}
+
+/// Deploys manifests as a stack and waits for it to converge.
+pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
+    let DeployArgs { release, dry_run, wait } = args;
+    if dry_run {
+        return match plan(host, PlanArgs { release, output: None, format: "text".into() }).await {
+            Err(Error::Exit(EXIT_CHANGES)) => Ok(()),
+            other => other,
+        };
+    }
+
+    let Prepared { mut client, baseline, conversion, loaded, request } = release.prepare(host).await?;
+    let built = BuiltImages::default();
+    stack::submit(&mut client, &loaded, request, built, Some(baseline), release.with_registry_auth, &wait)
+        .await
+        .map_err(|error| relocate(&conversion, error))
+}
+
+/// Prints the changes that a deployment would make. Exits with code 2 if there are any.
+pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
+    let Prepared { client, baseline, conversion, loaded, request } = args.release.prepare(host).await?;
+    let planned = compose::dry_run::plan(&reporter::session(&client), request, args.output.is_some()).await;
+    let planned = planned.map_err(|error| relocate(&conversion, locate_rejection(&loaded.project, error).into()))?;
+
+    baseline.check(&client).await?;
+    show_for_stack(&client, &planned, args.output.as_deref(), &args.format).await
+}

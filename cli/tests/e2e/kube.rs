@@ -1,0 +1,140 @@
+//! Tests `orca kube` on one node.
+
+use std::process::Output;
+
+use crate::support::Node;
+
+const CHART: &str = r#"---
+# Source: shop/templates/all.yaml
+{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {password: pw-RANDOM, token: token-RANDOM}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: web, annotations: {checksum/secret: RANDOM}}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+    - name: web
+      image: busybox
+      command: [sleep, "600"]
+      env: [{name: TEXT, value: "${PATH}${LEAK}"}]
+      envFrom: [{secretRef: {name: db}}]
+"#;
+
+/// Logs its event, and fails while the file `broken` exists.
+const HOOK: &str = r#"---
+apiVersion: v1
+kind: Pod
+metadata: {name: EVENT, annotations: {helm.sh/hook: pre-EVENT}}
+spec:
+  restartPolicy: Never
+  volumes: [{name: out, hostPath: {path: DIRECTORY}}]
+  containers:
+    - name: hook
+      image: busybox
+      command: [sh, -c, "echo EVENT >>/out/log; test ! -e /out/broken"]
+      volumeMounts: [{name: out, mountPath: /out}]
+"#;
+
+const DEPLOY: &str = "kube deploy -f - shop";
+
+fn start() -> Node {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    node
+}
+
+fn chart(random: &str) -> String {
+    CHART.replace("RANDOM", random)
+}
+
+fn run(node: &Node, input: &str, command: &str) -> Output {
+    let stdin = std::fs::File::open(node.file("input", input)).unwrap();
+    let mut command = node.orca_command(&Vec::from_iter(command.split(' ')));
+    command.current_dir(node.files()).stdin(stdin).output().unwrap()
+}
+
+/// Pipes `input` to a command that must exit with `code`. Returns its stderr for code 1, and otherwise its stdout.
+#[track_caller]
+fn pipe(node: &Node, input: &str, command: &str, code: i32) -> String {
+    let output = run(node, input, command);
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(!format!("{output:?}").contains("pw-"), "{output:?}");
+    String::from_utf8(if code == 1 { output.stderr } else { output.stdout }).unwrap()
+}
+
+fn echo(node: &Node, text: &str) -> String {
+    node.ok(&["exec", "shop_web.1", "sh", "-c", &format!("echo -n {text}")])
+}
+
+#[test]
+fn generated_passwords_are_replaced_only_on_request() {
+    let node = start();
+    node.file(".env", "LEAK=leaked\n");
+    assert!(pipe(&node, &chart("zero"), "kube deploy --dry-run -f - shop", 0).contains("Create service shop_web"));
+    pipe(&node, &chart("one"), DEPLOY, 0);
+    assert_eq!(echo(&node, "$password $TEXT"), "pw-one ${PATH}${LEAK}");
+    let container = node.ok(&["ps", "-q"]);
+
+    assert!(pipe(&node, "", DEPLOY, 1).contains("standard input has no manifests"));
+    let refusal = pipe(&node, &chart("two"), DEPLOY, 1);
+    assert!(refusal.contains("standard input:3: Secret/db: db.password"), "{refusal}");
+    pipe(&node, &chart("two"), &format!("{DEPLOY} --secrets keep --replace-secret typo"), 1);
+    pipe(&node, &chart("two"), &format!("{DEPLOY} --secrets keep"), 0);
+    pipe(&node, &chart("one"), "kube plan -f - shop", 0);
+    assert_eq!(node.ok(&["ps", "-q"]), container);
+
+    pipe(&node, &chart("two"), "kube plan -f - shop --secrets replace", 2);
+    pipe(&node, &chart("two").replace("# Source", "# By hand"), "kube plan -f - shop", 2);
+    pipe(&node, &chart("two"), &format!("{DEPLOY} --secrets keep --replace-secret db.token"), 0);
+    assert_eq!(echo(&node, "$password $token"), "pw-one token-two");
+    pipe(&node, "", "service inspect shop_web", 0);
+    pipe(&node, "", "stack history shop", 0);
+}
+
+#[test]
+fn converted_file_is_the_same_stack() {
+    let node = start();
+    let withheld = pipe(&node, &chart("one"), "kube convert -f -", 0);
+    assert!(!withheld.contains("base64"), "{withheld}");
+    pipe(&node, &withheld, "plan -f - --stack shop", 2);
+    for command in ["stack deploy -c - shop", "plan -f - --stack shop -o saved"] {
+        assert!(pipe(&node, &withheld, command, 1).contains("withheld secrets shop_db.password"));
+    }
+
+    let whole = pipe(&node, &chart("one"), "kube convert --show-secrets -f -", 0);
+    pipe(&node, &whole, "stack deploy -c - shop", 0);
+    pipe(&node, &withheld, "stack deploy -c - shop", 0);
+    pipe(&node, &chart("one"), "kube plan -f - shop", 0);
+    assert_eq!(echo(&node, "$password"), "pw-one");
+
+    let error = pipe(&node, &chart("one").replace("token-one", &"x".repeat(600_000)), DEPLOY, 1);
+    assert!(error.contains("standard input:3: Secret/db: secrets.db.token: larger than"), "{error}");
+}
+
+#[test]
+fn hooks_follow_the_history_of_the_stack() {
+    let node = start();
+    let hook = |event: &str| HOOK.replace("EVENT", event).replace("DIRECTORY", node.files().to_str().unwrap());
+    let manifests = [chart("one"), hook("install"), hook("upgrade")].concat();
+    let log = || std::fs::read_to_string(node.files().join("log")).unwrap();
+
+    let broken = node.file("broken", "");
+    let failed = run(&node, &manifests, DEPLOY);
+    assert!(!failed.status.success(), "{failed:?}");
+    let stderr = String::from_utf8_lossy(&failed.stderr);
+    assert!(stderr.contains("Pod/install: requests access beyond the stack: bind mount"), "{stderr}");
+    assert_eq!(stderr.matches("requests access").count(), 1, "{stderr}");
+
+    std::fs::remove_file(broken).unwrap();
+    pipe(&node, &manifests, DEPLOY, 0);
+    assert_eq!(log(), "install\ninstall\n");
+    let container = node.ok(&["ps", "-q"]);
+
+    pipe(&node, &manifests, DEPLOY, 0);
+    assert_eq!(node.ok(&["ps", "-q"]), container);
+    node.wait_for("the install hook is pruned", || !node.ok(&["service", "ls"]).contains("shop_install"));
+
+    node.ok(&["stack", "rollback", "shop"]);
+    assert_eq!(log(), "install\ninstall\nupgrade\n");
+}
