@@ -88,12 +88,9 @@ fn update_config(workload: &Workload, can_overlap: bool) -> Value {
         strategy.get("rollingUpdate.maxSurge").no_effect("the old task must first release its volume or host port");
     }
 
-    // With a hard anti-affinity, an additional task may find no node. Kubernetes then stops one if it may.
-    let anti_affinity = workload.pod.get("affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution");
-    let needs_room = unavailable > 0 && !anti_affinity.items().is_empty();
     let (order, parallelism) = match name {
         "Recreate" => ("stop-first", 0),
-        _ if surge > 0 && can_overlap && !needs_room => ("start-first", surge),
+        _ if surge > 0 && can_overlap => ("start-first", surge),
         _ => ("stop-first", unavailable.max(1)),
     };
 

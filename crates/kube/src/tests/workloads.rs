@@ -74,4 +74,7 @@ fn selectors_become_placement_rules() {
         "x-orca-anti-affinity": [{"service": "web", "required": true, "topology": "node.labels.rack"}],
     });
     assert_eq!(service(&web(pod, ""), "web")["deploy"]["placement"], expected);
+
+    let many = service(&workload("Deployment", "web", ["replicas: 4", pod, ""]), "web");
+    assert_eq!(many["deploy"]["update_config"]["order"], "start-first");
 }
