@@ -47,7 +47,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors
     }
     scaling::apply(&manifests, &workloads, &mut document);
     hooks::order(&workloads, &mut document);
-    ingress::apply(&manifests, &workloads, &mut document);
+    ingress::apply(&manifests, &workloads, &mut document, options);
     services::apply(&manifests, &workloads, &mut document);
 
     network_policy::check(&manifests, &workloads, &document, options);

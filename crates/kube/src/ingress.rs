@@ -8,6 +8,7 @@ use crate::data::Source;
 use crate::document::{Document, Section, set};
 use crate::manifests::Manifests;
 use crate::object::{Field, Object, Usage};
+use crate::options::Options;
 use crate::services;
 use crate::workload::Workload;
 
@@ -18,10 +19,11 @@ const PROTECTIONS: &str = "access allowlist allow-list auth blacklist block cidr
 const PRIVATE_NAMES: [&str; 4] = ["internal", "private", "tailscale", "vpn"];
 
 /// Adds the routes of all Ingresses to their workloads.
-pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document) {
-    let mut routes = Routes { manifests, workloads, document, by_location: BTreeMap::new() };
-    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
+pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document, options: &Options) {
+    let mut routes = Routes { manifests, workloads, document, options, by_location: BTreeMap::new() };
+    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress, false));
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
+    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress, true));
 
     for ((key, route), ingress) in routes.by_location.into_values() {
         routes.document.append(key, "x-orca-routes", route, ingress.origin());
@@ -35,32 +37,77 @@ struct Routes<'a> {
     manifests: &'a Manifests,
     workloads: &'a [Workload<'a>],
     document: &'a mut Document,
+    options: &'a Options,
     /// The route and its Ingress for each host and path prefix.
     by_location: BTreeMap<(&'a str, &'a str), (Entry<'a>, &'a Object)>,
 }
 
 impl<'a> Routes<'a> {
-    fn add_rules(&mut self, ingress: &'a Object) {
+    /// Adds either the `Exact` paths or all others.
+    fn add_rules(&mut self, ingress: &'a Object, is_exact: bool) {
         for rule in ingress.get("spec.rules").items() {
-            let Some(host) = rule.get("host").text() else {
-                rule.no_effect("a route needs a host");
-                continue;
-            };
             for path in rule.get("http.paths").items() {
-                self.add(host, prefix(&path), &path.get("backend"));
+                let kind = path.get("pathType");
+                if (kind.choice(&["ImplementationSpecific", "Prefix", "Exact"]) == "Exact") != is_exact {
+                    continue;
+                }
+
+                let Some(host) = self.host(&rule) else { continue };
+                let prefix = prefix(&path);
+                let backend = path.get("backend");
+                if is_exact && !self.is_served(host, &prefix, &backend) {
+                    let reason = "a route cannot match exactly, and also serves every path below this one";
+                    kind.error_unless(self.options.ignore_path_types, "--ignore-path-types", reason);
+                }
+                self.add(host, prefix, &backend);
             }
         }
     }
 
+    /// Returns whether the backend's own Ingress already sends it every request below `prefix`.
+    fn is_served(&self, host: &'a str, prefix: &Prefix<'a>, backend: &Field) -> bool {
+        let mut parents = std::iter::successors(Some(prefix.path), |&path| Some(path.rsplit_once('/')?.0));
+        let Some(((key, route), ingress)) = parents.find_map(|path| self.by_location.get(&(host, path))) else {
+            return false;
+        };
+
+        !prefix.is_stripped
+            && std::ptr::eq(*ingress, backend.object)
+            && self.resolve(backend).is_some_and(|(workload, target)| workload.key == *key && route["target"] == target)
+    }
+
+    /// Returns the host of a rule or a default backend. Only an admin can make a host serve all others.
+    fn host(&self, rule: &Field<'a>) -> Option<&'a str> {
+        rule.get("host").text().or(self.options.ingress_host.as_deref()).or_else(|| {
+            rule.fail(
+                "a route needs a host: add --ingress-host HOST, such as localhost; to serve IP addresses and unknown \
+                 hosts too, also run `orca swarm update --proxy-default-host HOST`",
+            )
+        })
+    }
+
+    /// Returns the hosts of the rules, or that of the default backend if there are no rules.
+    fn hosts(&self, ingress: &'a Object) -> Vec<&'a str> {
+        let mut rules = ingress.get("spec.rules").items();
+        if rules.is_empty() {
+            rules.extend(Some(ingress.get("spec.defaultBackend")).filter(Field::exists));
+        }
+        rules.iter().filter_map(|rule| self.host(rule)).collect()
+    }
+
     fn add_default_backend(&mut self, ingress: &'a Object) {
         let backend = ingress.get("spec.defaultBackend");
-        for host in ingress.get("spec.rules").items().iter().filter_map(|rule| rule.get("host").text()) {
-            if backend.exists() && !self.by_location.contains_key(&(host, "")) {
+        if !backend.exists() {
+            return;
+        }
+
+        for host in self.hosts(ingress) {
+            if !self.by_location.contains_key(&(host, "")) {
                 self.add(host, Prefix::default(), &backend);
             }
         }
-        if backend.usage() == Usage::Unread {
-            backend.no_effect("it serves only the remaining paths of the hosts in this Ingress");
+        if backend.get("service").usage() == Usage::Unread {
+            backend.no_effect("other rules serve all paths of its hosts");
         }
     }
 
@@ -101,8 +148,8 @@ impl<'a> Routes<'a> {
     /// Returns the `tls` of all routes of a host. Any Ingress can set it.
     fn tls(&mut self, host: &str) -> Option<Value> {
         let wildcard = format!("*.{}", host.split_once('.').map_or("", |(_, parent)| parent));
-        let covers = |entry: &Field| match entry.get("hosts").texts().as_slice() {
-            [] => entry.object.get("spec.rules").items().iter().any(|rule| rule.get("host").text() == Some(host)),
+        let covers = |entry: &Field<'a>| match entry.get("hosts").texts().as_slice() {
+            [] => self.hosts(entry.object).contains(&host),
             hosts => hosts.contains(&host) || hosts.contains(&wildcard.as_str()),
         };
         let entries = self.manifests.of_kind("Ingress").flat_map(|ingress| ingress.get("spec.tls").items());
@@ -174,10 +221,6 @@ struct Prefix<'a> {
 }
 
 fn prefix<'a>(rule: &Field<'a>) -> Prefix<'a> {
-    if rule.get("pathType").choice(&["ImplementationSpecific", "Prefix", "Exact"]) == "Exact" {
-        rule.get("pathType").warn("the route also serves every path below this one");
-    }
-
     // These endings spell a prefix as a pattern. Each has the `rewrite-target` that removes the prefix.
     let endings = [("(/|$)(.*)", "/$2"), ("/?(.*)", "/$1"), ("/(.*)", "/$1"), ("/.*", "/"), ("/*", "/")];
     let text = rule.get("path").text().unwrap_or("/");

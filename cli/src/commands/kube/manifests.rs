@@ -20,12 +20,18 @@ pub struct ManifestArgs {
     /// Use an existing overlay network instead of the stack's own
     #[arg(long, value_name = "NETWORK")]
     network: Option<String>,
+    /// Host of the Ingress rules that name none
+    #[arg(long, value_name = "HOST")]
+    ingress_host: Option<String>,
     /// Helm hooks to run: install, upgrade, none (default: install, or upgrade for a stack that has converged before)
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true)]
     hooks: Option<Hooks>,
     /// Continue although NetworkPolicies are not enforced
     #[arg(long)]
     ignore_network_policies: bool,
+    /// Continue although Exact paths of an Ingress also serve the paths below them
+    #[arg(long)]
+    ignore_path_types: bool,
     /// Continue without the custom resources
     #[arg(long)]
     ignore_custom_resources: bool,
@@ -52,6 +58,8 @@ impl ManifestArgs {
         let options = Options {
             namespace: self.namespace.clone(),
             network: self.network.clone(),
+            ingress_host: self.ingress_host.as_deref().map(str::to_ascii_lowercase),
+            ignore_path_types: self.ignore_path_types,
             release: self.hooks.map_or(default, |hooks| match hooks {
                 Hooks::Install => Release::Install,
                 Hooks::Upgrade => Release::Upgrade,

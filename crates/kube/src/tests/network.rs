@@ -82,3 +82,26 @@ fn only_policies_that_restrict_the_stack_need_the_flag() {
         assert_eq!(attempt(&text, &options).unwrap().warnings.len(), 1);
     }
 }
+
+const DEFAULT_BACKEND: &str = "defaultBackend: {service: {name: web, port: {number: 80}}}";
+
+#[test]
+fn an_ingress_without_a_host_takes_it_from_the_flag() {
+    let options = Options { ingress_host: Some("shop.test".into()), ..Options::default() };
+    let only_default = object("networking.k8s.io/v1", "Ingress", "web", &format!("spec: {{{DEFAULT_BACKEND}}}"));
+
+    for text in [routed("", "/", "").replace("host: a.example.com, ", ""), served("web", "") + &only_default] {
+        assert_rejected(&text, "--ingress-host");
+        let web = &attempt(&text, &options).unwrap().document["services"]["web"];
+        assert_eq!(web["x-orca-routes"], json!([{"host": "shop.test", "target": 8080, "tls": "off"}]));
+    }
+}
+
+#[test]
+fn an_exact_path_needs_the_flag_if_it_would_expose_more() {
+    let exact = |spec| routed("", "/hook", spec).replace("{path:", "{pathType: Exact, path:");
+    assert_rejected(&exact(""), "--ignore-path-types");
+
+    attempt(&exact(""), &Options { ignore_path_types: true, ..Options::default() }).unwrap();
+    converted(&exact(DEFAULT_BACKEND));
+}
