@@ -108,6 +108,7 @@ impl<'a> Members<'a> {
         // A project or a macvlan network has no VIPs. The tasks stand in, unless clients would reach the wrong port.
         if records.addresses.is_empty() && records.alias.is_none() && !endpoint.maps_ports() {
             let tasks = self.tasks.iter().filter(|(task, _)| task.is_serving || endpoint.include_unready);
+            let tasks = tasks.filter(|(task, _)| endpoint.selects(task.slot));
             records.hosts = Some(tasks.map(|&(task, address)| (address, self.host_label(task, address))).collect());
         }
 
@@ -165,10 +166,14 @@ pub(super) fn plan_vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
 }
 
 fn add_backends(vip: &mut VipPlan, service: &ServiceEndpoint, endpoint: &NamedEndpoint, inputs: &Inputs<'_>) {
-    let serves = backend_filter(service, inputs.node);
+    let is_preferred = backend_filter(service, inputs.node);
+    // Another replica on this node must not hide the selected one.
+    let serves = |task: &Backend| if endpoint.slot.is_some() { task.is_serving } else { is_preferred(task) };
+    let selected = || service.backends.iter().filter(|task| endpoint.selects(task.slot));
+
     // Stopping tasks and those of lost nodes are unready too, so unready tasks are the last resort.
-    let uses_unready = endpoint.include_unready && !service.backends.iter().any(&serves);
-    let tasks = service.backends.iter().filter(|task| serves(task) || uses_unready && !task.is_canary);
+    let uses_unready = endpoint.include_unready && !selected().any(serves);
+    let tasks = selected().filter(|task| serves(task) || uses_unready && !task.is_canary);
     let addresses = Vec::from_iter(tasks.filter_map(|task| address_on(task, vip.network, Family::of(vip.address))));
 
     vip.affinity |= endpoint.affinity || service.balancing.affinity;
@@ -258,6 +263,19 @@ mod tests {
         for name in ["web", "_peer._tcp.web"] {
             let LookupResult::SrvTargets(targets) = query(&service, name, QueryType::Srv) else { panic!("{name}") };
             assert_eq!((targets.len(), targets[0].name.as_str(), targets[0].port), (2, first, 8080));
+        }
+    }
+
+    #[test]
+    fn endpoint_with_a_slot_reaches_only_that_replica() {
+        for (slot, host) in [(1, 65), (2, 66)] {
+            let mut service = web(&["name=web", "name=one,headless=true"]);
+            service.named.iter_mut().for_each(|named| named.slot = Some(slot));
+            service.balancing.local_first = true;
+            assert_eq!(query(&service, "one", QueryType::A), at(&[host]));
+
+            let vip = with_inputs(service, sandbox("tool", &[]), |inputs| plan(inputs).vips.pop().unwrap());
+            assert_eq!(vip.backends, [IpAddr::from([10, 1, 0, host])]);
         }
     }
 

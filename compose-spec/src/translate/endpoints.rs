@@ -8,7 +8,7 @@ use super::routes::single_value;
 use crate::error::Error;
 use crate::node::Node;
 
-const SCALAR_KEYS: [&str; 4] = ["headless", "include_unready", "affinity", "external"];
+const SCALAR_KEYS: [&str; 5] = ["headless", "include_unready", "affinity", "slot", "external"];
 
 /// Sets the endpoints of `spec`, whose networks and endpoint mode must already be translated.
 pub fn apply(fields: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {

@@ -142,7 +142,11 @@ impl<'a> Routes<'a> {
             |port: &Field| port.get("port").port() == number || name.is_some() && port.get("name").text() == name;
 
         let port = service.get("spec.ports").items().into_iter().find(is_wanted)?;
-        services::single_backend(&port, &services::backends(service, self.workloads))
+        let (workload, target) = services::single_backend(&port, &services::backends(service, self.workloads))?;
+        if !services::selects_all(service, workload) {
+            backend.error("the Service selects one replica, but a route leads to all: use another Service");
+        }
+        Some((workload, target))
     }
 
     /// Returns the `tls` of all routes of a host. Any Ingress can set it.

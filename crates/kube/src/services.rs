@@ -28,7 +28,7 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
 
         let backends = backends(object, workloads);
         if backends.is_empty() {
-            object.root().no_effect(why_unused(object));
+            object.root().no_effect("it selects no workload that has its ports on the stack's network");
             continue;
         }
 
@@ -38,14 +38,6 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
         for port in object.get("spec.ports").items() {
             publish(&port, &backends, &mut taken, document);
         }
-    }
-}
-
-fn why_unused(service: &Object) -> &'static str {
-    if service.get("spec.selector").child(POD_NAME_LABEL).exists() {
-        "a Service cannot select one of several replicas: use its name under the headless Service"
-    } else {
-        "it selects no workload that has its ports on the stack's network"
     }
 }
 
@@ -66,13 +58,35 @@ pub fn backends<'a>(service: &Object, workloads: &'a [Workload<'a>]) -> Vec<&'a 
         .collect()
 }
 
+/// Returns the slot of the StatefulSet's replica that has this label, if Kubernetes gives it to only one.
+fn slot_with_label(workload: &Workload, key: &str, value: &str) -> Option<u32> {
+    let index = match (workload.kind, key) {
+        (Kind::StatefulSet, POD_NAME_LABEL) => value.strip_prefix(workload.object.name.as_str())?.strip_prefix('-')?,
+        (Kind::StatefulSet, "apps.kubernetes.io/pod-index") => value,
+        _ => return None,
+    };
+    index.parse::<u32>().ok()?.checked_add(1)
+}
+
 fn has_label(workload: &Workload, key: &str, value: &str) -> bool {
-    if key == POD_NAME_LABEL && workload.kind == Kind::StatefulSet {
-        return workload.replicas() == 1
-            && workload.autoscaler.is_none()
-            && value == format!("{}-0", workload.object.name);
+    slot_with_label(workload, key, value).is_some() || workload.labels.get(key) == Some(&value)
+}
+
+/// Returns the slot, if the Service selects only one replica.
+fn selected_slot(service: &Object, workload: &Workload) -> Option<u32> {
+    let selector = service.get("spec.selector");
+    let labels = selector.strings().into_iter();
+    let slots = BTreeSet::from_iter(labels.filter_map(|(key, value)| slot_with_label(workload, key, value)));
+    if slots.len() > 1 {
+        selector.error("the labels name different replicas: remove one of them");
     }
-    workload.labels.get(key) == Some(&value)
+    slots.first().copied()
+}
+
+/// Returns whether the Service selects every replica. Published ports and routes cannot select fewer.
+pub fn selects_all(service: &Object, workload: &Workload) -> bool {
+    selected_slot(service, workload)
+        .is_none_or(|slot| slot == 1 && workload.replicas() <= 1 && workload.autoscaler.is_none())
 }
 
 fn is_external(service: &Object) -> bool {
@@ -122,6 +136,7 @@ fn add_endpoint(object: &Object, names: &[String], workload: &Workload, service:
     set(&mut endpoint, "headless", is_headless(object));
     set(&mut endpoint, "include_unready", spec.get("publishNotReadyAddresses").is_true());
     set(&mut endpoint, "affinity", is_sticky);
+    set(&mut endpoint, "slot", selected_slot(object, workload));
     if spec.get("clusterIP").text().is_some() && !is_headless(object) {
         spec.get("clusterIP").no_effect("Orca chooses the address");
     }
@@ -170,6 +185,10 @@ fn publish<'a>(port: &Field, backends: &[&'a Workload<'a>], taken: &mut Ports, d
     }
 
     let Some((workload, target)) = single_backend(port, backends) else { return };
+    if !selects_all(port.object, workload) {
+        return port.warn("the port is not published, because it would lead to all replicas: use a hostPort");
+    }
+
     for number in numbers {
         if let Some(number) = number.filter(|number| !taken.insert((*number, protocol(port)))) {
             port.warn(format!("port {number} is not published, because an Ingress, a Service or a hostPort uses it"));

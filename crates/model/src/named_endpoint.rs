@@ -36,6 +36,9 @@ pub struct NamedEndpoint {
     pub affinity: bool,
     /// The name for which the names are aliases (CNAME).
     pub external: Option<String>,
+    /// The only replica that the endpoint leads to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u32>,
 }
 
 /// A port of a [`NamedEndpoint`].
@@ -68,6 +71,11 @@ impl NamedEndpoint {
         !self.headless && self.external.is_none()
     }
 
+    /// Returns whether the endpoint leads to a task in `slot`.
+    pub fn selects(&self, slot: Option<u32>) -> bool {
+        self.slot.is_none() || self.slot == slot
+    }
+
     /// Returns whether clients connect to another port than the tasks listen on.
     pub fn maps_ports(&self) -> bool {
         self.needs_vip() && self.ports.iter().any(|port| port.port != port.target)
@@ -92,8 +100,9 @@ impl NamedEndpoint {
             "headless" => self.headless = flag()?,
             "include-unready" | "include_unready" => self.include_unready = flag()?,
             "affinity" => self.affinity = flag()?,
+            "slot" => self.slot = Some(value.parse().map_err(|_| "expected a number for slot")?),
             "external" => self.external = Some(name()),
-            _ => return Err("expected name=, port=, headless=, include-unready=, affinity= or external=".into()),
+            _ => return Err("expected name=, port=, headless=, include-unready=, affinity=, slot= or external=".into()),
         }
         Ok(())
     }
@@ -106,12 +115,15 @@ impl NamedEndpoint {
         if !(1..=MAX_NAMES).contains(&self.names.len()) {
             return Err(format!("an endpoint needs 1 to {MAX_NAMES} names"));
         }
+        if self.slot == Some(0) {
+            return Err("slots start at 1".into());
+        }
 
         // A task's hostname must fit before each name.
         self.names.iter().try_for_each(|name| check_name(name, MAX_NAME_LEN - MAX_LABEL_LEN))?;
         let Some(target) = &self.external else { return self.validate_ports() };
 
-        if self.headless || self.include_unready || self.affinity || !self.ports.is_empty() {
+        if self.headless || self.include_unready || self.affinity || self.slot.is_some() || !self.ports.is_empty() {
             return Err("an external endpoint can have only names".into());
         }
         if self.names.contains(target) {
@@ -207,6 +219,7 @@ impl fmt::Display for NamedEndpoint {
         let flags =
             [("headless", self.headless), ("include-unready", self.include_unready), ("affinity", self.affinity)];
         flags.iter().filter(|(_, is_set)| *is_set).try_for_each(|(key, _)| write!(f, ",{key}=true"))?;
+        self.slot.iter().try_for_each(|slot| write!(f, ",slot={slot}"))?;
         self.external.iter().try_for_each(|target| write!(f, ",external={target}"))
     }
 }
@@ -235,6 +248,12 @@ impl ServiceSpec {
             endpoint.validate()?;
             if let Some(name) = endpoint.names.iter().find(|name| !names.insert(*name)) {
                 return Err(format!("the endpoint name {name} is listed twice"));
+            }
+            if endpoint.slot.is_some() && (self.mode.is_global() || self.endpoint_mode == EndpointMode::Container) {
+                return Err(format!(
+                    "endpoint {} selects a slot, which needs a replicated swarm service",
+                    endpoint.name()
+                ));
             }
             if endpoint.maps_ports() && self.endpoint_mode == EndpointMode::Container {
                 return Err(format!(
@@ -275,7 +294,9 @@ mod tests {
 
     #[test]
     fn flag_syntax_round_trips() {
-        for text in ["name=a,name=b.c,port=dns=53:5353/udp,port=80:80/tcp,affinity=true", "name=a,external=b.org"] {
+        for text in
+            ["name=a,name=b.c,port=dns=53:5353/udp,port=80:80/tcp,affinity=true,slot=2", "name=a,external=b.org"]
+        {
             assert_eq!(text.parse::<NamedEndpoint>().unwrap().to_string(), text);
         }
     }
@@ -285,6 +306,7 @@ mod tests {
         for (text, reason) in [
             ("port=80", "1 to 8 names"),
             ("name=a..b", "not a DNS name"),
+            ("name=a,slot=0", "start at 1"),
             ("name=a,port=0", "between 1"),
             ("name=a,port=80,port=80:81", "twice"),
             ("name=a,port=x=80,port=x=81", "unique"),

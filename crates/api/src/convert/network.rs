@@ -47,7 +47,7 @@ messages! {
 
     Attachment as "attachment" { addresses: List<Text>, network: Text }
 
-    NamedEndpoint as "endpoint" { names, ports: List<Message>, headless, include_unready, affinity, external }
+    NamedEndpoint as "endpoint" { names, ports: List<Message>, headless, include_unready, affinity, external, slot }
 
     EndpointPort as "endpoint" { name, port: Narrow, target: Narrow, protocol: Enum }
 

@@ -105,3 +105,18 @@ fn an_exact_path_needs_the_flag_if_it_would_expose_more() {
     attempt(&exact(""), &Options { ignore_path_types: true, ..Options::default() }).unwrap();
     converted(&exact(DEFAULT_BACKEND));
 }
+
+#[test]
+fn a_service_for_one_replica_never_reaches_the_others() {
+    for label in ["statefulset.kubernetes.io/pod-name: web-1", "apps.kubernetes.io/pod-index: '1'"] {
+        let narrow = |text: String| {
+            let text = text.replace("Deployment", "StatefulSet").replace("{template:", "{replicas: 3, template:");
+            text.replace("selector: {", &format!("selector: {{{label}, "))
+        };
+
+        let web = load(&converted(&narrow(served("web", "type: NodePort")))).services.remove(0);
+        assert_eq!(web.endpoints[0].slot, Some(2));
+        assert!(web.ports.is_empty());
+        assert_rejected(&narrow(routed("", "/", "")), "selects one replica");
+    }
+}

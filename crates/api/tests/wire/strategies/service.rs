@@ -217,14 +217,15 @@ pub fn named_endpoints() -> BoxedStrategy<Vec<NamedEndpoint>> {
         target: spec.target,
         protocol: spec.protocol,
     });
-    let endpoint = (texts(), vec(port, 0..3), any::<[bool; 3]>(), maybe(text())).prop_map(
-        |(names, ports, [headless, include_unready, affinity], external)| NamedEndpoint {
+    let endpoint = (texts(), vec(port, 0..3), any::<[bool; 3]>(), maybe(text()), any::<Option<u32>>()).prop_map(
+        |(names, ports, [headless, include_unready, affinity], external, slot)| NamedEndpoint {
             names,
             ports,
             headless,
             include_unready,
             affinity,
             external,
+            slot,
         },
     );
     vec(endpoint, 0..3).boxed()
