@@ -42,7 +42,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors
 
     for workload in &workloads {
         pod::convert(workload, &manifests, &mut document);
-        placement::apply(workload, &workloads, document.service(&workload.key));
+        placement::apply(workload, &workloads, &mut document);
         rollout::apply(workload, &mut document);
     }
     scaling::apply(&manifests, &workloads, &mut document);

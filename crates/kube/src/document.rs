@@ -54,6 +54,8 @@ pub enum Content {
 pub struct Document {
     pub services: BTreeMap<String, Value>,
     pub volumes: BTreeMap<String, Value>,
+    /// The placement constraints that its volumes add to each service.
+    pub volume_constraints: BTreeMap<String, Vec<String>>,
     pub origins: Origins,
     files: BTreeMap<(Section, String), File>,
 }

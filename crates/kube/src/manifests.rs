@@ -60,7 +60,7 @@ impl Manifests {
         }
 
         check_names(&object);
-        let namespace = if object.kind.starts_with("Cluster") { "" } else { &object.namespace };
+        let namespace = if object.is_cluster_wide() { "" } else { &object.namespace };
         let key = [&object.kind, namespace, &object.name].map(str::to_owned);
         if let Some(earlier) = self.objects.insert(key, object) {
             earlier.root().no_effect("a later object has the same name");
@@ -70,7 +70,7 @@ impl Manifests {
 
     /// `helm template --namespace` leaves out the namespace wherever the chart does.
     fn warn_about_mixed_namespaces(&self) {
-        let mut namespaced = self.all().filter(|object| !object.kind.starts_with("Cluster"));
+        let mut namespaced = self.all().filter(|object| !object.is_cluster_wide());
         if let Some(other) = self.all().find(|object| object.namespace != DEFAULT_NAMESPACE)
             && let Some(object) = namespaced.find(|object| object.get("metadata.namespace").text().is_none())
         {

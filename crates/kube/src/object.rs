@@ -62,6 +62,11 @@ impl Object {
         }
     }
 
+    /// Returns whether objects of this kind have no namespace.
+    pub fn is_cluster_wide(&self) -> bool {
+        self.kind.starts_with("Cluster") || self.kind == "PersistentVolume"
+    }
+
     pub fn root(&self) -> Field<'_> {
         Field { object: self, node: Some(&self.node), path: String::new(), line: self.node.span.line }
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::document::{push, set};
+use crate::document::{Document, push, set};
 use crate::object::Field;
 use crate::selector;
 use crate::workload::{Kind, Workload};
@@ -13,9 +13,12 @@ const HOSTNAME: &str = "node.hostname";
 const ROLE: &str = "node.role";
 
 /// Adds `deploy.placement` to the workload's service.
-pub fn apply(workload: &Workload, workloads: &[Workload], service: &mut Value) {
+pub fn apply(workload: &Workload, workloads: &[Workload], document: &mut Document) {
     let mut placement = json!({});
     set(&mut placement, "constraints", constraints(&workload.pod));
+    for constraint in document.volume_constraints.remove(&workload.key).unwrap_or_default() {
+        push(&mut placement, "constraints", constraint);
+    }
 
     for spread in workload.pod.get("topologySpreadConstraints").items() {
         // The scheduler spreads replicas over nodes by default.
@@ -35,13 +38,13 @@ pub fn apply(workload: &Workload, workloads: &[Workload], service: &mut Value) {
         rule.get("weight").accept();
         anti_affinity(&rule.get("podAffinityTerm"), false, workload, workloads, &mut placement);
     }
-    set(service, "deploy.placement", placement);
+    set(document.service(&workload.key), "deploy.placement", placement);
 }
 
 /// Returns the node attribute that corresponds to a label.
 fn attribute(label: &str) -> String {
     match label.trim_start_matches("beta.") {
-        "kubernetes.io/hostname" => HOSTNAME.into(),
+        "kubernetes.io/hostname" | "metadata.name" => HOSTNAME.into(),
         "kubernetes.io/os" => "node.platform.os".into(),
         "kubernetes.io/arch" => "node.platform.arch".into(),
         "node-role.kubernetes.io/control-plane" | "node-role.kubernetes.io/master" => ROLE.into(),
@@ -70,6 +73,24 @@ fn constraints(pod: &Field) -> Vec<String> {
             }
         }
         _ => terms.no_effect("constraints have no alternatives: give the nodes a common label, and select that"),
+    }
+    constraints
+}
+
+/// Converts the node affinity in a PersistentVolume's spec. No rule may be dropped, because other nodes lack the data.
+pub fn volume_constraints(spec: &Field) -> Vec<String> {
+    let terms = spec.get("nodeAffinity.required.nodeSelectorTerms").items();
+    let rules =
+        terms.iter().flat_map(|it| [it.get("matchExpressions").items(), it.get("matchFields").items()].concat());
+
+    let mut constraints = Vec::new();
+    for rule in rules {
+        let found =
+            compare(&rule, rule.get("key").required(), rule.get("operator").required(), &rule.get("values").texts());
+        if found.is_empty() || terms.len() > 1 {
+            rule.error("select the node that has the data, with one term and one value for each label");
+        }
+        constraints.extend(found);
     }
     constraints
 }

@@ -20,6 +20,7 @@ type Schema = (&'static str, &'static [&'static str], fn(Field));
 
 const SCHEMAS: &[Schema] = &[
     ("ConfigMap", &["v1"], check_as::<core::v1::ConfigMap>),
+    ("PersistentVolume", &["v1"], check_as::<core::v1::PersistentVolume>),
     ("PersistentVolumeClaim", &["v1"], check_as::<core::v1::PersistentVolumeClaim>),
     ("Pod", &["v1"], check_as::<core::v1::Pod>),
     ("Secret", &["v1"], check_as::<core::v1::Secret>),
@@ -52,7 +53,7 @@ const BUILT_IN_GROUPS: &str = "admissionregistration apiregistration certificate
 
 /// Built-in kinds that configure a cluster, and that an application can run without.
 const IGNORED_KINDS: &str = "CSIDriver EndpointSlice Endpoints FlowSchema IngressClass Lease LimitRange \
-    PersistentVolume PodSecurityPolicy PodTemplate PriorityClass PriorityLevelConfiguration ResourceQuota RuntimeClass \
+    PodSecurityPolicy PodTemplate PriorityClass PriorityLevelConfiguration ResourceQuota RuntimeClass \
     StorageClass";
 
 /// Checks the kind and the fields of an object. Returns whether it takes part in the conversion.

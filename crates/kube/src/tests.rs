@@ -3,6 +3,7 @@
 mod input;
 mod network;
 mod pods;
+mod volumes;
 mod workloads;
 
 use compose_spec::TranslateOptions;

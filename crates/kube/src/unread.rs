@@ -30,7 +30,9 @@ const DEFAULTS: &[(&str, &str)] = &[
 
 /// Adds one warning for each largest part of the object that was not read.
 pub fn report(object: &Object) {
-    if object.root().usage() == Usage::Unread {
+    // Binding looks at every claim, but only a mounted one has an effect.
+    let is_unmounted = object.kind == "PersistentVolumeClaim" && object.get("kind").usage() == Usage::Unread;
+    if object.root().usage() == Usage::Unread || is_unmounted {
         return object.root().no_effect("no workload uses it");
     }
 

@@ -4,6 +4,7 @@ use model::{SHARED_VOLUME_LABEL, SINGLE_COPY_LABEL};
 use serde_json::{Value, json};
 
 use super::Pod;
+use super::binding::Bindings;
 use super::mounts::named_volume;
 use crate::manifests::{INVALID_NAME, is_name};
 use crate::object::Field;
@@ -23,7 +24,10 @@ impl Pod<'_> {
         let prefix = object.qualify(&format!("{name}-{}", object.name));
         let key = format!("{prefix}-N");
         self.document.origins.insert(format!("volumes.{key}"), object.origin());
-        self.document.volumes.insert(key.clone(), json!({ "name": format!("{prefix}-{{{{.Task.Index}}}}") }));
+
+        let mut definition = self.persistent_template(template, name).unwrap_or_default();
+        definition["name"] = format!("{prefix}-{{{{.Task.Index}}}}").into();
+        self.document.volumes.insert(key.clone(), definition);
         Some(key)
     }
 
@@ -37,14 +41,17 @@ impl Pod<'_> {
         let key = reference.object.qualify(name);
         let spec =
             self.manifests.find("PersistentVolumeClaim", &reference.object.namespace, name).map(|it| it.get("spec"));
-        let definition = match &spec {
-            Some(spec) => {
-                check_spec(spec);
-                let volume = spec.get("volumeName");
-                volume.text().map_or_else(|| json!({}), |name| external(&volume, name))
+        spec.iter().for_each(check_spec);
+
+        let namespace = &reference.object.namespace;
+        let bindings = Bindings::new(self.manifests);
+        let definition = match (bindings.volume(namespace, name), bindings.volume_name(namespace, name)) {
+            (Some(volume), _) => {
+                self.persistent_volume(volume).unwrap_or_else(|| external(&volume.get("spec"), &volume.name))
             }
-            None if self.is_from_template(name) => json!({}),
-            None => external(reference, &key),
+            (None, Some(wanted)) => external(&wanted, wanted.required()),
+            (None, None) if spec.is_some() || self.is_from_template(name) => json!({}),
+            (None, None) => external(reference, &key),
         };
         self.check_sharing(reference, &definition);
         self.document.origins.insert(format!("volumes.{key}"), reference.object.origin());
@@ -61,7 +68,8 @@ impl Pod<'_> {
 
     fn check_sharing(&self, reference: &Field, definition: &Value) {
         match self.workload.kind {
-            Kind::DaemonSet if definition["external"].is_null() => {
+            _ if definition["driver_opts"]["type"] == "nfs" => {}
+            Kind::DaemonSet if definition["external"].is_null() && definition["driver_opts"].is_null() => {
                 reference.error("each node would get a separate copy: use an nfs or hostPath volume");
             }
             Kind::DaemonSet => reference.warn("each node has a separate copy, unless it is a network volume"),

@@ -1,11 +1,13 @@
 //! Converts a pod to a service and the members of its group.
 
+mod binding;
 mod claims;
 mod container;
 mod downward;
 mod environment;
 mod files;
 mod mounts;
+mod persistent;
 mod security;
 mod text;
 

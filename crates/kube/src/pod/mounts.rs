@@ -88,7 +88,7 @@ impl<'a> Pod<'a> {
             }
             "persistentVolumeClaim" => self.claim(&source.get("claimName"), subpath),
             "emptyDir" | "ephemeral" => named_volume(&self.own_volume(name, scratch(&source)), subpath),
-            "nfs" => named_volume(&self.own_volume(name, nfs(&source)), subpath),
+            "nfs" => named_volume(&self.own_volume(name, nfs(&source, Vec::new())), subpath),
             "hostPath" => bind(&source, mount, subpath),
             "image" => image(&source, subpath),
             _ => return source.fail("Orca has no such type of volume: use a persistentVolumeClaim"),
@@ -177,9 +177,15 @@ fn scratch(source: &Field) -> Value {
     json!({ "x-orca-scratch": settings })
 }
 
-fn nfs(source: &Field) -> Value {
+/// Returns the definition of an NFS volume with these mount options.
+pub fn nfs(source: &Field, mut options: Vec<&str>) -> Value {
+    if !options.iter().any(|option| option.contains("vers=")) {
+        options.push("nfsvers=4");
+    }
+    options.extend(source.get("readOnly").is_true().then_some("ro"));
+
     let text = |key| escape_braces(source.get(key).required());
-    let options = format!("addr={},nfsvers=4", text("server"));
+    let options = format!("addr={},{}", text("server"), escape_braces(&options.join(",")));
     json!({ "driver_opts": { "type": "nfs", "o": options, "device": format!(":{}", text("path")) } })
 }
 
