@@ -69,7 +69,7 @@ pub use interpolate::variables::Variable;
 pub use load::{LoadOptions, LoadResult, load, load_environment, load_uninterpolated};
 pub use locate::ResourceKind;
 pub use privileges::{Privilege, privileges};
-pub use project::{Project, Services};
+pub use project::{Project, STACK_ATTRIBUTE, Services};
 pub use schema::attributes;
 pub use service::Service;
 pub use translate::{

@@ -120,11 +120,11 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
     loader.warnings.extend_from_slice(&plan.warnings);
 
     let model = assemble_model(options, plan, &mut loader);
-    let Loader { sources, warnings, .. } = loader;
+    let Loader { sources, warnings, is_stack, .. } = loader;
     let MergedModel { mut model, name, .. } = model.map_err(|errors| errors.with_file_names(&sources))?;
     if !options.no_normalize {
         normalize::default_absent_keys(&mut model, &name);
-        let mains = groups::find(&model, options.is_stack);
+        let mains = groups::find(&model, is_stack);
         // Pass an empty environment, so that variables without a value remain unset.
         normalize::normalize(&mut model, &Env::default(), &mains);
         if let Some(map) = model.as_map_mut() {
@@ -163,8 +163,8 @@ fn assemble_model(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) ->
 
 fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Result<Project, Errors> {
     let MergedModel { mut model, name, files, directory, env } = assemble_model(options, plan, loader)?;
-    let mains = groups::find(&model, options.is_stack);
-    if options.is_stack {
+    let mains = groups::find(&model, loader.is_stack);
+    if loader.is_stack {
         stack::ignore_namespace_modes(&mut model, &mains, &mut loader.warnings);
     }
     if !options.no_normalize {
@@ -172,7 +172,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     typed::coerce(&mut model, &typed::PROJECT)?;
-    if options.is_stack {
+    if loader.is_stack {
         // Coercion drops `true` as Compose's default, but the output of `stack config` needs it.
         normalize::default_create_host_path(&mut model, true);
     }
@@ -189,7 +189,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();
-    if options.is_stack {
+    if loader.is_stack {
         stack::ignore_inapplicable(&mut project, &mut loader.warnings);
     }
 
@@ -211,7 +211,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         let read = environment::ResolveOptions {
             directory: &project.directory,
             env_files: !options.no_env_resolution,
-            is_stack: options.is_stack,
+            is_stack: loader.is_stack,
         };
         let warnings = &mut loader.warnings;
         errors.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());

@@ -18,6 +18,7 @@ use crate::merge::{self, unicity};
 use crate::node::{Node, SourceFiles, Span};
 use crate::normalize;
 use crate::paths::{self, PathResolver};
+use crate::project::STACK_ATTRIBUTE;
 use crate::references;
 use crate::schema;
 use crate::validate;
@@ -133,6 +134,11 @@ impl<'f> Loader<'f> {
             for document in documents {
                 model = self.merge_document(model, document, &scope)?;
             }
+        }
+
+        if let Some(marker) = model.get(STACK_ATTRIBUTE).filter(|_| including.is_empty()) {
+            let invalid = || Error::invalid(marker.span, STACK_ATTRIBUTE, "expected true or false");
+            self.is_stack |= marker.as_bool().ok_or_else(invalid)?;
         }
 
         normalize::apply_defaults(&mut model, self.is_stack);

@@ -11,6 +11,9 @@ use crate::service::Service;
 use crate::typed;
 use model::glob;
 
+/// The top-level attribute of a file that is valid only as a stack.
+pub const STACK_ATTRIBUTE: &str = "x-orca-stack";
+
 /// Services by name.
 pub type Services = IndexMap<String, Node>;
 
@@ -114,6 +117,11 @@ impl Project {
             mains: BTreeMap::new(),
             sources,
         }
+    }
+
+    /// Returns whether the files set [`STACK_ATTRIBUTE`], and were therefore loaded as a stack.
+    pub fn is_stack_only(&self) -> bool {
+        self.extensions.get(STACK_ATTRIBUTE).and_then(Node::as_bool) == Some(true)
     }
 
     /// Returns the service `name` if it is enabled.

@@ -105,6 +105,9 @@ fn converted_file_is_the_same_stack() {
     let whole = pipe(&node, &chart("one"), "kube convert --show-secrets -f -", 0);
     pipe(&node, &whole, "stack deploy -c - shop", 0);
     pipe(&node, &withheld, "stack deploy -c - shop", 0);
+    pipe(&node, &withheld, "plan -f - -p shop --prune", 0);
+    pipe(&node, &withheld, "compose -f - -p shop config", 0);
+    assert!(pipe(&node, &withheld, "up -f - -p shop", 1).contains("works only as a stack"));
     pipe(&node, &chart("one"), "kube plan -f - shop", 0);
     assert_eq!(echo(&node, "$password"), "pw-one");
 

@@ -44,7 +44,7 @@ use crate::error::{Error, Errors, Warning};
 use crate::files::Files;
 use crate::node::Node;
 use crate::profiles;
-use crate::project::Project;
+use crate::project::{Project, STACK_ATTRIBUTE};
 use crate::service::Service;
 use crate::validate::{check_container_names, dependency_order};
 use diagnostics::Diagnostics;
@@ -98,6 +98,10 @@ pub struct Translation {
 /// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that
 /// Orca does not implement and that cannot be ignored safely.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
+    if project.is_stack_only() && !options.is_stack {
+        return Err(stack_only_error(project));
+    }
+
     let mut project = project.clone();
     let mut diagnostics = Diagnostics::default();
     let mut stack = build_stack(&mut project, options, files, &mut diagnostics);
@@ -108,6 +112,13 @@ pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn File
     let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
     check_container_names(&project)?;
     Ok(Translation { stack, warnings: diagnostics.finish(&project.sources)? })
+}
+
+fn stack_only_error(project: &Project) -> Errors {
+    let at = project.extensions.get(STACK_ATTRIBUTE).map(|marker| marker.key_span).unwrap_or_default();
+    let files = project.files.join(" -c ");
+    let reason = format!("this file works only as a stack: run `orca stack deploy -c {files} {}`", project.name);
+    Errors::from(Error::invalid(at, STACK_ATTRIBUTE, reason)).with_file_names(&project.sources)
 }
 
 /// The networks and volumes of a project that no service uses.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use compose_spec::STACK_ATTRIBUTE;
 use model::SecretData;
 use serde_json::{Value, json};
 
@@ -92,7 +93,7 @@ impl Document {
 
     /// Returns the document, and the files that it refers to.
     pub fn finish(self, network: Option<&str>) -> (Value, BTreeMap<String, SecretData>) {
-        let mut document = json!({ "services": self.services });
+        let mut document = json!({ STACK_ATTRIBUTE: true, "services": self.services });
         set(&mut document, "networks.default", network.map(|name| json!({ "name": name, "external": true })));
         set(&mut document, "volumes", json!(self.volumes));
 

@@ -192,7 +192,9 @@ fn render_interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     } else if args.environment {
         lines(project.environment.iter().map(|(key, value)| format!("{key}={value}")))
     } else if args.report {
-        let rows = compose_spec::report(project, &TranslateOptions::default(), &LocalFiles(&StderrReporter));
+        let is_stack = project.is_stack_only();
+        let options = TranslateOptions { is_stack, allows_withheld_secrets: is_stack, ..TranslateOptions::default() };
+        let rows = compose_spec::report(project, &options, &LocalFiles(&StderrReporter));
         lines(rows.iter().map(|row| format!("{}: {}", row.path, row.support)))
     } else if args.lock_image_digests {
         warn_unlocked_pre_start(project);

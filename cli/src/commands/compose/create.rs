@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use compose::create::{self, CreateOptions, PreparedRequest};
+use compose::create::{self, CreateOptions};
 use compose::project::LoadedProject;
 use compose::pull::ImageOptions;
 use compose::{Hooks, Session};
@@ -80,17 +80,6 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
 
     let mut deployment = create::create(&mut client, &loaded, stack, &options).await?;
     unless_interrupted(deployment.wait_until_created(&session)).await
-}
-
-/// Returns the `ApplyStack` request that `up` would send for a project, and the steps that `up` would perform before
-/// sending it. Makes no changes.
-pub async fn prepare_request(
-    client: &mut Client,
-    project: &ProjectArgs,
-) -> Result<(PreparedRequest, compose_spec::Project)> {
-    let loaded = project.load(&[])?;
-    let prepared = compose::up::prepare(&reporter::session(client), &loaded).await?;
-    Ok((prepared, loaded.project))
 }
 
 impl CreateFlags {

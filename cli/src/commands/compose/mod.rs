@@ -50,7 +50,6 @@ use crate::error::Result;
 pub use build::build_stack;
 pub use config::canonical_yaml;
 pub use consent::{WithYes, assume_yes};
-pub use create::prepare_request;
 pub use down::DownArgs;
 pub use project::ProjectArgs;
 pub use up::UpArgs;

@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 
 use api::control::{PlanAction, PlanKind, PlanStep};
 use compose::create::PreparedRequest;
+use compose::project::LoadedProject;
 use compose::withheld::Purpose;
 use compose::{DryRunStep, Plan, dry_run};
 
 use crate::client::{Client, DaemonTarget};
-use crate::commands::compose::{ProjectArgs, assume_yes, prepare_request};
+use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::stack;
 use crate::error::{Error, Result};
 use crate::output::{format, reporter};
@@ -33,16 +34,16 @@ pub struct PlanArgs {
     #[arg(long, value_name = "NAME", conflicts_with = "project_name")]
     stack: Option<String>,
     /// Build the stack's images on the cluster, without moving their tags
-    #[arg(long, requires = "stack", conflicts_with = "dry_run")]
+    #[arg(long, conflicts_with = "dry_run")]
     build: bool,
     /// Prune services that are no longer in the Compose file
-    #[arg(long, requires = "stack")]
+    #[arg(long)]
     prune: bool,
     /// Query the registry to resolve the stack's image digests: always, changed, never
-    #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true, requires = "stack")]
+    #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true)]
     resolve_image: Option<ResolveImage>,
     /// Store your registry credentials with the services, so that their nodes can pull the images
-    #[arg(long, requires = "stack")]
+    #[arg(long)]
     with_registry_auth: bool,
     /// Save the plan to a file, for `orca apply`
     #[arg(short, long, value_name = "FILE", conflicts_with = "dry_run")]
@@ -55,23 +56,49 @@ pub struct PlanArgs {
     yes: bool,
 }
 
+impl PlanArgs {
+    /// Loads the project. Also returns the name of the stack, if it is planned as one.
+    fn load(&self, host: &DaemonTarget) -> Result<(LoadedProject, Option<String>)> {
+        if let Some(name) = &self.stack {
+            return Ok((self.project.with_name(name).as_stack().load(&[])?, Some(name.clone())));
+        }
+
+        let mut loaded = self.project.for_daemon(host).load(&[])?;
+        if loaded.project.is_stack_only() {
+            // `stack deploy` uses neither of these.
+            loaded.proxies.clear();
+            loaded.is_daemon_remote = false;
+
+            let name = loaded.name().to_owned();
+            return Ok((loaded, Some(name)));
+        }
+
+        if self.build || self.prune || self.with_registry_auth || self.resolve_image.is_some() {
+            return Err(Error::Usage(
+                "--build, --prune, --resolve-image and --with-registry-auth need --stack NAME".into(),
+            ));
+        }
+        Ok((loaded, None))
+    }
+}
+
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     assume_yes(args.yes);
     args.project.configure()?;
-    let host = DaemonTarget { for_projects: args.stack.is_none(), ..args.project.host(host) };
+    let (mut loaded, stack_name) = args.load(host)?;
+    let host = DaemonTarget { for_projects: stack_name.is_none(), ..args.project.host(host) };
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
-    let baseline = match &args.stack {
+    let baseline = match &stack_name {
         Some(name) if args.build && saves => Some(client::releases::Baseline::read(&client, name).await?),
         _ => None,
     };
 
-    let (PreparedRequest { request, before: pre_steps, networks, .. }, project) = match &args.stack {
+    let PreparedRequest { request, before: pre_steps, networks, .. } = match &stack_name {
         Some(name) => {
             let resolve = args.resolve_image.unwrap_or_default();
             let options = stack::ImageOptions { build: args.build, quiet: false, resolve };
-            let mut loaded = args.project.with_name(name).as_stack().load(&[])?;
             let purpose = if saves { Purpose::Apply } else { Purpose::Preview };
             let (request, _) = stack::build_request(
                 &mut client,
@@ -83,12 +110,9 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                 purpose,
             )
             .await?;
-            (
-                PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request },
-                loaded.project,
-            )
+            PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }
         }
-        None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
+        None => compose::up::prepare(&reporter::session(&client), &loaded).await?,
     };
 
     if let (true, Some(step)) = (saves, pre_steps.first()) {
@@ -101,7 +125,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     }
 
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
-    let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&project, error))?;
+    let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&loaded.project, error))?;
     if let Some(baseline) = baseline {
         baseline.check(&client).await?;
     }
@@ -113,7 +137,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
         // Record image IDs only for a Compose project. The images of a stack are already pinned to digests.
-        let image_ids = if args.stack.is_none() {
+        let image_ids = if stack_name.is_none() {
             images::resolve(&client, &planned).await?
         } else {
             images::ResolvedImages::new()

@@ -119,3 +119,14 @@ fn build_gets_a_warning_only_in_a_stack() {
     let building = TranslateOptions { builds_images: true, ..as_stack() };
     assert!(translate(&project(text).unwrap(), &building, &SingleFile(text)).unwrap().warnings.is_empty());
 }
+
+#[test]
+fn marked_file_loads_as_a_stack_and_translates_only_as_one() {
+    let text =
+        "x-orca-stack: true\nservices:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, network_mode: 'service:a'}";
+    assert_eq!(stack_of(text, &as_stack()).unwrap().services[0].group.before.len(), 1);
+
+    let errors = stack_of(text, &TranslateOptions::default()).unwrap_err();
+    assert_eq!(errors.0.len(), 1);
+    assert!(errors.to_string().contains("`orca stack deploy -c /p/compose.yaml p`"), "{errors}");
+}
