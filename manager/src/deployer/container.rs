@@ -70,7 +70,6 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
     check_security(security)?;
     check_resources(resources)?;
     check_logging(log)?;
-    super::scratch::check(spec)?;
     mounts.iter().try_for_each(|mount| check_mount(mount, stack))
 }
 

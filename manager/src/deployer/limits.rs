@@ -17,6 +17,7 @@ const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Checks the durations and sizes of a service.
 pub fn check(spec: &ServiceSpec) -> Verdict {
     check_waits(spec)?;
+    super::scratch::check(spec)?;
     spec.volume_policies.values().try_for_each(check_volume_policy)?;
 
     group::for_each(&spec.container, &spec.group, check_sizes)?;

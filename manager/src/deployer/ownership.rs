@@ -137,6 +137,8 @@ pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
     let is_forged = |(key, value): &(&String, &String)| match key.as_str() {
         STACK_LABEL | compose_label::PROJECT | CONFINED_LABEL => value.as_str() != stack,
         CACHE_VOLUME_LABEL | SHARED_WITH_LABEL | model::SINGLE_COPY_LABEL => false,
+        // This only lets writers overlap, and a deployer can mount no volume of another stack.
+        model::SHARED_VOLUME_LABEL => false,
         // The state machine keeps a one-off task in the stack of its origin.
         model::one_off::ORIGIN_LABEL | model::one_off::CLIENT_LABEL => false,
         key if model::setting_label::is_setting(key) => false,

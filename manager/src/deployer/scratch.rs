@@ -3,22 +3,25 @@
 
 use std::collections::BTreeSet;
 
-use model::{ContainerSpec, MountSource};
+use model::{ContainerSpec, MountSource, ServiceSpec};
 
 use super::{Verdict, forbid};
 
-/// Checks the number and sizes of a container's scratch volumes in memory.
-pub fn check(spec: &ContainerSpec) -> Verdict {
-    let volumes = BTreeSet::from_iter(spec.mounts.iter().filter_map(|mount| match &mount.source {
+/// Checks the number and sizes of a task's scratch volumes in memory.
+pub fn check(spec: &ServiceSpec) -> Verdict {
+    let volumes = BTreeSet::from_iter(spec.mounts().filter_map(|mount| match &mount.source {
         MountSource::Scratch { name, memory: true, size, .. } => Some((name, *size)),
         _ => None,
     }));
     let total = volumes.iter().map(|(_, size)| size.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
 
+    let limit = |container: &ContainerSpec| container.resources.limits.memory.filter(|limit| *limit > 0);
+    let allowed = spec.peak(|container| limit(container).unwrap_or(u64::MAX));
+
     forbid([
         (volumes.len() > 8, "volumes", "more than 8 scratch volumes in memory"),
         (
-            spec.resources.limits.memory.is_some_and(|limit| limit > 0 && total > limit),
+            total > allowed,
             "volumes",
             "scratch volumes in memory that have no size, or that together exceed the memory limit",
         ),
@@ -36,7 +39,7 @@ mod tests {
             let source = MountSource::Scratch { name: name.into(), memory: true, size, subpath: None };
             spec.mounts.push(model::Mount { target: "/a".into(), read_only: false, source });
         }
-        check(&spec).is_ok()
+        check(&ServiceSpec { container: spec, ..ServiceSpec::default() }).is_ok()
     }
 
     #[test]

@@ -274,6 +274,12 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
 }
 
 #[test]
+fn deployer_may_let_writers_share_a_volume() {
+    let spec = web(|it| it.labels = pair(model::SHARED_VOLUME_LABEL, "true"));
+    assert!(service::check_settings(&spec, STACK).is_ok());
+}
+
+#[test]
 fn label_may_hold_a_setting_of_the_service() {
     let mut spec = web(|it| it.labels = pair("io.orca.route", "shop.test:80"));
     spec.apply_labels().unwrap();

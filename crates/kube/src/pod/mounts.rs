@@ -87,7 +87,7 @@ impl<'a> Pod<'a> {
                 return Some(Mounted::Files(self.files(volume, kind, subpath, container)));
             }
             "persistentVolumeClaim" => self.claim(&source.get("claimName"), subpath),
-            "emptyDir" | "ephemeral" => named_volume(&self.own_volume(name, scratch(&source)), subpath),
+            "emptyDir" | "ephemeral" => named_volume(&self.own_volume(name, scratch(&source, self.workload)), subpath),
             "nfs" => named_volume(&self.own_volume(name, nfs(&source, Vec::new())), subpath),
             "hostPath" => bind(&source, mount, subpath),
             "image" => image(&source, subpath),
@@ -166,15 +166,39 @@ pub fn named_volume(key: &str, subpath: &str) -> Value {
     entry
 }
 
-fn scratch(source: &Field) -> Value {
+fn scratch(source: &Field, workload: &Workload) -> Value {
     if source.get("medium").text().is_none() {
         return json!({ "x-orca-scratch": true });
     }
 
     source.get("medium").choice(&["Memory"]);
     let mut settings = json!({ "memory": true });
-    set(&mut settings, "size", Quantity::read(&source.get("sizeLimit")).map(Quantity::size));
+    let size = Quantity::read(&source.get("sizeLimit")).or_else(|| default_size(source, workload));
+    set(&mut settings, "size", size.map(Quantity::size));
     json!({ "x-orca-scratch": settings })
+}
+
+/// Returns the size of a volume in memory that has no `sizeLimit`. In Kubernetes, that is the pod's memory limit. Here
+/// the volumes divide it, because those of a deployer must fit into it together.
+fn default_size(source: &Field, workload: &Workload) -> Option<Quantity> {
+    let mut left = 0u128;
+    for container in workload.pod.get("containers").items() {
+        left = left.saturating_add(Quantity::read(&container.get("resources.limits.memory"))?.0);
+    }
+
+    let mut shares = 0u128;
+    for volume in workload.pod.get("volumes").items().iter().filter(|it| it.get("emptyDir.medium").text().is_some()) {
+        match Quantity::read(&volume.get("emptyDir.sizeLimit")) {
+            Some(size) => left = left.saturating_sub(size.0),
+            None => shares += 1,
+        }
+    }
+
+    let bytes = left.checked_div(shares * 1000).filter(|bytes| *bytes > 0)?;
+    if shares > 1 {
+        source.warn(format!("{shares} volumes get equal parts of the memory limit: set sizeLimit to change that"));
+    }
+    Some(Quantity(bytes * 1000))
 }
 
 /// Returns the definition of an NFS volume with these mount options.

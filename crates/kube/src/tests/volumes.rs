@@ -69,3 +69,13 @@ fn each_replica_gets_its_own_volume() {
     assert_rejected(&first, "each replica needs");
     assert_rejected(&(first + &local("b", "/disk1/db1", "two")), "each replica needs");
 }
+
+#[test]
+fn a_volume_in_memory_gets_the_rest_of_the_memory_limit() {
+    let pod =
+        "volumes: [{name: data, emptyDir: {medium: Memory}}, {name: b, emptyDir: {medium: Memory, sizeLimit: 4Mi}}]";
+    let size = |container: &str| definition(&web(pod, container), "web__data")["x-orca-scratch"]["size"].take();
+
+    assert_eq!(size(&format!("{MOUNT}, resources: {{limits: {{memory: 64Mi}}}}")), "60M");
+    assert_eq!(size(MOUNT), Value::Null);
+}
