@@ -443,8 +443,9 @@ impl Agent {
 
 /// Keeps a swarm task from a backup off its data, which may have moved since, until a manager assigns it again.
 fn hold_writer(record: &mut ContainerRecord) {
-    let writes = record.spec.mounts.iter().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some());
-    if writes && record.is_balanced() && record.lifecycle.desired_state == DesiredState::Run {
+    let writes = record.group_mounts().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some());
+    // Members follow their main container.
+    if writes && !record.is_member() && record.is_balanced() && record.lifecycle.desired_state == DesiredState::Run {
         record.lifecycle.desired_state = DesiredState::AwaitLease;
     }
 }
@@ -502,6 +503,24 @@ fn without_dropped_endpoints(mut saved: Assignments, networks: &NetworkControlle
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restored_task_is_held_if_only_its_sidecar_writes() {
+        let spec = model::VolumeSpec::default();
+        let source = model::MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+        let mut sidecar = model::GroupMember::default();
+        sidecar.container.mounts.push(model::Mount { target: "/data".into(), read_only: false, source });
+
+        let mut main = crate::db::tests::record();
+        main.spec.mounts.clear();
+        main.task.as_mut().unwrap().has_own_endpoint = false;
+        main.group =
+            crate::record::GroupRole::main_of(&model::TaskGroup { after: vec![sidecar], ..Default::default() });
+        main.lifecycle.desired_state = DesiredState::Run;
+
+        hold_writer(&mut main);
+        assert_eq!(main.lifecycle.desired_state, DesiredState::AwaitLease);
+    }
 
     #[tokio::test]
     async fn advertise_addr_published_before_watcher_runs_is_not_lost() {

@@ -177,18 +177,24 @@ impl Captures {
     }
 
     /// Returns the oldest running container of the hooks' service that mounts their volume. If they name no service,
-    /// any that writes to it will do.
+    /// any that writes to it will do, except an init step or a sidecar whose main container also does.
     fn choose_container(&self, hooks: &VolumeHooks) -> Option<ContainerId> {
         let containers = &self.containers;
         let users = containers.users_of_volume(&hooks.volume).into_iter();
         let users = Vec::from_iter(users.filter_map(|id| containers.record(id).ok()));
         let writers = containers.writers_of_volume(&hooks.volume);
 
+        // Members run before their main container, and would use up the attempts of its postponed hook.
+        let defers_to_main = |user: &ContainerRecord| {
+            let mains = users.iter().filter(|main| user.is_member() && main.id == user.group_main());
+            mains.flat_map(|main| &main.spec.mounts).any(|it| it.writable_volume() == Some(hooks.volume.as_str()))
+        };
+
         let service = hooks.commands.service.as_str();
         let is_wanted = |user: &ContainerRecord| {
             let names = containers.service_names(user);
             if service.is_empty() {
-                !names.is_empty() && writers.contains(&user.id)
+                !names.is_empty() && writers.contains(&user.id) && !defers_to_main(user)
             } else {
                 names.iter().any(|name| name == service) && containers.pid(user.id).is_some()
             }

@@ -46,7 +46,7 @@ impl ContainerManagerInner {
                 entry.machine.enter_safe_mode();
             }
             entry.machine.set_quarantined(subject.is_some_and(quarantine::applies_to));
-            entry.machine.set_boot_grace(boot_grace(&entry.record.spec, is_confirmed));
+            entry.machine.set_boot_grace(boot_grace(&entry.record, is_confirmed));
 
             let before = StateSnapshot::capture(&entry.machine);
             let outcome = entry.step(event, clock::now());

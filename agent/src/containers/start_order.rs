@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerId, ContainerSpec};
+use model::ContainerId;
 
 use super::shared_volumes::dependency_conditions;
 use super::state::Entry;
@@ -113,13 +113,13 @@ impl State {
 }
 
 /// Returns how long the node retries a swarm task that cannot start at boot. Without a manager, nothing else would.
-pub(super) fn boot_grace(spec: &ContainerSpec, has_manager: bool) -> Duration {
+pub(super) fn boot_grace(record: &ContainerRecord, has_manager: bool) -> Duration {
     if !has_manager {
         return Duration::MAX;
     }
 
-    let writes_to_host = spec.mounts.iter().any(|mount| mount.writable_path().is_some());
-    if writes_to_host || spec.restart.max_attempts.is_some() { BOOT_GRACE } else { Duration::ZERO }
+    let writes_to_host = record.group_mounts().any(|mount| mount.writable_path().is_some());
+    if writes_to_host || record.spec.restart.max_attempts.is_some() { BOOT_GRACE } else { Duration::ZERO }
 }
 
 /// Returns the names or IDs of the containers that `record` links to or takes volumes from.
