@@ -311,6 +311,7 @@ impl ContainerManagerInner {
             self.await_volume_sharers(id, Sharers::All).await;
         }
 
+        self.await_scratch_removal(id).await;
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
         self.end_drain(id);

@@ -2,20 +2,35 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::ContainerId;
 
 use super::index::IndexKey;
 use super::{ContainerManagerInner, State};
 
+/// By then the removal holds the lock of the volumes, which a start needs too.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(600);
+
 impl ContainerManagerInner {
     /// Starts to remove the scratch volumes that no container can use again.
     pub(super) fn free_scratch_volumes(self: &Arc<Self>) {
         let owners = self.state.lock().take_ended_scratch_owners();
         for id in owners {
-            let executor = self.executor.clone();
-            self.spawn(async move { executor.discard_scratch(id).await });
+            let shared = self.clone();
+            self.spawn(async move {
+                shared.executor.discard_scratch(id).await;
+                if let Some(main) = shared.state.lock().entries.get_mut(&id) {
+                    main.is_freeing_scratch = false;
+                }
+                shared.changes.send_modify(|count| *count += 1);
+            });
         }
+    }
+
+    /// Waits for a removal that began before another task adopted the container. It would delete the new run's volumes.
+    pub(super) async fn await_scratch_removal(&self, id: ContainerId) {
+        self.wait_while(REMOVAL_TIMEOUT, |state| state.entries.get(&id).is_some_and(|it| it.is_freeing_scratch)).await;
     }
 }
 
@@ -40,6 +55,7 @@ impl State {
         for id in &owners {
             if let Some(main) = self.entries.get_mut(id) {
                 main.scratch_freed_after = Some(main.machine.generation());
+                main.is_freeing_scratch = true;
             }
         }
         owners

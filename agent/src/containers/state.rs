@@ -45,6 +45,8 @@ pub struct Entry {
     pub addressed_generation: u64,
     /// The last run after which this daemon has begun to remove the task's scratch volumes.
     pub scratch_freed_after: Option<u64>,
+    /// Whether that removal is in progress.
+    pub is_freeing_scratch: bool,
     /// The clients that are attached to each new run.
     pub followers: Vec<Follower>,
     pub boot: Boot,
@@ -109,6 +111,7 @@ impl Entry {
             restarted_for: Vec::new(),
             addressed_generation: 0,
             scratch_freed_after: None,
+            is_freeing_scratch: false,
             followers: Vec::new(),
             boot: Boot::Done,
             last_monitor: None,
