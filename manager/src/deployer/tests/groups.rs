@@ -11,7 +11,8 @@ fn with_sidecar(change: impl FnOnce(&mut ContainerSpec)) -> Stack {
 
 #[test]
 fn sidecar_has_no_more_rights_than_its_main_container() {
-    let cases: [Case<ContainerSpec>; 10] = [
+    let cases: [Case<ContainerSpec>; 11] = [
+        ("the label orca.group.member", |it| it.labels = pair(model::GROUP_MEMBER_LABEL, "db")),
         ("volumes_from", |it| it.mounts = vec![mount(MountSource::VolumesOf { container: "service:db".into() })]),
         ("privileged mode in sidecar proxy", |it| it.privileged = true),
         ("PID namespace", |it| it.pid = PidMode::Container("victim".into())),
@@ -38,4 +39,25 @@ fn sidecar_is_confined_and_counted_and_may_share_within_its_task() {
 
     assert!(world.task("web").spec.group.after[0].container.labels.contains_key(CONFINED_LABEL));
     assert_eq!(usage(&world.state, STACK, model::grants::Resource::Replicas), 2);
+}
+
+#[test]
+fn init_steps_cannot_multiply_the_memory_of_scratch_volumes() {
+    const LIMIT: Option<u64> = Some(64 << 20);
+    let with_volumes = |volumes: [&str; 2]| {
+        stack([web(|spec| {
+            spec.container.resources.limits.memory = LIMIT;
+            for (name, volume) in ["first", "second"].into_iter().zip(volumes) {
+                let mut step = model::GroupMember { role: model::MemberRole::InitStep, ..sidecar(name) };
+                let source = MountSource::Scratch { name: volume.into(), memory: true, size: LIMIT, subpath: None };
+                step.container.mounts = vec![mount(source)];
+                step.container.resources.limits.memory = LIMIT;
+                spec.group.before.push(step);
+            }
+        })])
+    };
+
+    let mut world = cluster();
+    assert_denied(deploy(&mut world, with_volumes(["work", "more"])), "exceed the memory limit");
+    deploy(&mut world, with_volumes(["work", "work"])).unwrap();
 }
