@@ -19,6 +19,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
             DiffItem::Add(_, new) => {
                 warnings.extend(overridden_wildcard(after, new));
                 warnings.extend(overlap(&new.spec));
+                warnings.extend(autoscaled_writers(&new.spec));
                 warnings.extend(unmet_anti_affinity(after, new));
                 warnings.extend(failover_lease(after, new));
                 warnings.extend(stale_standbys(&new.spec));
@@ -35,6 +36,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                 warnings.extend(failover_lease(after, new).filter(|_| failover_lease(before, old).is_none()));
                 warnings.extend(stale_standbys(&new.spec));
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(autoscaled_writers(&new.spec));
                 warnings.extend(unmet_anti_affinity(after, new));
                 warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
                 if old.spec.routes != new.spec.routes {
@@ -305,6 +307,17 @@ fn overlap(spec: &ServiceSpec) -> Option<String> {
     ))
 }
 
+/// Warns if load can add a second writer of a volume. That may happen long after the deployment.
+fn autoscaled_writers(spec: &ServiceSpec) -> Option<String> {
+    let max = spec.autoscale?.max;
+    let volume = written_volumes(spec).find(|name| max > 1 && !model::depends_on_slot(name))?;
+    Some(format!(
+        "service {} scales up to {max} replicas, which write to volume {volume} together or get an empty one on \
+         another node; set max to 1, or if that is safe, give the volume the label {SHARED_VOLUME_LABEL}=true",
+        spec.name
+    ))
+}
+
 /// Warns if a swarm service of another stack writes to one of the service's local volumes.
 fn foreign_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
     written_volumes(spec).find_map(|volume| {
@@ -380,6 +393,19 @@ mod tests {
                 Some(text) => assert!(overlap(&db).unwrap().contains(text)),
                 None => assert_eq!(overlap(&db), None),
             }
+        }
+    }
+
+    #[test]
+    fn autoscaling_warns_only_if_replicas_would_have_the_same_volume() {
+        for (name, max, expected) in [("data", 2, true), ("data", 1, false), ("data-{{.Task.Index}}", 2, false)] {
+            let spec = VolumeSpec::default();
+            let source = MountSource::Volume { name: Some(name.into()), no_copy: false, subpath: None, spec };
+            let mut db = rolling("db", |_| ());
+            db.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+            db.autoscale = Some(model::Autoscale { max, ..Default::default() });
+
+            assert_eq!(autoscaled_writers(&db).is_some(), expected, "{name} {max}");
         }
     }
 

@@ -127,7 +127,7 @@ impl State {
 
     /// Returns the nodes that have data of the service's replicas, and that the constraints of `spec` exclude.
     pub(super) fn excluded_data_nodes(&self, service: &Service, spec: &ServiceSpec) -> impl Iterator<Item = &Node> {
-        let slots = service.slots.numbers(service.spec.mode.slots().unwrap_or(0));
+        let slots = service.slots.numbers(service.spec.max_slots().unwrap_or(0));
         let copies = slots.flat_map(|slot| SlotVolume::of_slot(service, slot)).filter_map(|it| self.volumes.bound(&it));
         copies.filter_map(|copy| self.nodes.get(&copy.node)).filter(|node| spec.placement.unmet(node).is_some())
     }
