@@ -34,14 +34,7 @@ fn long_form(fields: Fields, diagnostics: &mut Diagnostics) -> AntiAffinity {
     }
 
     let mut rule = AntiAffinity::default();
-    for key in AntiAffinity::KEYS {
-        if let Some(node) = fields.take(key)
-            && let Err(reason) = rule.set(key, &node.scalar_text().unwrap_or_default())
-        {
-            fields.invalid(key, reason, diagnostics);
-        }
-    }
-
+    fields.read_each(&AntiAffinity::KEYS, |key, value| rule.set(key, value), diagnostics);
     fields.finish(diagnostics);
     rule
 }

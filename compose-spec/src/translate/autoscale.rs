@@ -9,28 +9,13 @@ const KEY: &str = "x-orca-autoscale";
 
 /// Reads the settings. Returns `None` if there are none, or if they are malformed.
 pub fn read(deploy: &Fields, diagnostics: &mut Diagnostics) -> Option<Autoscale> {
-    let node = deploy.take(KEY)?;
-    if node.as_map().is_none() {
-        deploy.invalid(KEY, "expected a mapping with max, and with cpu, memory or concurrency", diagnostics);
-        return None;
-    }
+    let fields = deploy.mapping(KEY, "{max: 10, cpu: 70%}", diagnostics)?;
+    let earlier_errors = diagnostics.rejected.len();
 
-    let fields = Fields::new(node, deploy.path(KEY));
     let mut autoscale = Autoscale::default();
-    let mut is_valid = true;
-    for key in Autoscale::KEYS {
-        if let Some(node) = fields.take(key)
-            && let Err(reason) = autoscale.set(key, &node.scalar_text().unwrap_or_default())
-        {
-            fields.invalid(key, reason, diagnostics);
-            is_valid = false;
-        }
-    }
-
-    for key in fields.unread() {
-        fields.unsupported(key, Some(Autoscale::KEYS_HINT), diagnostics);
-    }
-    is_valid.then_some(autoscale)
+    fields.read_each(&Autoscale::KEYS, |key, value| autoscale.set(key, value).map_err(str::to_owned), diagnostics);
+    fields.reject_unknown(&Autoscale::KEYS, diagnostics);
+    (diagnostics.rejected.len() == earlier_errors).then_some(autoscale)
 }
 
 /// Checks the settings against the rest of `spec`, and sets the first replica count. `is_scaled` says whether `--scale`

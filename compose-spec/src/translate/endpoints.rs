@@ -3,8 +3,7 @@
 use model::{ENDPOINTS_ATTRIBUTE, NamedEndpoint, ServiceSpec};
 
 use super::diagnostics::Diagnostics;
-use super::fields::Fields;
-use super::routes::single_value;
+use super::fields::{Fields, single_value};
 use crate::error::Error;
 use crate::node::Node;
 

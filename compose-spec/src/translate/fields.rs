@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::node::{Map, Node};
+use crate::suggest::{closest, did_you_mean};
 
 /// A mapping and the set of its keys that have been read.
 pub struct Fields<'a> {
@@ -34,6 +35,15 @@ impl<'a> Fields<'a> {
     /// Marks `key` as read and returns a reader for the mapping under it.
     pub fn nested(&self, key: &'static str) -> Option<Fields<'a>> {
         self.take(key).map(|node| Fields::new(node, self.path(key)))
+    }
+
+    /// Like [`nested`](Self::nested), for an Orca extension key, whose type the loader does not check.
+    pub fn mapping(&self, key: &'static str, example: &str, diagnostics: &mut Diagnostics) -> Option<Fields<'a>> {
+        if self.take(key)?.as_map().is_none() {
+            self.invalid(key, format!("expected a mapping, such as {example}"), diagnostics);
+            return None;
+        }
+        self.nested(key)
     }
 
     /// Returns whether `key` is present, even with a null value.
@@ -170,6 +180,33 @@ impl<'a> Fields<'a> {
         keys.filter(|key| !key.starts_with("x-") || key.starts_with("x-orca-")).collect()
     }
 
+    /// Passes each of `keys` that has a value to `set`.
+    pub fn read_each(
+        &self,
+        keys: &[&'static str],
+        mut set: impl FnMut(&str, &str) -> Result<(), String>,
+        diagnostics: &mut Diagnostics,
+    ) {
+        for &key in keys {
+            let Some(node) = self.take(key) else { continue };
+            let value = node.scalar_text().ok_or_else(|| format!("expected a single value, not {}", node.kind()));
+            if let Err(reason) = value.and_then(|value| set(key, &value)) {
+                self.invalid(key, reason, diagnostics);
+            }
+        }
+    }
+
+    /// Rejects the keys that are neither read nor `known`, with a suggestion.
+    pub fn reject_unknown(&self, known: &[&str], diagnostics: &mut Diagnostics) {
+        for key in self.unread().into_iter().filter(|key| !known.contains(key)) {
+            let hint = match closest(key, known.iter().copied()) {
+                None => format!(": expected one of {}", known.join(", ")),
+                likely => did_you_mean(likely),
+            };
+            self.invalid(key, format!("unknown setting{hint}"), diagnostics);
+        }
+    }
+
     /// Rejects every key that was not read. An unknown `x-orca-` key is probably a typo, and ignoring a misspelled
     /// `x-orca-singleton` would risk data.
     pub fn finish(self, diagnostics: &mut Diagnostics) {
@@ -177,4 +214,10 @@ impl<'a> Fields<'a> {
             self.unsupported(key, None, diagnostics);
         }
     }
+}
+
+/// Returns the text of a scalar that is not null.
+pub fn single_value(node: &Node, path: &str) -> Result<String, Error> {
+    let text = node.scalar_text().filter(|_| !node.is_null());
+    text.ok_or_else(|| Error::invalid(node.key_span, path, "expected a single value"))
 }

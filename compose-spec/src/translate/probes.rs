@@ -6,18 +6,17 @@ use model::{HealthTest, PROBES_ATTRIBUTE, ProbeKind, ProbeSpec, ProbeTest, Probe
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use super::volume_policies::{read, reject_unknown};
 use crate::node::{Map, Node};
 
 const TESTS: [&str; 4] = ["http", "tcp", "grpc", "command"];
 
 /// Reads the probes of a service whose health check has `health_test`.
 pub fn translate(service: &Fields, health_test: Option<&HealthTest>, diagnostics: &mut Diagnostics) -> Probes {
-    let Some(all) = mapping(service, PROBES_ATTRIBUTE, "{readiness: {http: {port: 80}}}", diagnostics) else {
+    let Some(all) = service.mapping(PROBES_ATTRIBUTE, "{readiness: {http: {port: 80}}}", diagnostics) else {
         return Probes::new();
     };
 
-    reject_unknown(&all, &ProbeKind::ALL.map(ProbeKind::name), diagnostics);
+    all.reject_unknown(&ProbeKind::ALL.map(ProbeKind::name), diagnostics);
     let probes: Probes =
         ProbeKind::ALL.into_iter().filter_map(|kind| Some((kind, probe(&all, kind, diagnostics)?))).collect();
 
@@ -28,8 +27,8 @@ pub fn translate(service: &Fields, health_test: Option<&HealthTest>, diagnostics
 }
 
 fn probe(all: &Fields, kind: ProbeKind, diagnostics: &mut Diagnostics) -> Option<ProbeSpec> {
-    let fields = mapping(all, kind.name(), "{http: {port: 80}}", diagnostics)?;
-    reject_unknown(&fields, &[TESTS.as_slice(), ProbeSpec::KEYS.as_slice()].concat(), diagnostics);
+    let fields = all.mapping(kind.name(), "{http: {port: 80}}", diagnostics)?;
+    fields.reject_unknown(&[TESTS.as_slice(), ProbeSpec::KEYS.as_slice()].concat(), diagnostics);
 
     let given = Vec::from_iter(TESTS.into_iter().filter(|name| fields.take(name).is_some()));
     let mut probe = match given[..] {
@@ -41,7 +40,7 @@ fn probe(all: &Fields, kind: ProbeKind, diagnostics: &mut Diagnostics) -> Option
         }
     };
 
-    read(&fields, &ProbeSpec::KEYS, |key, value| probe.set(key, value), diagnostics);
+    fields.read_each(&ProbeSpec::KEYS, |key, value| probe.set(key, value), diagnostics);
     if let Err(reason) = probe.validate(kind) {
         all.invalid(kind.name(), reason, diagnostics);
         return None;
@@ -64,10 +63,10 @@ fn command(probe: &Fields, diagnostics: &mut Diagnostics) -> Option<ProbeTest> {
 }
 
 fn network_test(probe: &Fields, name: &'static str, diagnostics: &mut Diagnostics) -> Option<ProbeTest> {
-    let fields = mapping(probe, name, "{port: 80}", diagnostics)?;
+    let fields = probe.mapping(name, "{port: 80}", diagnostics)?;
     let mut test = ProbeTest::network(name)?;
     let mut known = test.keys().to_vec();
-    read(&fields, &known, |key, value| test.set(key, value), diagnostics);
+    fields.read_each(&known, |key, value| test.set(key, value), diagnostics);
 
     if let ProbeTest::Http(http) = &mut test {
         known.push("headers");
@@ -77,23 +76,10 @@ fn network_test(probe: &Fields, name: &'static str, diagnostics: &mut Diagnostic
             None => {}
         }
     }
-    reject_unknown(&fields, &known, diagnostics);
+    fields.reject_unknown(&known, diagnostics);
     Some(test)
 }
 
 fn scalars(map: &Map) -> Option<BTreeMap<String, String>> {
     map.iter().map(|(name, value)| Some((name.clone(), value.scalar_text()?))).collect()
-}
-
-fn mapping<'a>(
-    parent: &Fields<'a>,
-    key: &'static str,
-    example: &str,
-    diagnostics: &mut Diagnostics,
-) -> Option<Fields<'a>> {
-    if parent.take(key)?.as_map().is_none() {
-        parent.invalid(key, format!("expected a mapping, such as {example}"), diagnostics);
-        return None;
-    }
-    parent.nested(key)
 }

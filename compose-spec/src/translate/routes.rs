@@ -3,7 +3,7 @@
 use model::{ROUTES_ATTRIBUTE, RouteError, RouteSpec, ServiceSpec, Stack};
 
 use super::diagnostics::Diagnostics;
-use super::fields::Fields;
+use super::fields::{Fields, single_value};
 use crate::error::Error;
 use crate::node::Node;
 use crate::project::Project;
@@ -84,12 +84,6 @@ fn set_headers(route: &mut RouteSpec, mapping: &Node, path: &str) -> Result<(), 
         route.set("response_headers", &line).map_err(|error| Error::invalid(node.span, path, error.reason))?;
     }
     Ok(())
-}
-
-/// Returns the text of a scalar that is not null.
-pub(super) fn single_value(node: &Node, path: &str) -> Result<String, Error> {
-    let text = node.scalar_text().filter(|_| !node.is_null());
-    text.ok_or_else(|| Error::invalid(node.key_span, path, "expected a single value"))
 }
 
 fn set_value(

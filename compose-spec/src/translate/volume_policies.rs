@@ -7,7 +7,6 @@ use super::fields::Fields;
 use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
-use crate::suggest::{closest, did_you_mean};
 
 /// Gives `spec`, whose mounts and mode must already be translated, the policies of the volumes that it mounts.
 pub fn apply(project: &Project, service: Service, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
@@ -36,7 +35,7 @@ pub fn apply(project: &Project, service: Service, spec: &mut ServiceSpec, diagno
 
 /// Rejects the unread keys of a top-level volume, apart from those that [`apply`] reads.
 pub fn finish_volume(volume: Fields, diagnostics: &mut Diagnostics) {
-    reject_unknown(&volume, &[BACKUP_ATTRIBUTE, STANDBY_ATTRIBUTE], diagnostics);
+    volume.reject_unknown(&[BACKUP_ATTRIBUTE, STANDBY_ATTRIBUTE], diagnostics);
 }
 
 fn backup(project: &Project, key: &str, volume: &Fields, diagnostics: &mut Diagnostics) -> Option<BackupPolicy> {
@@ -44,9 +43,9 @@ fn backup(project: &Project, key: &str, volume: &Fields, diagnostics: &mut Diagn
     let earlier_errors = diagnostics.rejected.len();
 
     let mut policy = BackupPolicy::new("");
-    read(&fields, &BackupPolicy::KEYS, |key, value| policy.set(key, value), diagnostics);
+    fields.read_each(&BackupPolicy::KEYS, |key, value| policy.set(key, value), diagnostics);
     policy.keep = retention(&fields, diagnostics);
-    reject_unknown(&fields, &[&BackupPolicy::KEYS[..], &["keep"]].concat(), diagnostics);
+    fields.reject_unknown(&[&BackupPolicy::KEYS[..], &["keep"]].concat(), diagnostics);
 
     let users = project.all_services().filter(|service| service.volumes().any(|(own, _)| own == key));
     let users = Vec::from_iter(users.map(|service| service.name));
@@ -65,15 +64,11 @@ fn backup(project: &Project, key: &str, volume: &Fields, diagnostics: &mut Diagn
 }
 
 fn retention(backup: &Fields, diagnostics: &mut Diagnostics) -> Retention {
-    let Some(node) = backup.take("keep") else { return Retention::DEFAULT };
-    if node.as_map().is_none() {
-        backup.invalid("keep", "expected a mapping, such as {last: 3, daily: 14}", diagnostics);
-    }
+    let Some(fields) = backup.mapping("keep", "{last: 3, daily: 14}", diagnostics) else { return Retention::DEFAULT };
 
-    let fields = Fields::new(node, backup.path("keep"));
     let mut keep = Retention::default();
-    read(&fields, &Retention::KEYS, |key, value| keep.set(key, value), diagnostics);
-    reject_unknown(&fields, &Retention::KEYS, diagnostics);
+    fields.read_each(&Retention::KEYS, |key, value| keep.set(key, value), diagnostics);
+    fields.reject_unknown(&Retention::KEYS, diagnostics);
     keep
 }
 
@@ -81,8 +76,8 @@ fn standby(volume: &Fields, diagnostics: &mut Diagnostics) -> Option<StandbyPoli
     let fields = section(volume, STANDBY_ATTRIBUTE, "{interval: 30s}", diagnostics)?;
 
     let mut policy = StandbyPolicy::default();
-    read(&fields, &StandbyPolicy::KEYS, |key, value| policy.set(key, value), diagnostics);
-    reject_unknown(&fields, &StandbyPolicy::KEYS, diagnostics);
+    fields.read_each(&StandbyPolicy::KEYS, |key, value| policy.set(key, value), diagnostics);
+    fields.reject_unknown(&StandbyPolicy::KEYS, diagnostics);
     Some(policy)
 }
 
@@ -103,32 +98,5 @@ fn section<'a>(
             volume.invalid(key, format!("expected a mapping, such as {example}"), diagnostics);
             None
         }
-    }
-}
-
-/// Passes each of `keys` that has a value to `set`.
-pub(super) fn read(
-    fields: &Fields,
-    keys: &[&'static str],
-    mut set: impl FnMut(&str, &str) -> Result<(), String>,
-    diagnostics: &mut Diagnostics,
-) {
-    for &key in keys {
-        let Some(node) = fields.take(key) else { continue };
-        let value = node.scalar_text().ok_or_else(|| format!("expected a single value, not {}", node.kind()));
-        if let Err(reason) = value.and_then(|value| set(key, &value)) {
-            fields.invalid(key, reason, diagnostics);
-        }
-    }
-}
-
-/// Rejects the keys that are neither read nor `known`, with a suggestion.
-pub(super) fn reject_unknown(fields: &Fields, known: &[&str], diagnostics: &mut Diagnostics) {
-    for key in fields.unread().into_iter().filter(|key| !known.contains(key)) {
-        let hint = match closest(key, known.iter().copied()) {
-            None => format!(": expected one of {}", known.join(", ")),
-            likely => did_you_mean(likely),
-        };
-        fields.invalid(key, format!("unknown setting{hint}"), diagnostics);
     }
 }

@@ -23,7 +23,7 @@ fn invalid_autoscaling_is_reported_with_its_line() {
     for (settings, reason) in [
         ("true", "expected a mapping"),
         ("{max: 2, cpu: lots}", "number of CPUs"),
-        ("{max: 2, cpu: 1, rate: 1}", "the keys are"),
+        ("{max: 2, cpu: 1, rate: 1}", "unknown setting"),
         ("{min: 0, max: 2}", "add a route"),
     ] {
         let error = stack_of(file(settings), &TranslateOptions::default()).unwrap_err().to_string();
