@@ -353,7 +353,7 @@ impl Executor {
             Ok(Ok(code)) => (i32::from(code), output),
             Ok(Err(error)) => (-1, error.to_string()),
             Err(_) => {
-                let timeout = model::duration::format(i64::try_from(timeout.as_nanos()).unwrap_or(i64::MAX));
+                let timeout = model::duration::format_duration(timeout);
                 let colon = if output.is_empty() { "" } else { ": " };
                 (-1, format!("Health check exceeded timeout ({timeout}){colon}{output}"))
             }

@@ -97,7 +97,7 @@ impl Autoscale {
     /// The keys that [`Self::set`] accepts.
     pub const KEYS: [&str; 6] = ["min", "max", "cpu", "memory", "concurrency", "idle"];
     /// Lists those keys in an error.
-    pub const KEYS_HINT: &str = "the keys are min, max, cpu, memory, concurrency and idle";
+    const KEYS_HINT: &str = "the keys are min, max, cpu, memory, concurrency and idle";
 
     /// Sets one key. The value `none` removes a target.
     ///
@@ -140,7 +140,7 @@ impl Autoscale {
 
     /// Formats [`Self::idle`] as a Go duration.
     pub fn idle_text(&self) -> String {
-        crate::duration::format(i64::try_from(self.idle.as_nanos()).unwrap_or(i64::MAX))
+        crate::duration::format_duration(self.idle)
     }
 
     /// Returns why these settings are invalid for any service, if they are.

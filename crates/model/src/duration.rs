@@ -101,6 +101,11 @@ fn parse_nanos(text: &str, units: Units) -> Result<i64, DurationError> {
     Ok(if negative { -nanos } else { nanos })
 }
 
+/// Formats a duration like [`format()`]. One that overflows 64-bit nanoseconds becomes the longest that does not.
+pub fn format_duration(duration: Duration) -> String {
+    format(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+}
+
 /// Formats nanoseconds like Go's `time.Duration`: `1m30s`, `1.5s`, `0s`.
 pub fn format(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use super::{GrpcProbe, HttpProbe, ProbeKind, ProbeSpec, ProbeTest};
 use crate::{csv, duration};
@@ -139,7 +138,7 @@ impl fmt::Display for ProbeTest {
 
 impl fmt::Display for ProbeSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = |value: Duration| duration::format(i64::try_from(value.as_nanos()).unwrap_or(i64::MAX));
+        let time = duration::format_duration;
         write!(f, "{},initial-delay={}", self.test, time(self.initial_delay))?;
         write!(f, ",interval={},timeout={}", time(self.interval), time(self.timeout))?;
         write!(f, ",retries={},successes={}", self.retries, self.successes)

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{BackupHooks, BackupPolicy, Failover, Retention, StandbyPolicy, VolumePolicy};
+use crate::duration::format_duration;
 use crate::{Schedule, ServiceSpec, check_object_name};
 
 const COMMAND_MAX_BYTES: usize = 4096;
@@ -250,8 +251,4 @@ fn parse_duration(text: &str, range: RangeInclusive<Duration>) -> Result<Duratio
     duration.ok_or_else(|| {
         format!("expected a duration from {} to {}", format_duration(*range.start()), format_duration(*range.end()))
     })
-}
-
-fn format_duration(duration: Duration) -> String {
-    crate::duration::format(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }
