@@ -14,12 +14,13 @@ use crate::rollout::{converge, healthcheck};
 use crate::stacks::{Behaviour, volume_mount};
 use crate::world::{KillPoint, World};
 
-/// Runs the scenario for `rule` on two nodes, and returns the number of plans that the leaders committed.
+/// Runs the scenario for `rule` on two or three nodes, and returns the number of plans that the leaders committed.
 ///
 /// # Errors
 /// Returns the last events, followed by the violated invariant or the deviation from the expected outcome.
 pub fn run(rule: Rule, mutant: Option<Mutant>, kill_point: Option<KillPoint>) -> Result<u64, String> {
-    let mut world = World::new(RunConfig { seed: 1, nodes: Some(2), mutant });
+    let nodes = if rule == Rule::MakesRoom { 3 } else { 2 };
+    let mut world = World::new(RunConfig { seed: 1, nodes: Some(nodes), mutant });
     world.disable_chaos();
     world.run_until(Duration::from_secs(1));
     world.set_kill_point(kill_point);
@@ -42,7 +43,7 @@ fn initial_spec(rule: Rule) -> ServiceSpec {
     let container = &mut spec.container;
     container.restart.condition = RestartCondition::Always;
     match rule {
-        Rule::RetriesMove | Rule::PausedDrain => {}
+        Rule::RetriesMove | Rule::PausedDrain | Rule::MakesRoom => {}
         Rule::StartFirstFallback => {
             (spec.mode, spec.placement.max_replicas) = (ServiceMode::Replicated { replicas: 2 }, 1)
         }
@@ -95,6 +96,7 @@ fn execute(rule: Rule, world: &mut World, mut spec: ServiceSpec) -> Result<(), S
             expect_serving(world, [1, 1])
         }
         Rule::AntiAffinity => separate(world, spec),
+        Rule::MakesRoom => make_room(world, spec),
         Rule::OrderedStart | Rule::OrderedStop => {
             deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 4 }, ..spec.clone() });
             expect_serving(world, [2, 2])?;
@@ -126,6 +128,29 @@ fn separate(world: &mut World, mut spec: ServiceSpec) -> Result<(), String> {
 
     deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..spec });
     expect_serving(world, [1, 2])
+}
+
+/// Cuts off the node of a service, while the replicas of one that avoids it are on all other nodes.
+fn make_room(world: &mut World, spec: ServiceSpec) -> Result<(), String> {
+    expect_spread(world, &[0, 0, 1])?;
+    let home = world.nodes.iter().position(|node| node.running().next().is_some()).ok_or("nothing runs")?;
+
+    let mut other = ServiceSpec { name: "worker".into(), mode: ServiceMode::Replicated { replicas: 4 }, ..spec };
+    other.placement.anti_affinity.extend("web".parse().ok());
+    deploy(world, &other);
+    expect_spread(world, &[1, 2, 2])?;
+
+    world.toggle_partition(home);
+    expect_spread(world, &[1, 4]).map_err(|what| format!("no room was made: {what}"))
+}
+
+/// Waits until the reachable nodes run the `expected` numbers of containers, in ascending order.
+fn expect_spread(world: &mut World, expected: &[usize]) -> Result<(), String> {
+    converge(world, |world| {
+        let mut counts = Vec::from_iter(world.nodes.iter().filter(|it| !it.partitioned).map(|it| it.running().count()));
+        counts.sort_unstable();
+        (counts != expected).then(|| format!("the nodes run {counts:?} containers instead of {expected:?}"))
+    })
 }
 
 /// Creates or updates a service.

@@ -49,6 +49,7 @@ fn placement_rules_survive_leader_kills_and_their_invariants_detect_mutants() {
         (Rule::SharedVolume, "services that share volume"),
         (Rule::JobRunsOnce, "must run at most once"),
         (Rule::AntiAffinity, "despite anti-affinity"),
+        (Rule::MakesRoom, "no room was made"),
         (Rule::OrderedStart, "created out of order"),
         (Rule::OrderedStop, "removed out of order"),
     ] {

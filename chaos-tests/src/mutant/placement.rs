@@ -28,6 +28,8 @@ pub enum Rule {
     JobRunsOnce,
     /// A service stays away from one whose anti-affinity rule names it.
     AntiAffinity,
+    /// Replicas leave a node to a task that anti-affinity keeps pending.
+    MakesRoom,
     /// A new replica of an ordered service waits until the previous one serves.
     OrderedStart,
     /// An ordered service loses one replica at a time, from the highest slot down.
@@ -47,6 +49,7 @@ impl Rule {
                 redirect_assignments(state, commands, |_, node| state.volumes.on(node.id).next().is_none())
             }
             Self::AntiAffinity => redirect_assignments(state, commands, |_, node| state.load_of(node.id).tasks > 0),
+            Self::MakesRoom if state.unassigned_tasks().next().is_some() => commands.clear(),
             Self::OrderedStart => {
                 for command in commands {
                     if let Command::CreateTask { task, .. } = command

@@ -3,6 +3,7 @@
 use model::{Node, NodeId, Service, Task};
 
 use crate::scheduler;
+use crate::scheduler::mobility::is_movable;
 use crate::state::State;
 
 /// Returns whether the task's node is shutting down, and another node can take the task over.
@@ -32,19 +33,6 @@ pub fn is_in_progress(state: &State, node: NodeId) -> bool {
     };
 
     state.nodes.get(&node).is_some_and(Node::is_stopping) && state.tasks_on(node).any(|task| is_moving(task))
-}
-
-/// Returns whether the task is a replica that leaves no data behind. Unlike a drained node, this one is expected back.
-pub(super) fn is_movable(state: &State, service: &Service, task: &Task) -> bool {
-    let is_replica = service.spec.is_swarm() && !service.is_scheduled() && !state.is_one_off(service);
-    let is_bound = task.is_tied_to_node() || leaves_data_behind(task);
-    is_replica && !task.is_canary() && !is_bound
-}
-
-/// Returns whether a replacement on another node would start without data that the task has written.
-pub(super) fn leaves_data_behind(task: &Task) -> bool {
-    let writes_to_host = task.spec.mounts().any(|mount| mount.writable_path().is_some());
-    task.status.has_anonymous_volume || writes_to_host
 }
 
 /// Returns the live task of the same slot on another node.

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use model::{Availability, ContainerPhase, Mount, MountSource, Node, NodeState, Task, TaskId, TaskState};
 
-use super::evacuation::leaves_data_behind;
 use crate::liveness::{Liveness, fencing_delay};
+use crate::scheduler::mobility::leaves_data_behind;
 use crate::state::{Command, State};
 
 /// How long orphaning is delayed when most nodes are lost together, as a multiple of the heartbeat timeout.

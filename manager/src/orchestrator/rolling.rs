@@ -118,10 +118,13 @@ impl Rollout<'_> {
                 None if self.fits_only(serving, slot) => self.replacer.fall_back(serving, slot),
                 None => self.replacer.converge(service, slot),
             },
-            Some(_) if is_working && slot.live().count() == 1 => {}
+            Some(_) if is_working && slot.live().count() == 1 && !slot.is_separating => {}
             Some(serving) => {
-                let slot = Slot::new(self.replacer.state, serving, slot.key, slot.tasks.clone());
-                self.replacer.converge(serving, &slot);
+                let mut own = Slot::new(self.replacer.state, serving, slot.key, slot.tasks.clone());
+                if slot.is_separating {
+                    own.separate();
+                }
+                self.replacer.converge(serving, &own);
             }
             None if slot.is_outdated(service) && !self.turns.take(slot) && is_working => {
                 self.replacer.keep_one_old(slot);

@@ -1,18 +1,37 @@
-//! Moves the replicas that break a required anti-affinity rule, as after a new rule or a change of node labels.
+//! Moves the replicas that break a required anti-affinity rule, as after a new rule or a change of node labels, and
+//! those that keep a pending task off a node.
 //!
 //! A service moves one replica at a time, with the hand-over of an update. A replica without another node stays.
 
 use model::{Service, SlotVolume, Task};
 
-use super::evacuation::is_movable;
 use super::slots::Slot;
 use super::{Plan, update};
 use crate::scheduler::anti_affinity::Neighbours;
-use crate::scheduler::check_fit;
+use crate::scheduler::mobility::{is_leaving, is_movable};
+use crate::scheduler::{check_fit, vacancy};
 use crate::state::{Command, State};
 
 /// Marks the slots that are moving. If there is none, turns the next task to move into an old task of its slot.
 pub fn mark(state: &State, service: &Service, slots: &mut [Slot<'_>], plan: &Plan) {
+    resolve_conflicts(state, service, slots, plan);
+    make_room(state, service, slots, plan);
+}
+
+fn make_room(state: &State, service: &Service, slots: &mut [Slot<'_>], plan: &Plan) {
+    let Some(vacancy) = vacancy::find(state, service.id) else { return };
+    let may_begin = !is_busy(state, service, slots, plan);
+
+    for slot in slots {
+        let nodes = || slot.live().filter_map(|task| task.node);
+        let is_moving = nodes().count() > 1 && nodes().any(|node| vacancy.nodes.contains(&node));
+        if is_moving || may_begin && slot.live().any(|task| Some(task.id) == vacancy.next) {
+            slot.separate();
+        }
+    }
+}
+
+fn resolve_conflicts(state: &State, service: &Service, slots: &mut [Slot<'_>], plan: &Plan) {
     let Some(sample) = slots.iter().find_map(|slot| slot.current) else { return };
     let neighbours = Neighbours::of(state, sample);
     for slot in slots.iter_mut().filter(|slot| slot.current.is_some_and(|task| task.node.is_some())) {
@@ -20,7 +39,7 @@ pub fn mark(state: &State, service: &Service, slots: &mut [Slot<'_>], plan: &Pla
     }
 
     let has_conflict = slots.iter().filter_map(|slot| slot.current).any(|task| neighbours.is_too_close(task));
-    if !has_conflict || is_busy(state, service, slots, plan) {
+    if !has_conflict || service.has_candidate() || is_busy(state, service, slots, plan) {
         return;
     }
 
@@ -43,17 +62,13 @@ fn is_busy(state: &State, service: &Service, slots: &[Slot<'_>], plan: &Plan) ->
         _ => false,
     };
 
-    service.has_candidate()
-        || service.retiring
-        || update::running(service).is_some()
-        || slots.iter().any(|slot| !slot.old.is_empty() || slot.has_stopping_task)
-        || plan.commands.iter().any(creates_neighbour)
-}
-
-/// Returns whether the task is stopping, or has a replacement on a node.
-fn is_leaving(state: &State, task: &Task) -> bool {
-    let replaces = |other: &Task| {
-        other.meta.created_at > task.meta.created_at && other.node.is_some() && !other.status.state.is_terminal()
+    // Next to a paused candidate, the tasks of the serving revision are old but stay.
+    let is_replaced = |slot: &Slot<'_>| {
+        if service.has_candidate() { slot.live().count() > 1 } else { !slot.old.is_empty() }
     };
-    !task.is_live() || state.tasks_in_slot(task.service, task.slot_key()).any(replaces)
+
+    service.retiring
+        || update::running(service).is_some()
+        || slots.iter().any(|slot| is_replaced(slot) || slot.has_stopping_task)
+        || plan.commands.iter().any(creates_neighbour)
 }

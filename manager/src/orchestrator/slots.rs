@@ -86,7 +86,7 @@ pub struct Slot<'a> {
     pub is_available: bool,
     /// Whether a running task must leave its node.
     pub is_evicted: bool,
-    /// Whether `current` replaces a task that breaks an anti-affinity rule.
+    /// Whether `current` replaces a task that has to move because of an anti-affinity rule.
     pub is_separating: bool,
     /// Whether a task is still shutting down.
     pub has_stopping_task: bool,
@@ -116,6 +116,14 @@ impl<'a> Slot<'a> {
     /// Returns the live tasks.
     pub fn live(&self) -> impl Iterator<Item = &'a Task> {
         self.current.into_iter().chain(self.old.iter().copied())
+    }
+
+    /// Begins or continues a move that an anti-affinity rule calls for.
+    pub fn separate(&mut self) {
+        self.is_separating = true;
+        if self.old.is_empty() {
+            self.old.extend(self.current.take());
+        }
     }
 
     /// Returns whether the slot has no task of the service's spec yet.

@@ -4,12 +4,14 @@ pub mod anti_affinity;
 mod filter;
 mod image_locality;
 mod incremental;
+pub mod mobility;
 mod node_info;
 #[cfg(test)]
 mod plugin_tests;
 pub mod rebalance;
 mod spread;
 pub mod standby;
+pub mod vacancy;
 mod volume_affinity;
 pub mod volume_move;
 
@@ -67,6 +69,7 @@ fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
         let _subject = nodes.state.services.get(&service).map(crate::crash_site::planning);
         let image = same_spec.first().map_or("", |task| task.spec.container.image.as_str());
         let mut group = ServiceScheduler::new(&mut nodes, service, image);
+        group.vacated = vacancy::find(group.nodes.state, service).map(|it| it.nodes).unwrap_or_default();
         loop {
             for task in same_spec {
                 match group.place(task) {
@@ -280,6 +283,8 @@ struct ServiceScheduler<'a, 'b> {
     neighbours_version: Option<u64>,
     /// Why no node is left for a further replica of that revision.
     refusal: Option<String>,
+    /// The nodes that the service is leaving to a pending task. They rank last.
+    vacated: BTreeSet<NodeId>,
 }
 
 impl<'a, 'b> ServiceScheduler<'a, 'b> {
@@ -328,6 +333,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             neighbours: None,
             neighbours_version: None,
             refusal: None,
+            vacated: BTreeSet::new(),
         };
 
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
@@ -424,7 +430,9 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             // A retry tries the nodes without a failure first, and then the node that failed longest ago.
             let failure = self.last_failures.get(node).filter(|_| task.failed_attempts > 0);
             let rank = self.rank_after_replacement(task, self.rank(*node));
-            (failure, self.nodes.has_conditions(*node), self.penalty(task, *node), loads, rank)
+            // A replica that is down because it has failed elsewhere may come back.
+            let is_vacated = self.vacated.contains(node) && (task.failed_attempts == 0 || current.is_some());
+            (is_vacated, failure, self.nodes.has_conditions(*node), self.penalty(task, *node), loads, rank)
         })
     }
 

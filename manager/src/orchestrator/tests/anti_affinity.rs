@@ -1,7 +1,9 @@
 //! Tests for anti-affinity.
 
 use model::confinement::CONFINED_LABEL;
-use model::{Availability, Mount, MountSource, NodeId, NodeState, ServiceSpec, Task, UpdateOrder, UpdateState};
+use model::{
+    Availability, Mount, MountSource, NodeId, NodeState, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState,
+};
 
 use super::placement::{running, set_availability, web};
 use crate::scheduler::anti_affinity::check;
@@ -112,6 +114,81 @@ fn added_rule_moves_replicas_within_the_budget_once_there_is_room() {
         }
         assert_eq!(nodes(&world, "web"), [1, 3, 2].map(|number| Some(node(number))));
     }
+}
+
+/// Returns a cluster with `api` on the first node, and the service `web` that it avoids on the two others.
+fn crowded(web: ServiceSpec) -> TestCluster {
+    let mut world = running(3, avoiding(rolling("api", |_| ()), "web"));
+    deploy(&mut world, web);
+    world
+}
+
+fn lose_first_node(world: &mut TestCluster) {
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+}
+
+#[test]
+fn replicas_make_room_for_a_pending_task_within_their_budget() {
+    for (order, fewest) in [(UpdateOrder::StartFirst, 4), (UpdateOrder::StopFirst, 3)] {
+        let mut world = crowded(web(4, order));
+        lose_first_node(&mut world);
+        for _ in 0..20 {
+            world.reconcile();
+            assert!(world.live("web").iter().filter(|task| task.status.is_serving()).count() >= fewest);
+            assert!(!nodes(&world, "web").contains(&nodes(&world, "api")[0]));
+            world.run_agents();
+        }
+
+        assert_eq!(nodes(&world, "api"), [Some(node(2))]);
+        assert_eq!(nodes(&world, "web"), [Some(node(3)); 4]);
+        assert_eq!(world.tasks("web").len(), 6, "two moves are enough");
+    }
+}
+
+#[test]
+fn no_replica_makes_room_unless_all_of_them_can() {
+    let mut spec = web(4, UpdateOrder::StartFirst);
+    spec.placement.max_replicas = 3;
+    let mut world = crowded(spec);
+    let before = world.tasks("web");
+
+    lose_first_node(&mut world);
+    world.finish();
+    assert_eq!(nodes(&world, "api"), [None]);
+    assert_eq!(world.tasks("web"), before);
+}
+
+#[test]
+fn no_replica_makes_room_for_a_task_that_would_not_fit() {
+    let mut world = running(2, web(2, UpdateOrder::StartFirst));
+    let before = world.tasks("web");
+    let mut api = avoiding(rolling("api", |_| ()), "web");
+    api.placement.constraints.push("node.labels.typo==1".parse().unwrap());
+
+    deploy(&mut world, api);
+    assert_eq!(world.tasks("web"), before);
+}
+
+/// Fails the one task of `web` that is starting.
+fn fail_start(world: &mut TestCluster) {
+    world.reconcile();
+    let new = world.live("web").into_iter().find(|task| !task.status.is_serving()).unwrap();
+    world.report(&new, TaskState::Failed, |_| ());
+}
+
+#[test]
+fn replicas_make_room_despite_a_paused_update_and_a_failed_move() {
+    let mut world = crowded(web(4, UpdateOrder::StartFirst));
+    world.update("web", |spec| spec.container.image = "bad".into());
+    fail_start(&mut world);
+    world.finish();
+    assert!(world.service("web").is_paused());
+
+    lose_first_node(&mut world);
+    fail_start(&mut world);
+    world.finish();
+    assert_eq!(nodes(&world, "api"), [Some(node(2))]);
+    assert!(world.live("web").iter().all(|task| task.spec.container.image != "bad"));
 }
 
 #[test]
