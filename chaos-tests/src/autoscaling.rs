@@ -1,4 +1,5 @@
-//! An autoscaled service under a noisy load that changes in steps, with leader changes, a release and missing reports.
+//! An autoscaled service under a noisy load that changes in steps, with leader changes, a release, missing reports
+//! and the loss of a node.
 //!
 //! The count must stay within its bounds, never reverse while the load is steady, never fall while a report is missing,
 //! and end up close to what the load needs.
@@ -72,7 +73,10 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
     scenario.release(spec)?;
     scenario.phase(12 * TARGET, false)?;
     scenario.phase(low, true)?;
-    scenario.phase(low, false)
+    scenario.phase(low, false)?;
+
+    scenario.world.toggle_partition(1);
+    scenario.phase(6 * TARGET, false)
 }
 
 impl Scenario {
@@ -137,6 +141,10 @@ impl Scenario {
         let mut reports = Reports::new();
         for (index, task) in serving.iter().enumerate() {
             let Some(node) = task.node else { continue };
+            if self.world.nodes.iter().any(|it| it.id == node && it.partitioned) {
+                continue;
+            }
+
             let nano_cpus = match (is_partial && index == 0, self.bug) {
                 (true, Some(Bug::MissingIsZero)) => 0,
                 (true, _) => continue,

@@ -7,7 +7,7 @@ use model::load::REPORT_LIFETIME;
 use model::{Autoscale, Service, TaskId};
 
 use super::Reports;
-use super::sample::{ONE_REPLICA, Sample};
+use super::sample::{ONE_REPLICA, Sample, is_unready};
 use crate::orchestrator::task::{is_available, restart_count};
 use crate::state::State;
 
@@ -89,7 +89,9 @@ impl History {
         let known = std::mem::take(&mut self.serving_since);
         for task in state.tasks_of(service.id).filter(|task| task.is_live()) {
             let key = (task.id, restart_count(task));
-            let since = known.get(&key).copied().or(is_available(state, task).then_some(now));
+            // A new leader cannot know whether an unready task has served before.
+            let has_served = is_available(state, task) || self.samples.is_empty() && is_unready(task);
+            let since = known.get(&key).copied().or(has_served.then_some(now));
             self.serving_since.extend(since.map(|since| (key, since)));
         }
 

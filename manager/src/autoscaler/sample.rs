@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::load::{RequestLoad, TaskLoad};
-use model::{NodeState, Service, SlotKey, Task};
+use model::{Health, NodeState, Service, SlotKey, Task};
 
 use super::Reports;
 use crate::orchestrator::task::is_available;
@@ -33,7 +33,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Takes a sample. `is_warm` says whether a serving task's usage counts yet.
+    /// Takes a sample. `is_warm` says whether a task's usage counts yet.
     pub fn take(state: &State, service: &Service, reports: &Reports, is_warm: impl Fn(&Task) -> bool) -> Self {
         let mut sample = Self::default();
         sample.count_slots(state, service);
@@ -63,7 +63,9 @@ impl Sample {
     fn add_usage(&mut self, state: &State, service: &Service, reports: &Reports, is_warm: impl Fn(&Task) -> bool) {
         // A slot counts once and a canary not at all, so that the extra tasks of a release do not look like load.
         let mut slots: BTreeMap<u32, TaskLoad> = BTreeMap::new();
-        for task in state.tasks_of(service.id).filter(|task| service.has_slot(task.slot) && is_available(state, task)) {
+        // Overload can make every replica unready, and that must not hide it.
+        let counts = |task: &Task| is_available(state, task) || is_unready(task) && is_warm(task);
+        for task in state.tasks_of(service.id).filter(|task| service.has_slot(task.slot) && counts(task)) {
             match task.node.and_then(|node| reports.get(&node)?.tasks.get(&task.id)) {
                 None => self.is_partial = true,
                 Some(_) if !is_warm(task) => self.warming += 1,
@@ -91,6 +93,12 @@ impl Sample {
         self.concurrency = total(loads.iter().map(|load| load.milli_concurrency), target);
         self.idle = loads.iter().map(|load| if load.waiting > 0 { Duration::ZERO } else { load.idle }).min();
     }
+}
+
+/// Returns whether the task runs and is meant to stay, but is not ready for traffic.
+pub fn is_unready(task: &Task) -> bool {
+    let health = task.status.container.as_ref().map(|container| container.health);
+    task.is_live() && !task.status.state.is_terminal() && health == Some(Health::Unready)
 }
 
 /// Returns the sum of `amounts` in thousandths of `target`.

@@ -2,7 +2,7 @@
 
 use model::grants::Resource;
 use model::load::{REPORT_INTERVAL, RequestLoad, TaskLoad};
-use model::{FailureAction, RouteSpec, RouteTls, ServiceSpec, TaskState};
+use model::{CanaryConfig, FailureAction, Health, RouteSpec, RouteTls, ServiceSpec, TaskState};
 
 use super::*;
 use crate::state::{Command, Entry, IdSource, IntentAction, codec};
@@ -26,6 +26,8 @@ struct Fixture {
     now: Duration,
     /// The CPU use that the replicas share, or `None` if the node does not report.
     cpu: Option<u64>,
+    /// The memory that the replicas share, in addition to 100 MiB each.
+    memory: u64,
     requests: RequestLoad,
 }
 
@@ -36,13 +38,14 @@ impl Fixture {
         world.finish();
 
         let requests = RequestLoad { idle: Duration::MAX, ..RequestLoad::default() };
-        Self { world, scaler: Autoscaler::default(), now: Duration::ZERO, cpu: Some(0), requests }
+        Self { world, scaler: Autoscaler::default(), now: Duration::ZERO, cpu: Some(0), memory: 0, requests }
     }
 
     fn reports(&self) -> Reports {
         let Some(cpu) = self.cpu else { return Reports::new() };
         let live = self.world.live("web");
-        let load = TaskLoad { nano_cpus: cpu / live.len().max(1) as u64, memory_bytes: 100 << 20 };
+        let count = live.len().max(1) as u64;
+        let load = TaskLoad { nano_cpus: cpu / count, memory_bytes: (100 << 20) + self.memory / count };
 
         let tasks = live.iter().map(|task| (task.id, load)).collect();
         let services = [(self.world.service("web").id, self.requests)].into();
@@ -120,6 +123,72 @@ fn largest_count_wins() {
 
     let event = fixture.world.state.audit_log.events().last().unwrap();
     assert!(event.attributes["detail"].contains("concurrency was"), "{event:?}");
+}
+
+#[test]
+fn count_follows_memory_in_both_directions() {
+    let mut fixture = Fixture::new(web("max=8,memory=500M,idle=20s", "v1"));
+    fixture.memory = 1400 << 20;
+    assert_eq!(fixture.run(120), 4);
+
+    fixture.memory = 0;
+    assert_eq!(fixture.run(120), 1);
+}
+
+#[test]
+fn memory_target_below_the_idle_use_settles_at_the_maximum() {
+    let mut fixture = Fixture::new(web("max=8,memory=50M,idle=5s", "v1"));
+    assert_eq!(fixture.run(120), 8);
+
+    let settled = fixture.world.state.version;
+    fixture.run(60);
+    assert_eq!(fixture.world.state.version, settled);
+}
+
+#[test]
+fn unready_replicas_add_more_only_if_they_are_overloaded() {
+    for (cpu, has_new_leader, expected) in [(3 * CPU, false, 3), (3 * CPU, true, 3), (0, false, 1)] {
+        let mut fixture = Fixture::new(web(BY_CPU, "v1"));
+        fixture.run(20);
+        fixture.world.run(&fixture.world.task("web"), Health::Unready);
+        if has_new_leader {
+            fixture.scaler = Autoscaler::default();
+        }
+
+        fixture.cpu = Some(cpu);
+        assert_eq!(fixture.run(90), expected);
+    }
+}
+
+#[test]
+fn replica_that_has_never_been_ready_is_no_load() {
+    let mut fixture = Fixture::new(web(BY_CPU, "v1"));
+    fixture.cpu = Some(3 * CPU);
+    for health in [Health::Starting, Health::Unready] {
+        fixture.world.run(&fixture.world.task("web"), health);
+        assert_eq!(fixture.run(30), 1);
+    }
+}
+
+#[test]
+fn canary_release_grows_the_stable_revision_and_its_rollback_keeps_the_count() {
+    let mut fixture = Fixture::new(web(BY_CPU, "v1"));
+    let mut next = web(BY_CPU, "v2");
+    next.update_config_mut().unwrap().canary = Some(CanaryConfig::default());
+    fixture.world.up(stack([next])).unwrap();
+    fixture.world.converge();
+
+    fixture.cpu = Some(100 * CPU);
+    assert_eq!(fixture.run(40), 8);
+    fixture.cpu = Some(0);
+    assert_eq!(fixture.run(60), 8);
+
+    let (canaries, stable): (Vec<_>, Vec<_>) = fixture.world.live("web").into_iter().partition(Task::is_canary);
+    assert_eq!(Vec::from_iter(stable.iter().map(|task| task.spec.container.image.as_str())), ["v1"; 8]);
+
+    fixture.world.exit(&canaries[0], TaskState::Failed, 1);
+    fixture.world.finish();
+    assert_eq!(fixture.world.live("web"), stable);
 }
 
 #[test]

@@ -193,6 +193,34 @@ mod tests {
     use model::{ClusterId, SECRET_LEN, SecretData};
 
     use super::*;
+    use crate::state::ScaleService;
+    use crate::test_fixture::{STACK, TestCluster, rolling, stack};
+
+    #[test]
+    fn autoscaling_is_no_drift_but_other_bounds_are() {
+        let mut web = rolling("web", |_| ());
+        web.autoscale = Some("max=8,cpu=1".parse().unwrap());
+        let mut world = TestCluster::new(1);
+        world.up(stack([web.clone()])).unwrap();
+        world.finish();
+
+        web.container.image = "next".into();
+        let command = world.apply_command(stack([web]), |_| ());
+        let planned = |state: &State| plan::dry_run_reply(state, STACK, command.clone()).unwrap();
+        let PlanResponse { services, steps, .. } = planned(&world.state);
+        let saved = SavedPlan { services, objects: non_container_steps(&steps), ..SavedPlan::default() };
+
+        let service = world.service("web").id;
+        let expected_version = world.service("web").meta.version;
+        let change = ScaleService { service, expected_version, from: 1, to: 3, reason: String::new() };
+        world.apply([Command::ScaleService(change)]);
+        world.finish();
+        assert_eq!(world.live("web").len(), 3);
+        assert_eq!(describe_drift(&world.state, &saved, &planned(&world.state)), Vec::<String>::new());
+
+        world.update("web", |spec| spec.autoscale = Some("max=9,cpu=1".parse().unwrap()));
+        assert_eq!(describe_drift(&world.state, &saved, &planned(&world.state)).len(), 1);
+    }
 
     #[test]
     fn another_node_is_no_drift_but_no_node_is() {

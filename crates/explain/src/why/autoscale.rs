@@ -17,6 +17,9 @@ impl Explainer<'_> {
             lines.push("It is not scaled down until its update has ended.".into());
         } else if service.spec.mode.slots() == Some(autoscale.max) {
             lines.push("It has its maximum number of replicas.".into());
+            if autoscale.memory.is_some() {
+                lines.push("If it stays there without load, set the memory target well above its idle use.".into());
+            }
         }
 
         for ScalingChange { at, from, to, reason } in service.scaling.changes.iter().rev() {
