@@ -388,8 +388,11 @@ impl Mutant {
         }
     }
 
-    /// Mutates the backends on nodes whose mesh is unreachable.
+    /// Mutates the backends that are unready, or on nodes whose mesh is unreachable.
     pub fn mutate_backends(self, state: &State, assigned: &mut model::Assignments) {
+        if let Self::Recovery(bug) = self {
+            bug.break_backends(state, assigned);
+        }
         if !matches!(self, Self::RoutesThroughBrokenMesh | Self::DropsLastBackends) {
             return;
         }
@@ -441,6 +444,12 @@ impl Mutant {
             }
             task::Event::Probed(probe) if self == Self::IgnoresHealth => {
                 Some(task::Event::Probed(agent::health::Probe { exit_code: 0, ..probe }))
+            }
+            task::Event::Probed(mut probe) if self == Self::Recovery(recovery::Bug::RestartsUnready) => {
+                if probe.exit_code != 0 {
+                    probe.kind = probe.kind.and(Some(model::ProbeKind::Liveness));
+                }
+                Some(task::Event::Probed(probe))
             }
             task::Event::Main(task::MainEvent::StepFailed { .. }) if self == Self::IgnoresFailedStep => {
                 Some(task::Event::Main(task::MainEvent::StepPassed(0)))

@@ -7,8 +7,8 @@ use std::time::Duration;
 use manager::state::{Command, IdSource, State};
 use model::{
     AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, GroupMember, MemberRole, NetworkMode,
-    NetworkSpec, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember,
-    UpdateConfig, UpdateOrder,
+    NetworkSpec, ProbeKind, ProbeSpec, ProbeTest, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode,
+    ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
 };
 use testkit::Random;
 
@@ -34,7 +34,7 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
     simulate_stack("recovery", run, application)
 }
 
-/// Like [`simulate`], with init steps and sidecars.
+/// Like [`simulate`], with init steps, sidecars and probes.
 ///
 /// # Errors
 /// Returns the violated invariant or the reason for not converging, with the last events.
@@ -42,6 +42,7 @@ pub fn simulate_groups(run: RunConfig) -> Result<Summary, Failure> {
     simulate_stack("groups", run, |random| {
         let mut stack = application(random);
         stack.services.iter_mut().for_each(|service| add_group(service, random));
+        stack.services.iter_mut().filter(|service| ["web", "worker"].contains(&service.key())).for_each(add_probes);
         stack
     })
 }
@@ -163,6 +164,16 @@ fn add_group(service: &mut ServiceSpec, random: &mut Random) {
     if random.chance(50) {
         service.container.mounts.clear();
     }
+}
+
+/// Overrides the health check with probes of the same timing. Faults then make a task unready instead of unhealthy.
+fn add_probes(service: &mut ServiceSpec) {
+    let interval = Duration::from_secs(2);
+    let probe =
+        |initial_delay, retries| ProbeSpec { initial_delay, interval, retries, ..ProbeSpec::new(ProbeTest::Tcp(80)) };
+
+    service.container.probes.insert(ProbeKind::Readiness, probe(interval, 2));
+    service.container.probes.insert(ProbeKind::Liveness, probe(interval * 2, 1));
 }
 
 /// Returns a correct release, which has new images and listens on a new port.

@@ -243,11 +243,20 @@ fn last_good_release_comes_back_without_an_operator() {
 
 #[test]
 fn groups_start_in_order_and_recover_without_an_operator() {
+    use chaos_tests::mutant::recovery::Bug;
+
     let run = |seed, mutant| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(12, |seed| run(seed, None)));
 
-    let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::IgnoresFailedStep)));
-    assert!(failures.any(|failure| failure.reason.contains("before its turn")));
+    for (mutant, reason) in [
+        (Mutant::IgnoresFailedStep, "before its turn"),
+        (Mutant::Recovery(Bug::RoutesToUnready), "routes to the unready task"),
+        (Mutant::Recovery(Bug::RestartsUnready), "passes its liveness probe"),
+        (Mutant::Recovery(Bug::ReplacesUnready), "stopped for no reason"),
+    ] {
+        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{mutant:?} was not detected");
+    }
 }
 
 #[test]

@@ -2,7 +2,12 @@
 
 use agent::task::DesiredState;
 use manager::state::{Command, State};
-use model::{Availability, TaskState, UpdateState};
+use model::{Assignments, Availability, Health, Task, TaskState, UpdateState};
+
+/// Returns whether the task has last reported this `health`.
+pub fn has_health(task: &Task, health: Health) -> bool {
+    task.status.container.as_ref().is_some_and(|container| container.health == health)
+}
 
 /// A bug that [`super::Mutant::Recovery`] injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +20,12 @@ pub enum Bug {
     DrainsAtOnce,
     /// An update that has failed is reported as completed.
     CompletesFailedUpdate,
+    /// An unready task stays a backend.
+    RoutesToUnready,
+    /// A failed readiness probe counts as a failed liveness probe.
+    RestartsUnready,
+    /// The leader replaces unready tasks.
+    ReplacesUnready,
 }
 
 impl Bug {
@@ -26,7 +37,11 @@ impl Bug {
                     commands.clear();
                 }
             }
-            Self::OverlapsWriters => {}
+            Self::OverlapsWriters | Self::RoutesToUnready | Self::RestartsUnready => {}
+            Self::ReplacesUnready => {
+                let unready = state.tasks.in_order().filter(|task| has_health(task, Health::Unready));
+                super::stop_first(unready, TaskState::Shutdown, commands);
+            }
             Self::DrainsAtOnce => {
                 let drained = state.nodes.values().filter(|node| node.spec.availability == Availability::Drain);
                 let tasks = drained.flat_map(|node| state.tasks_on(node.id)).map(AsRef::as_ref);
@@ -41,6 +56,15 @@ impl Bug {
                     }
                 }
             }
+        }
+    }
+
+    pub(super) fn break_backends(self, state: &State, assigned: &mut Assignments) {
+        if self != Self::RoutesToUnready {
+            return;
+        }
+        for backend in assigned.endpoints.values_mut().flat_map(|endpoint| &mut endpoint.backends) {
+            backend.is_serving |= state.tasks.get(&backend.task).is_some_and(|task| has_health(task, Health::Unready));
         }
     }
 

@@ -211,9 +211,11 @@ impl World {
     fn probe(&mut self, node: usize, id: ContainerId, kind: Option<model::ProbeKind>) {
         let start = self.node_wall_time(node);
         let runs = self.nodes[node].shims.get(&id).is_some_and(Shim::is_running);
-        let is_healthy = self.behaviour(node, id) != Behaviour::Unhealthy && !self.fails_health_checks;
-        let passes = runs && is_healthy && !self.inject_failure(10);
-        if passes {
+        let works = self.behaviour(node, id) != Behaviour::Unhealthy;
+        // Faults spare liveness probes, so that a working container with probes is never unhealthy.
+        let is_liveness = kind == Some(model::ProbeKind::Liveness);
+        let passes = works && (is_liveness || runs && !self.fails_health_checks && !self.inject_failure(10));
+        if passes && !is_liveness {
             self.check_invariants(&Observation::HealthCheckPassed { node, container: id });
         }
         let end = start.plus(Duration::from_millis(20));

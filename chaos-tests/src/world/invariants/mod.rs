@@ -48,6 +48,7 @@ mod standbys;
 mod start_first;
 mod stop_first;
 mod unowned_secrets;
+mod unready;
 pub mod volumes;
 
 use std::fmt::Debug;
@@ -86,6 +87,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(processes::Processes::default()),
         Box::new(pull_credentials::PullCredentials),
         Box::new(readiness::Readiness::default()),
+        Box::new(unready::Unready),
         Box::new(removal::Removal::default()),
         Box::new(reservations::Reservations),
         Box::new(restarts::Restarts),
