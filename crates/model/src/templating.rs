@@ -17,6 +17,8 @@ const INSERTED_LABELS_MAX: usize = 1 << 20;
 const LITERAL_BRACES: &str = r#"{{"{{"}}"#;
 const TASK_IP: &str = "{{.Task.IP}}";
 const NODE_IP: &str = "{{.Node.IP}}";
+/// Each placeholder of an address, with the text that stands for it literally.
+const ADDRESSES: [(&str, &str); 2] = [(TASK_IP, r#"{{"{{"}}.Task.IP}}"#), (NODE_IP, r#"{{"{{"}}.Node.IP}}"#)];
 
 /// Returns whether each slot expands `template` differently.
 pub fn depends_on_slot(template: &str) -> bool {
@@ -33,14 +35,17 @@ impl crate::TaskId {
 impl ContainerSpec {
     /// Returns whether [`expand_addresses`](Self::expand_addresses) would change anything.
     pub fn has_address_templates(&self) -> bool {
-        self.env.values().any(|text| text.contains(TASK_IP) || text.contains(NODE_IP))
+        let has = |part: &str| self.env.values().any(|text| text.contains(part));
+        ADDRESSES.into_iter().any(|(placeholder, escaped)| has(placeholder) || has(escaped))
     }
 
     /// Replaces `{{.Task.IP}}` and `{{.Node.IP}}` in the environment. [`TemplateContext::expand_spec`] leaves them,
     /// because the addresses may differ at each start.
     pub fn expand_addresses(&mut self, task: IpAddr, node: IpAddr) {
         for text in self.env.values_mut() {
-            *text = text.replace(TASK_IP, &task.to_string()).replace(NODE_IP, &node.to_string());
+            for ((placeholder, escaped), address) in ADDRESSES.into_iter().zip([task, node]) {
+                *text = text.replace(placeholder, &address.to_string()).replace(escaped, placeholder);
+            }
         }
     }
 }
@@ -148,6 +153,11 @@ impl TemplateContext {
         // The managers can bound the cost of a deployer's placeholders, but not that of loops and functions.
         let is_trusted = !container.labels.contains_key(CONFINED_LABEL);
         for text in container.env.values_mut().filter(|text| text.contains("{{")) {
+            // These must still be escaped when the addresses are inserted.
+            for (_, escaped) in ADDRESSES {
+                *text = text.replace(escaped, &escaped.replace("{{", LITERAL_BRACES));
+            }
+
             let replaced = self.expand_and_unescape(text, &mut budget);
             let is_incomplete = is_trusted && replaced.contains("{{");
             *text = if is_incomplete { self.evaluate(text, &mut budget).unwrap_or(replaced) } else { replaced };
@@ -287,8 +297,10 @@ mod tests {
             let mut container = ContainerSpec { env: [("A".into(), text.into())].into(), ..ContainerSpec::default() };
             container.labels.extend(is_confined.then(|| (CONFINED_LABEL.to_owned(), "shop".to_owned())));
 
+            container.env.insert("B".into(), r#"{{"{{"}}.Task.IP}} {{"{{"}}.Node.IP}}"#.into());
             names.expand_spec(&mut container);
             container.expand_addresses([10, 0, 0, 2].into(), [192, 0, 2, 1].into());
+            assert_eq!(container.env["B"], "{{.Task.IP}} {{.Node.IP}}");
             assert_eq!(container.env["A"], format!("2 {} 10.0.0.2 192.0.2.1 {{{{.Task.Slot}}}}", id.short()));
         }
     }
