@@ -29,6 +29,8 @@ pub struct MemberSummary {
     pub has_later_sidecar: bool,
     /// The member that keeps the task from serving, as in `init step migrate`.
     pub awaited: Option<String>,
+    /// The first completing sidecar that has not succeeded.
+    pub unfinished: Option<String>,
 }
 
 /// The additional state of a main container.
@@ -62,7 +64,7 @@ pub enum MainEvent {
     StepPassed(usize),
     /// An init step has failed, which counts as an exit of the main container.
     StepFailed { exit: Exit, error: ErrorText },
-    /// A member cannot be prepared or started on this node.
+    /// A member cannot be prepared or started on this node, or a completing sidecar will not succeed.
     MemberFailed(ErrorText),
     /// The waiting start continues.
     Admit,
@@ -135,7 +137,12 @@ impl StateMachine {
         self.leads_group() && self.state == ContainerState::Prepared && !are_prepared
     }
 
-    /// Returns whether the main container keeps running or is about to run, so that its sidecars must run too.
+    /// Describes the completing sidecar that has yet to succeed, if the main container has succeeded.
+    pub fn unfinished_member(&self) -> Option<&str> {
+        self.members()?.unfinished.as_deref().filter(|_| self.task_state == TaskState::Complete)
+    }
+
+    /// Returns whether the sidecars must run, because the main container runs, is about to run, or waits for them.
     pub fn needs_members(&self) -> bool {
         match self.state {
             _ if self.stopped || self.is_held() || self.is_interrupted() => false,
@@ -144,6 +151,7 @@ impl StateMachine {
                 !(is_withdrawn || self.post_start_failed)
             }
             ContainerState::Starting | ContainerState::Waiting { .. } => self.should_run() && !self.starts_suspended,
+            ContainerState::Exited => self.unfinished_member().is_some() && self.should_run() && self.round().is_some(),
             _ => false,
         }
     }
@@ -248,6 +256,12 @@ impl StateMachine {
             ContainerState::Running { .. } => {
                 self.error = Some(error);
                 self.post_start_failed = true;
+            }
+            // The success of the main container has not been reported yet.
+            _ if self.unfinished_member().is_some() => {
+                self.error = Some(error);
+                self.last_exit = self.last_exit.map(|exit| Exit { code: 1, ..exit });
+                self.task_state = if self.is_ending() { TaskState::Shutdown } else { TaskState::Failed };
             }
             _ => {}
         }

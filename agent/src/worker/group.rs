@@ -2,6 +2,8 @@
 //!
 //! [`reconcile`](super::reconcile) sees only the main container. The members follow its state machine.
 
+use std::time::Duration;
+
 use model::{
     ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, ErrorText, GROUP_MEMBER_LABEL, GroupMember, Health,
     HealthTest, Healthcheck, RestartPolicy, TaskGroup, TaskState, TaskStatus,
@@ -12,6 +14,9 @@ use crate::task::{ContainerState, DesiredState, Event, MainEvent, MemberEvent, M
 
 /// The number of restarts after which a sidecar that cannot start fails its task, which may then move to another node.
 const SIDECAR_START_ATTEMPTS: u64 = 5;
+
+/// The delay before a completing sidecar is retried. The usual backoff would use up its attempts within seconds.
+const COMPLETION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The containers of one task.
 pub struct Group<'a> {
@@ -47,6 +52,10 @@ impl Member<'_> {
 
     fn has_ended(&self) -> bool {
         self.has_begun() && self.machine.task_state().is_terminal()
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.machine.task_state() == TaskState::Complete
     }
 
     fn is_busy(&self) -> bool {
@@ -113,6 +122,10 @@ impl<'a> Group<'a> {
 
         let is_new = self.main.generation() == 0 && !self.main.task_state().is_terminal() && !self.main.is_ending();
         if !is_new && !self.main.needs_members() {
+            if let Some(member) = self.main.unfinished_member() {
+                let error = ErrorText::public(format!("{member} was interrupted"));
+                return vec![GroupAction::Main(MainEvent::MemberFailed(error))];
+            }
             return Vec::from_iter(self.remove().or_else(|| self.stop()));
         }
 
@@ -141,7 +154,24 @@ impl<'a> Group<'a> {
     }
 
     fn is_sidecar_up(&self, index: usize, needs_health: bool) -> bool {
-        self.member(index).is_some_and(|it| it.spec.is_sidecar() && it.has_begun() && is_up(it.machine, needs_health))
+        let Some(member) = self.member(index).filter(|it| it.spec.is_sidecar() && it.has_begun()) else { return false };
+        // A completing sidecar may fail because it needs a later container.
+        let has_run = member.has_succeeded() || !needs_health && member.machine.restart_count() > 0;
+        is_up(member.machine, needs_health) || member.spec.is_completing() && has_run
+    }
+
+    /// Returns whether a member that has ended starts again in place.
+    fn may_restart(&self, member: &Member<'_>) -> bool {
+        if !member.spec.is_completing() {
+            return member.spec.is_sidecar();
+        }
+        !member.has_succeeded() && self.main.policy().should_restart(true, member.machine.restart_count().into())
+    }
+
+    /// Returns the first completing sidecar that has not succeeded. After the round, its container may be pruned.
+    fn unfinished(&self) -> Option<&'a GroupMember> {
+        let is_done = |index| self.member(index).map_or(self.main.round().is_none(), Member::has_succeeded);
+        self.needed().find(|(index, spec)| spec.is_completing() && !is_done(*index)).map(|(_, spec)| spec)
     }
 
     /// Returns the first member that holds back the containers after it.
@@ -170,24 +200,29 @@ impl<'a> Group<'a> {
             are_ready: unready.is_none(),
             has_later_sidecar: self.members.iter().any(|member| self.is_later(member.index) && member.is_busy()),
             awaited: awaited.map(|(_, spec)| spec.describe()),
+            unfinished: self.unfinished().map(GroupMember::describe),
         }
     }
 
     /// Returns the event for the main container, if `member` has failed in a way that affects the task.
     fn failure_of(&self, member: &Member<'_>) -> Option<MainEvent> {
         let is_awaited = self.main.awaits_members() && !self.is_later(member.index);
-        let is_in_use = self.is_main_running() && self.main.passive_reason().is_none();
+        let is_working = self.is_main_running() || self.main.unfinished_member().is_some();
+        let is_in_use = is_working && self.main.passive_reason().is_none();
+        let has_failed = member.has_ended() && !member.has_succeeded();
 
         if member.is_rejected() {
             let is_needed = is_awaited || is_in_use || self.main.state() == ContainerState::Prepared;
             return (is_needed && !member.machine.is_ending()).then(|| MainEvent::MemberFailed(member.error()));
+        }
+        if has_failed && member.spec.is_completing() && !self.may_restart(member) {
+            return (is_awaited || is_in_use).then(|| MainEvent::MemberFailed(member.error()));
         }
         if member.has_failed_to_start() {
             let is_hopeless = is_in_use && member.machine.attempts() >= SIDECAR_START_ATTEMPTS;
             return (is_awaited || is_hopeless).then(|| MainEvent::MemberFailed(member.error()));
         }
 
-        let has_failed = member.has_ended() && member.machine.task_state() != TaskState::Complete;
         let exit = member.machine.last_exit().unwrap_or_default();
         (is_awaited && has_failed && !member.spec.is_sidecar())
             .then(|| MainEvent::StepFailed { exit, error: member.error() })
@@ -207,7 +242,7 @@ impl<'a> Group<'a> {
     }
 
     fn restart_sidecar(&self) -> Option<GroupAction> {
-        let ended = self.members.iter().find(|it| it.spec.is_sidecar() && it.has_ended() && it.is_prepared())?;
+        let ended = self.members.iter().find(|it| it.has_ended() && it.is_prepared() && self.may_restart(it))?;
         Some(ended.send(MemberEvent::Restart))
     }
 
@@ -224,14 +259,14 @@ impl<'a> Group<'a> {
         }
 
         let member = self.member(current?)?;
-        if !member.spec.is_sidecar() && member.has_begun() && member.machine.task_state() == TaskState::Complete {
+        if !member.spec.is_sidecar() && member.has_begun() && member.has_succeeded() {
             return Some(GroupAction::Main(MainEvent::StepPassed(member.index)));
         }
 
         let is_its_turn = if self.is_later(member.index) {
             is_up(main, self.spec.awaits_main_health)
         } else {
-            main.awaits_members() || self.is_main_running()
+            main.awaits_members() || self.is_main_running() || main.unfinished_member().is_some()
         };
         let is_idle = !(member.has_begun() || member.machine.has_process() || member.is_being_removed());
         (is_its_turn && is_idle).then(|| member.send(MemberEvent::Begin))
@@ -284,7 +319,8 @@ fn is_up(machine: &StateMachine, needs_health: bool) -> bool {
 pub fn member_spec(member: &GroupMember) -> ContainerSpec {
     let mut spec = member.container.clone();
     spec.labels.insert(GROUP_MEMBER_LABEL.into(), member.name.clone());
-    spec.restart = RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() };
+    let delay = member.is_completing().then_some(COMPLETION_RETRY_DELAY);
+    spec.restart = RestartPolicy { delay, ends_unhealthy: true, ..RestartPolicy::default() };
 
     // A step often has the image of a server, whose health check it would fail.
     if !member.is_sidecar() {
@@ -306,7 +342,10 @@ pub fn group_status(main: &StateMachine, mut status: TaskStatus, reported: &Task
     }
 
     // The managers may start a successor as soon as they see a terminal state.
-    if status.state.is_terminal() && main.round().is_some() {
+    if let Some(member) = main.unfinished_member() {
+        status.state = reported.state.max(TaskState::Running);
+        status.message = format!("waiting for {member}");
+    } else if status.state.is_terminal() && main.round().is_some() {
         status.state = reported.state.max(TaskState::Starting);
         status.message = "stopping its sidecars".into();
     } else if status.state == TaskState::Ready && main.awaits_member_preparation() {

@@ -49,6 +49,14 @@ impl Harness {
         group
     }
 
+    /// Returns a running group in which `proxy` is a completing sidecar.
+    fn completing(condition: RestartCondition) -> Self {
+        let mut group = Self::serving(condition);
+        group.spec.before[0].role = MemberRole::CompletingSidecar;
+        assert_eq!(group.send("main", Event::Tick), "");
+        group
+    }
+
     fn machine(&self, name: &str) -> Option<&StateMachine> {
         self.machines.iter().find(|(own, _)| *own == name).map(|(_, machine)| machine)
     }
@@ -213,4 +221,55 @@ fn removed_step_is_created_again_for_the_next_round() {
     assert_eq!(group.send("step", Event::SetDesiredState(removal)), "remove step");
     assert!(group.status.is_serving());
     assert_eq!(group.restart_daemon(true), "start proxy, start step");
+}
+
+#[test]
+fn task_completes_when_its_completing_sidecar_has_succeeded_too() {
+    for (first, last) in [("main", "proxy"), ("proxy", "main")] {
+        let mut group = Harness::completing(RestartCondition::OnFailure);
+        assert_eq!(group.exit(first, 0), "");
+        assert_eq!(group.restart_daemon(false), "");
+        assert_eq!(group.exit(last, 3), "");
+        assert_eq!(group.send(last, Event::Tick), format!("start {last}"));
+        assert_eq!(group.send(first, Event::Tick), "");
+        assert_eq!(group.status.state, TaskState::Running);
+
+        assert_eq!(group.exit(last, 0), "stop logs");
+        assert_eq!(group.exit("logs", 143), "");
+        assert_eq!(group.status.state, TaskState::Complete);
+    }
+}
+
+#[test]
+fn failed_completing_sidecar_fails_the_task() {
+    for is_main_done in [false, true] {
+        let mut group = Harness::completing(RestartCondition::No);
+        if is_main_done {
+            group.exit("main", 0);
+        }
+        assert_eq!(group.exit("proxy", 3), "stop logs");
+        group.exit("logs", 0);
+        if !is_main_done {
+            group.exit("main", 0);
+        }
+
+        assert_eq!(group.status.state, TaskState::Failed);
+        assert_eq!(group.status.error.as_deref(), Some("completing sidecar proxy exited with code 3"));
+    }
+}
+
+#[test]
+fn interrupted_completing_sidecar_has_not_succeeded() {
+    let mut group = Harness::completing(RestartCondition::No);
+    group.exit("main", 0);
+    assert_eq!(group.restart_daemon(true), "");
+    assert_eq!(group.status.state, TaskState::Failed);
+
+    let mut group = Harness::completing(RestartCondition::No);
+    group.exit("main", 0);
+    group.send("main", Event::Interrupt);
+    group.send("main", Event::InterruptSaved);
+    assert_eq!(group.exit("logs", 0), "stop proxy");
+    group.exit("proxy", 0);
+    assert_eq!(group.status.state, TaskState::Failed);
 }

@@ -141,3 +141,22 @@ fn hooks_follow_the_history_of_the_stack() {
     node.ok(&["stack", "rollback", "shop"]);
     assert_eq!(log(), "install\ninstall\nupgrade\n");
 }
+
+#[test]
+fn containers_of_a_job_cooperate_and_must_all_succeed() {
+    let pod = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: copy}
+spec:
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 0
+  containers:
+    - {name: reader, image: busybox, command: [sh, -c, "until test -e /dev/shm/a; do sleep 0.1; done; exit CODE"]}
+    - {name: writer, image: busybox, command: [touch, /dev/shm/a]}
+"#;
+    let node = start();
+    let failed = run(&node, &pod.replace("CODE", "3"), DEPLOY);
+    assert!(!failed.status.success(), "{failed:?}");
+    pipe(&node, &pod.replace("CODE", "0"), DEPLOY, 0);
+}

@@ -1,5 +1,7 @@
 //! Translates the service-level settings of `deploy`. Only scaling and the schedule apply under `up`.
 
+use std::num::NonZeroU32;
+
 use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig};
 
 use super::diagnostics::Diagnostics;
@@ -9,6 +11,7 @@ use crate::node::Node;
 /// The reason why a setting that only Swarm implements has no effect under `up`.
 pub const STACK_ONLY: &str = "it applies only to stack deploy";
 
+const MAX_CONCURRENT: &str = "x-orca-max-concurrent";
 const MIN_AVAILABLE: &str = "x-orca-min-available";
 const ORDERED: &str = "x-orca-ordered";
 const PROGRESS_DEADLINE: &str = "x-orca-progress-deadline";
@@ -40,7 +43,16 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
         deploy.ignore(&["labels", "placement", "update_config", "rollback_config", ORDERED], STACK_ONLY, diagnostics);
         deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer", MIN_AVAILABLE], STACK_ONLY, diagnostics);
     }
+    limit_concurrency(&deploy, spec, diagnostics);
     deploy.finish(diagnostics);
+}
+
+fn limit_concurrency(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
+    let Some(limit) = deploy.scalar::<NonZeroU32>(MAX_CONCURRENT, "a positive number", diagnostics) else { return };
+    match &mut spec.mode {
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => *max_concurrent = limit.get(),
+        _ => deploy.no_effect(MAX_CONCURRENT, "it applies only to a replicated job", diagnostics),
+    }
 }
 
 fn mode(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {

@@ -219,7 +219,7 @@ fn service_spec(
 ) -> ServiceSpec {
     let fields = Fields::new(service.node, format!("services.{}", service.name));
     check_untranslated(&fields, diagnostics);
-    groups::check_init_step(project, service, &fields, diagnostics);
+    groups::check_role(project, service, &fields, diagnostics);
     // dockerd prints container names with a leading slash, and accepts them in that form.
     let container_name = fields.text("container_name").map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned());
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {

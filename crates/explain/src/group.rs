@@ -1,6 +1,6 @@
 //! Describes the sidecars and init steps of a task.
 
-use model::{ContainerPhase, GroupMember, Health, Task, TaskState};
+use model::{ContainerPhase, GroupMember, Health, MemberRole, Task, TaskState};
 
 /// Returns the state of a member in a word or two.
 pub fn state(task: &Task, member: &GroupMember) -> &'static str {
@@ -12,7 +12,7 @@ pub fn state(task: &Task, member: &GroupMember) -> &'static str {
         (ContainerPhase::Running, Health::None | Health::Healthy) => "running",
         (ContainerPhase::Running, Health::Unhealthy) => "unhealthy",
         (ContainerPhase::Running, _) => "not ready",
-        _ if !member.is_sidecar() && status.exit_code == Some(0) => "complete",
+        _ if member.role != MemberRole::Sidecar && status.exit_code == Some(0) => "complete",
         _ => "stopped",
     }
 }
@@ -29,7 +29,7 @@ pub fn awaited_member(task: &Task) -> Option<&GroupMember> {
         task.status.members.get(&member.name).is_some_and(|status| match status.phase {
             ContainerPhase::Created => false,
             ContainerPhase::Running => !member.is_sidecar() || !matches!(status.health, Health::None | Health::Healthy),
-            _ => member.is_sidecar() || status.exit_code != Some(0),
+            _ => member.role == MemberRole::Sidecar || status.exit_code != Some(0),
         })
     })
 }

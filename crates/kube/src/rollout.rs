@@ -104,13 +104,11 @@ fn job(workload: &Workload, deploy: &mut Value) {
     let spec = &workload.spec;
     let parallelism = spec.get("parallelism").number().unwrap_or(1);
     let completions = spec.get("completions").number().unwrap_or(parallelism);
-    if (1..completions).contains(&parallelism) {
-        spec.get("parallelism").warn(format!("all {completions} completions run at the same time"));
-    }
 
     let is_suspended = spec.get("suspend").is_true() || parallelism == 0;
     set(deploy, "mode", "replicated-job");
     set(deploy, "replicas", if is_suspended { 0 } else { completions });
+    set(deploy, "x-orca-max-concurrent", (1..completions).contains(&parallelism).then_some(parallelism));
 
     workload.pod.get("restartPolicy").choice(&["Never", "OnFailure"]);
     deploy["restart_policy"] = match spec.get("backoffLimit").number().unwrap_or(6) {

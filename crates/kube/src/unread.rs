@@ -83,7 +83,9 @@ fn reason(key: &str) -> &'static str {
         "partition" => "an update replaces all replicas",
         "revisionHistoryLimit" => "a stack keeps ten releases",
         "ttlSecondsAfterFinished" => "a finished job stays, so that the next deployment does not repeat it",
-        "httpGet" | "sleep" | "tcpSocket" => "a lifecycle hook must be a command",
+        "activeDeadlineSeconds" => "only the job of a CronJob can have a time limit",
+        "sleep" => "a lifecycle hook must be a command; Orca drains a task's traffic before it stops the task",
+        "httpGet" | "tcpSocket" => "a lifecycle hook must be a command",
         _ => "Orca has no such setting",
     }
 }

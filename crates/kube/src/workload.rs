@@ -45,6 +45,8 @@ pub struct Workload<'a> {
     pub pod: Field<'a>,
     pub labels: Labels<'a>,
     pub autoscaler: Option<&'a Object>,
+    /// Whether this is a Pod that a Service selects.
+    has_service: bool,
 }
 
 /// Returns the workloads of the release, with distinct keys.
@@ -97,6 +99,13 @@ fn phase(object: &Object, release: Release) -> Option<Phase> {
     }
 }
 
+fn is_behind_service(pod: &Object, labels: &Labels, manifests: &Manifests) -> bool {
+    manifests.of_kind("Service").filter(|service| service.namespace == pod.namespace).any(|service| {
+        let selector = service.get("spec.selector").strings();
+        !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(*key) == Some(value))
+    })
+}
+
 impl<'a> Workload<'a> {
     fn new(object: &'a Object, manifests: &'a Manifests, release: Release) -> Option<Self> {
         let kind = match object.kind.as_str() {
@@ -130,15 +139,18 @@ impl<'a> Workload<'a> {
                 && resolve(&autoscaler.get("spec.scaleTargetRef")).is_some_and(|target| std::ptr::eq(target, object))
         });
         let pod = template.get("spec");
-        Some(Self { object, kind, key: String::new(), phase, spec, metadata, pod, labels, autoscaler })
+        let has_service = kind == Kind::Pod && is_behind_service(object, &labels, manifests);
+        Some(Self { object, kind, key: String::new(), phase, spec, metadata, pod, labels, autoscaler, has_service })
     }
 
-    /// Returns whether the pods run to completion. A Pod that declares ports is a server, even if it never restarts.
+    /// Returns whether the pods run to completion. A deployment waits for that, so a Pod that receives traffic is a
+    /// server even if it never restarts.
     pub fn is_job(&self) -> bool {
         let may_end = || matches!(self.pod.get("restartPolicy").text(), Some("Never" | "OnFailure"));
+        let has_host_port = || self.ports().iter().any(|port| port.get("hostPort").port().is_some());
         match self.kind {
             Kind::Job | Kind::CronJob => true,
-            Kind::Pod => self.phase != Phase::Main || may_end() && self.ports().is_empty(),
+            Kind::Pod => self.phase != Phase::Main || may_end() && !self.has_service && !has_host_port(),
             _ => false,
         }
     }

@@ -94,7 +94,8 @@ fn members(before: &TaskGroup, after: &TaskGroup) -> Vec<FieldDiff> {
 
         let mut keys = old.container.changed_keys(&new.container);
         keys.dedup();
-        keys.extend((old.role != new.role).then_some("x-orca-init-step"));
+        keys.extend((old.is_sidecar() != new.is_sidecar()).then_some("x-orca-init-step"));
+        keys.extend((old.is_completing() != new.is_completing()).then_some("x-orca-completes"));
         for key in keys {
             let images = (old.container.image.as_str(), new.container.image.as_str());
             add(format!("{}.{key}", new.name), (key == "image").then_some(images));

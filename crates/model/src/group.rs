@@ -50,6 +50,8 @@ pub enum MemberRole {
     /// Runs for as long as the task does.
     #[default]
     Sidecar,
+    /// A sidecar that runs until it succeeds. The task is not complete before that.
+    CompletingSidecar,
 }
 
 /// The statuses of the containers of a task's members, by the members' names. Their `attachments` are empty.
@@ -86,9 +88,14 @@ impl TaskGroup {
 }
 
 impl GroupMember {
-    /// Returns whether the member keeps running.
+    /// Returns whether the member runs at the same time as the main container.
     pub fn is_sidecar(&self) -> bool {
-        self.role == MemberRole::Sidecar
+        self.role != MemberRole::InitStep
+    }
+
+    /// Returns whether the member is a sidecar that runs until it succeeds.
+    pub fn is_completing(&self) -> bool {
+        self.role == MemberRole::CompletingSidecar
     }
 
     /// Returns the name of the member's container in the task with this name.
@@ -108,6 +115,7 @@ impl MemberRole {
         match self {
             Self::InitStep => "init step",
             Self::Sidecar => "sidecar",
+            Self::CompletingSidecar => "completing sidecar",
         }
     }
 }
@@ -213,8 +221,8 @@ impl ServiceSpec {
             }
         }
 
-        let late = self.group.after.iter().find(|member| !member.is_sidecar());
-        late.map_or(Ok(()), |step| Err(format!("{} must run before the main container", step.describe())))
+        let late = self.group.after.iter().find(|member| member.role != MemberRole::Sidecar);
+        late.map_or(Ok(()), |step| Err(format!("{} must start before the main container", step.describe())))
     }
 }
 
@@ -256,10 +264,10 @@ impl Task {
         self.spec.group.members().filter_map(|member| Some((member, self.status.members.get(&member.name)?)))
     }
 
-    /// Returns the first member that is unhealthy, has been restarted, or is an init step that has failed.
+    /// Returns the first member that is unhealthy, has been restarted, or has failed to complete.
     pub fn failing_member(&self) -> Option<(&GroupMember, &ContainerStatus)> {
         self.member_statuses().find(|(member, status)| {
-            let has_failed = !member.is_sidecar() && status.exit_code.is_some_and(|code| code != 0);
+            let has_failed = member.role != MemberRole::Sidecar && status.exit_code.is_some_and(|code| code != 0);
             has_failed || status.restart_count > 0 || status.health == Health::Unhealthy
         })
     }
@@ -297,6 +305,7 @@ mod tests {
             |name: &str, role| web(vec![member("a", InitStep, 0)], vec![member(name, role, 0)]).validate_group();
         assert_eq!(check("b", Sidecar), Ok(()));
         assert!(check("b", InitStep).is_err());
+        assert!(check("b", MemberRole::CompletingSidecar).is_err());
         for name in ["", "a", "web", "../b"] {
             assert!(check(name, Sidecar).is_err(), "{name}");
         }

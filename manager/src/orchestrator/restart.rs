@@ -103,13 +103,18 @@ fn has_missed_dependency(state: &State, service: &Service, task: &Task) -> bool 
     has_exited && tasks.any(|other| other.is_live() && other.status.is_serving() && is_newer(other))
 }
 
-/// Returns whether an init step has failed as often as the restart policy allows. The node counts each failure as an
-/// exit of the main container.
+/// Returns whether an init step or a completing sidecar has failed as often as the restart policy allows. The node
+/// counts each failure of a step as an exit of the main container.
 fn has_exhausted_step(task: &Task) -> bool {
-    let mut steps = task.member_statuses().filter(|(member, _)| !member.is_sidecar());
-    let restarts = u64::from(super::task::restart_count(task));
-    steps.any(|(_, step)| step.started_at.is_set() && step.exit_code != Some(0))
-        && task.spec.container.restart.max_attempts.is_some_and(|limit| restarts >= limit)
+    let Some(limit) = task.spec.container.restart.max_attempts else { return false };
+    task.member_statuses().any(|(member, status)| {
+        let restarts = match member.role {
+            model::MemberRole::InitStep => super::task::restart_count(task),
+            model::MemberRole::CompletingSidecar => status.restart_count,
+            model::MemberRole::Sidecar => return false,
+        };
+        status.started_at.is_set() && status.exit_code != Some(0) && u64::from(restarts) >= limit
+    })
 }
 
 /// Returns whether the task keeps crashing on its node, would be restarted there forever, and could run elsewhere.

@@ -8,10 +8,14 @@ use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use crate::error::Error;
 use crate::groups::{INIT_STEP, is_init_step};
+use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
 
 pub use fold::fold;
+
+/// The attribute that makes a sidecar run until it succeeds.
+const COMPLETES: &str = "x-orca-completes";
 
 /// Sets the group of `spec`, which is that of `main` in a [folded](fold()) project. `translate` returns the container
 /// of a member.
@@ -47,14 +51,26 @@ pub fn apply(
 
         let mut container = translate(service, diagnostics);
         container.labels.remove(compose_label::DEPENDS_ON);
-        let role = if is_init_step(service.node) { MemberRole::InitStep } else { MemberRole::Sidecar };
+        let role = role_of(service);
         let list = if is_after_main { &mut spec.group.after } else { &mut spec.group.before };
         list.push(GroupMember { name: service.name.to_owned(), role, is_health_awaited, container });
     }
 }
 
-/// Validates `x-orca-init-step`.
-pub fn check_init_step(project: &Project, service: Service, fields: &Fields, diagnostics: &mut Diagnostics) {
+fn role_of(member: Service) -> MemberRole {
+    match member.node.get(COMPLETES).and_then(Node::scalar_text).as_deref() {
+        _ if is_init_step(member.node) => MemberRole::InitStep,
+        Some("true") => MemberRole::CompletingSidecar,
+        _ => MemberRole::Sidecar,
+    }
+}
+
+/// Validates `x-orca-completes` and `x-orca-init-step`.
+pub fn check_role(project: &Project, service: Service, fields: &Fields, diagnostics: &mut Diagnostics) {
+    if fields.is_enabled(COMPLETES, diagnostics) && project.main_of(service.name).is_none() {
+        fields.no_effect(COMPLETES, "it applies only to a sidecar in a stack", diagnostics);
+    }
+
     let Some(node) = fields.take(INIT_STEP) else { return };
     let reason = match node.scalar_text().as_deref() {
         Some("true") if project.main_of(service.name).is_none() => {

@@ -25,6 +25,7 @@ fn invalid_settings_are_reported() {
         ("placement: {x-orca-anti-affinity: [{required: true}]}", "is required"),
         ("placement: {x-orca-anti-affinity: [{service: a, topology: zone}]}", "unknown node attribute"),
         ("x-orca-ordered: 3", "true or false"),
+        ("mode: replicated-job, x-orca-max-concurrent: 0", "a positive number"),
     ] {
         let errors = stack_errors(file(deploy)).concat();
         assert!(errors.contains(reason), "{errors}");

@@ -152,7 +152,7 @@ enums! {
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }
-    MemberRole { Sidecar, InitStep }
+    MemberRole { Sidecar, InitStep, CompletingSidecar }
     OverlapPolicy { Skip, Queue, Replace }
     Failover { Manual, Auto }
     RunState { Queued, Running, Succeeded, Failed, TimedOut, Cancelled, Missed }

@@ -192,7 +192,7 @@ impl Settings {
         self.set("deploy.mode", mode.as_str());
         self.set_some("deploy.replicas", mode.slots());
         if let ServiceMode::ReplicatedJob { max_concurrent, .. } = mode {
-            self.set("deploy.max_concurrent", max_concurrent);
+            self.set("deploy.x-orca-max-concurrent", max_concurrent);
         }
     }
 

@@ -34,6 +34,7 @@ struct Pod<'a> {
 enum Role {
     InitStep,
     Sidecar,
+    CompletingSidecar,
     Main,
 }
 
@@ -55,6 +56,7 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         } else {
             set(&mut service, "network_mode", format!("service:{key}"));
             set(&mut service, "x-orca-init-step", role == Role::InitStep);
+            set(&mut service, "x-orca-completes", role == Role::CompletingSidecar);
             let name = format!("{key}-{}", container.get("name").required());
             key = free_name(&name, |key| !pod.document.services.contains_key(key));
         }
@@ -100,19 +102,17 @@ fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
     let count = list.items().len();
     if count == 0 {
         list.error("a container is required");
-    } else if count > 1 && workload.is_job() {
-        list.warn(
-            "the containers of a job run one after another; if one serves the others, move it to initContainers \
-             with restartPolicy: Always",
-        );
+    } else if count > 1 && workload.is_job() && workload.pod.get("shareProcessNamespace").is_true() {
+        list.warn("the first container owns the shared process namespace, so its exit kills the others");
     }
 
-    let (main, others) = if workload.is_job() { (count, Role::InitStep) } else { (1, Role::Sidecar) };
-    let roles = (1..).map(|number| if number == main { Role::Main } else { others });
+    let others = if workload.is_job() { Role::CompletingSidecar } else { Role::Sidecar };
+    let roles = (0..).map(|index| if index == 0 && !workload.is_job() { Role::Main } else { others });
     let mut regular = Vec::from_iter(list.items().into_iter().zip(roles));
-    if !workload.is_job() {
-        // A startup probe holds back later containers, unlike in Kubernetes, and may pass only once they run.
-        regular.sort_by_key(|(container, _)| container.get("startupProbe").exists());
+    // A startup probe holds back later containers, unlike in Kubernetes, and may pass only once they run.
+    regular.sort_by_key(|(container, _)| container.get("startupProbe").exists());
+    if let Some((_, role)) = regular.last_mut().filter(|_| workload.is_job()) {
+        *role = Role::Main;
     }
     [order, regular].concat()
 }

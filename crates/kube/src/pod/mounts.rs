@@ -12,6 +12,9 @@ use crate::object::Field;
 use crate::quantity::Quantity;
 use crate::workload::Workload;
 
+/// The size of `/dev/shm`, which is 64 MiB.
+const SHM_SIZE: Quantity = Quantity(1000 << 26);
+
 /// What a mount shows.
 enum Mounted {
     /// An entry of `volumes`, without its target.
@@ -50,7 +53,30 @@ impl<'a> Pod<'a> {
                 None => {}
             }
         }
+        self.share_memory(container, service);
         self.mount_files(files, service);
+    }
+
+    /// Mounts the `/dev/shm` of a pod with several containers. Unlike an IPC namespace, it outlasts each of them.
+    fn share_memory(&mut self, container: &Field, service: &mut Value) {
+        if self.workload.containers().len() < 2 || self.workload.pod.get("hostIPC").is_true() {
+            return;
+        }
+
+        let mounts = service["volumes"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let is_replaced = mounts.iter().any(|mount| mount["target"] == "/dev/shm" || mount["target"] == "/dev");
+        let mut volumes = mounts.iter().filter_map(|mount| self.document.volumes.get(mount["source"].as_str()?));
+        let has_memory_volume = volumes.any(|volume| volume["x-orca-scratch"].is_object());
+        // A deployer's volumes in memory must together fit into the container's limit.
+        let limit = Quantity::read(&container.get("resources.limits.memory"));
+        if is_replaced || limit.is_some_and(|limit| limit < SHM_SIZE || has_memory_volume) {
+            return;
+        }
+
+        let definition = json!({ "x-orca-scratch": { "memory": true, "size": SHM_SIZE.size() } });
+        let mut entry = named_volume(&self.own_volume("dev_shm", definition), "");
+        set(&mut entry, "target", "/dev/shm");
+        push(service, "volumes", entry);
     }
 
     fn mount_files(&mut self, files: Tree, service: &mut Value) {

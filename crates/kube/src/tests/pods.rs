@@ -88,7 +88,7 @@ fn containers_start_in_the_order_of_the_pod() {
     assert_eq!(names(group("Deployment").before), ["w-z", "w-proxy", "w-a"]);
     assert_eq!(names(group("Deployment").after), ["w-two"]);
     assert_eq!(names(group("Job").before), ["w-z", "w-proxy", "w-a", "w-one"]);
-    assert_eq!(group("Job").before[3].role, model::MemberRole::InitStep);
+    assert_eq!(group("Job").before[3].role, model::MemberRole::CompletingSidecar);
 }
 
 #[test]
@@ -101,4 +101,13 @@ fn a_container_overrides_the_security_context_and_names_its_ports() {
     assert_eq!(web["x-orca-non-root"], Value::Null);
     assert_eq!(web["security_opt"], json!(["no-new-privileges:true"]));
     assert_eq!(web["x-orca-probes"], json!({"readiness": {"http": {"port": 81}}}));
+}
+
+#[test]
+fn containers_share_memory_within_their_limits() {
+    let pod = "initContainers: [{name: a, image: a}, {name: b, image: a, resources: {limits: {memory: 32Mi}}}]";
+    let text = web(pod, "");
+    assert_eq!(service(&text, "web")["volumes"][0]["target"], "/dev/shm");
+    assert_eq!(service(&text, "web")["volumes"], service(&text, "web-a")["volumes"]);
+    assert_eq!(service(&text, "web-b")["volumes"], Value::Null);
 }

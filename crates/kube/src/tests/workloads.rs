@@ -78,3 +78,21 @@ fn selectors_become_placement_rules() {
     let many = service(&workload("Deployment", "web", ["replicas: 4", pod, ""]), "web");
     assert_eq!(many["deploy"]["update_config"]["order"], "start-first");
 }
+
+#[test]
+fn an_indexed_job_keeps_its_parallelism() {
+    let text = workload("Job", "work", ["completions: 5, parallelism: 2, completionMode: Indexed", "", ""]);
+    let job = load(&converted(&text)).services.remove(0);
+    assert_eq!(job.mode, model::ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 5 });
+    assert_eq!(job.container.env["JOB_COMPLETION_INDEX"], "{{.Task.Index}}");
+}
+
+#[test]
+fn a_pod_that_may_end_is_a_job_unless_it_receives_traffic() {
+    let spec = "spec: {restartPolicy: Never, containers: [{name: a, image: a, ports: [{containerPort: 80}]}]}";
+    let pod = object("v1", "Pod", "once, labels: {app: a}", spec);
+    assert_eq!(service(&pod, "once")["deploy"]["mode"], "replicated-job");
+
+    let served = pod + &object("v1", "Service", "a", "spec: {selector: {app: a}, ports: [{port: 80}]}");
+    assert_eq!(service(&served, "once")["deploy"]["mode"], Value::Null);
+}
