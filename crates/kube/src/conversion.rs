@@ -10,13 +10,16 @@ use serde_json::Value;
 use crate::diagnostic::{Diagnostic, Errors};
 use crate::document::Document;
 use crate::manifests::Manifests;
-use crate::options::{Input, Options};
+use crate::options::{Input, Options, Release};
 use crate::origin::{self, Origins};
 use crate::{api_access, hooks, ingress, network_policy, placement, pod, rollout, scaling, services, unread, workload};
 
 /// The directory in which the loader finds the document. It exists only in memory.
 const DIRECTORY: &str = "/converted";
 const FILE: &str = "compose.yaml";
+
+/// The label that changes a hook, and so repeats it, whenever the stack changes.
+const DIGEST_LABEL: &str = "orca.kube.digest";
 
 /// A Compose document, with the files that it refers to.
 #[derive(Debug, Clone)]
@@ -36,6 +39,23 @@ pub struct Conversion {
 /// # Errors
 /// Reports invalid manifests, and settings that a stack can neither provide nor safely ignore.
 pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors> {
+    let (mut conversion, hook_keys) = convert_release(inputs, options)?;
+    if hook_keys.is_empty() {
+        return Ok(conversion);
+    }
+
+    // An installation uses the digest of the upgrade, so that deploying the same manifests again repeats no hook.
+    let upgrade = Options { release: Release::Upgrade, ..options.clone() };
+    let other = (options.release == Release::Install).then(|| convert_release(inputs, &upgrade).ok()).flatten();
+    let digest = other.map_or_else(|| conversion.digest(), |(other, _)| other.digest());
+    for key in &hook_keys {
+        conversion.document["services"][key]["labels"][DIGEST_LABEL] = digest.as_str().into();
+    }
+    Ok(conversion)
+}
+
+/// Returns the conversion and the keys of its hooks.
+fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, Vec<String>), Errors> {
     let manifests = Manifests::read(inputs, options)?;
     let workloads = workload::find(&manifests, options.release);
     let mut document = Document::new(workloads.iter().map(|workload| workload.key.as_str()));
@@ -63,10 +83,19 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors
     origin::mark_charts(&mut origins, inputs);
 
     let (document, files) = document.finish(options.network.as_deref());
-    Ok(Conversion { document, files, warnings: manifests.warnings(), origins })
+    let hook_keys = workloads.iter().filter(|it| it.phase != workload::Phase::Main).map(|it| it.key.clone()).collect();
+    Ok((Conversion { document, files, warnings: manifests.warnings(), origins }, hook_keys))
 }
 
 impl Conversion {
+    /// Hashes everything but the values of secrets, which a viewer could otherwise test guesses against.
+    fn digest(&self) -> String {
+        let configs = self.files.iter().filter(|(path, _)| path.starts_with("configs/"));
+        let mut text = self.document.to_string();
+        text.extend(configs.map(|(_, data)| compose_spec::sha256_hex(data.reveal())));
+        compose_spec::sha256_hex(text.as_bytes())
+    }
+
     /// Formats the document as a Compose file.
     pub fn yaml(&self) -> String {
         compose_spec::yaml(&self.document)

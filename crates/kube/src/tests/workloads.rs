@@ -96,3 +96,17 @@ fn a_pod_that_may_end_is_a_job_unless_it_receives_traffic() {
     let served = pod + &object("v1", "Service", "a", "spec: {selector: {app: a}, ports: [{port: 80}]}");
     assert_eq!(service(&served, "once")["deploy"]["mode"], Value::Null);
 }
+
+#[test]
+fn a_hook_changes_with_the_stack_but_not_with_secret_values() {
+    let text = web("", "args: [first], envFrom: [{secretRef: {name: db}}]")
+        + SECRET
+        + &workload("Job", "migrate, annotations: {helm.sh/hook: 'pre-install,pre-upgrade'}", [""; 3])
+        + &workload("Job", "seed, annotations: {helm.sh/hook: post-install}", [""; 3]);
+    let options = Options { release: Release::Upgrade, ..Options::default() };
+    let upgraded = |text: &str| attempt(text, &options).unwrap().document["services"]["migrate"].take();
+
+    assert_eq!(upgraded(&text), service(&text, "migrate"));
+    assert_eq!(upgraded(&text), upgraded(&text.replace("hunter2", "other")));
+    assert_ne!(upgraded(&text), upgraded(&text.replace("first", "second")));
+}
