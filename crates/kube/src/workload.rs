@@ -11,6 +11,9 @@ use crate::selector::{self, Labels};
 /// The label with which a Service selects one pod of a StatefulSet.
 pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
+/// The most characters in one label of a domain name.
+const LABEL_MAX: usize = 63;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     StatefulSet,
@@ -62,7 +65,7 @@ pub fn find(manifests: &Manifests, release: Release) -> Vec<Workload<'_>> {
     let mut taken = BTreeSet::new();
     for workload in &mut workloads {
         let Object { name, namespace, kind, .. } = workload.object;
-        let mut key = name.replace('.', "-");
+        let mut key = shorten(name, LABEL_MAX).replace('.', "-");
         if namespaces[name].len() > 1 && namespace != DEFAULT_NAMESPACE {
             key = format!("{key}-{namespace}");
         }
@@ -199,9 +202,23 @@ impl<'a> Workload<'a> {
         }
     }
 
+    /// Returns the template of a pod's default hostname, which is its name unless that is too long.
+    pub fn hostname(&self) -> String {
+        let name = &self.object.name;
+        match self.kind {
+            Kind::Pod => shorten(name, LABEL_MAX),
+            _ if self.is_indexed() => shorten(name, LABEL_MAX - "-999".len()) + "-{{.Task.Index}}",
+            _ => self.pod_name(),
+        }
+    }
+
     pub fn service_account(&self) -> &'a str {
         self.pod.get("serviceAccountName").text().or(self.pod.get("serviceAccount").text()).unwrap_or("default")
     }
+}
+
+fn shorten(name: &str, length: usize) -> String {
+    String::from_iter(name.chars().take(length)).trim_end_matches(['-', '.']).to_owned()
 }
 
 /// Reads a port number, or the name of one of the `declared` container ports.

@@ -62,7 +62,7 @@ fn probe(field: &Field, container: &Field, environment: &Environment) -> Option<
 
     let action = field.get(kind);
     let mut probe = match kind {
-        "exec" => json!({ "command": environment.probe_command(&action.get("command")) }),
+        "exec" => json!({ "command": environment.probe_command(&action.get("command"), container) }),
         "httpGet" => json!({ "http": request(&action, container) }),
         "tcpSocket" => json!({ "tcp": request(&action, container) }),
         _ => json!({ "grpc": request(&action, container) }),

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::text::Text;
-use super::{Pod, downward};
+use super::{Pod, downward, service_links};
 use crate::data::Source;
 use crate::document::{Content, Document, File, Section, set};
 use crate::object::Field;
@@ -32,6 +32,9 @@ pub struct Environment {
 impl<'a> Pod<'a> {
     pub(super) fn environment(&self, container: &Field<'a>) -> Environment {
         let mut environment = Environment::default();
+        for (name, value) in service_links::variables(self.workload, self.manifests) {
+            environment.variables.insert(name, Variable::Plain(Text::literal(value)));
+        }
         if self.workload.is_job() && self.workload.is_indexed() {
             let index = Variable::Plain(Text::template("{{.Task.Index}}"));
             environment.variables.insert("JOB_COMPLETION_INDEX".into(), index);
@@ -105,6 +108,11 @@ impl Environment {
 
     fn lookup(&self, field: &Field, name: &str) -> Option<Text> {
         let Variable::Plain(text) = self.variables.get(name)? else { return Some(Text::variable(name)) };
+        self.within_limit(field, text)
+    }
+
+    /// Returns a copy of `text` to insert, unless too much has been inserted.
+    fn within_limit(&self, field: &Field, text: &Text) -> Option<Text> {
         if self.inserted.get() > INSERTED_MAX {
             field.object.root().error("the references to variables expand to more than 1 MiB");
             return None;
@@ -127,9 +135,16 @@ impl Environment {
         field.texts().into_iter().map(|argument| Text::expand(argument, lookup)).collect()
     }
 
-    /// Reads the command of a probe, into which Kubernetes inserts only fixed values.
-    pub fn probe_command(&self, field: &Field) -> Vec<String> {
-        self.arguments(field).iter().map(|argument| argument.to_argument(false)).collect()
+    /// Reads the command of a probe. The kubelet inserts each `value` of `env` as written, which is empty for a
+    /// `valueFrom`, and knows no other variables.
+    pub fn probe_command(&self, field: &Field, container: &Field) -> Vec<String> {
+        let mut values = BTreeMap::new();
+        for entry in container.get("env").items() {
+            values.insert(entry.get("name").required(), Text::literal(entry.get("value").text().unwrap_or_default()));
+        }
+
+        let lookup = |name: &str| self.within_limit(field, values.get(name)?);
+        field.texts().into_iter().map(|argument| Text::expand(argument, lookup).to_argument(false)).collect()
     }
 
     /// Sets the service's entrypoint, command and variables.

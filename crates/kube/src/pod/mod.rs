@@ -9,6 +9,7 @@ mod files;
 mod mounts;
 mod persistent;
 mod security;
+mod service_links;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,7 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
             set(&mut service, "network_mode", format!("service:{key}"));
             set(&mut service, "x-orca-init-step", role == Role::InitStep);
             set(&mut service, "x-orca-completes", role == Role::CompletingSidecar);
-            let name = format!("{key}-{}", container.get("name").required());
+            let name = format!("{key}-{:.40}", container.get("name").required());
             key = free_name(&name, |key| !pod.document.services.contains_key(key));
         }
 
@@ -137,7 +138,7 @@ fn identity(workload: &Workload, service: &mut Value) {
     if hostname.is_some_and(|name| !is_name(name)) {
         workload.pod.get("hostname").error(INVALID_NAME);
     }
-    set(service, "hostname", hostname.map_or_else(|| workload.pod_name(), str::to_owned));
+    set(service, "hostname", hostname.map_or_else(|| workload.hostname(), str::to_owned));
 
     let Some(name) = subdomain.text() else { return };
     let mut domain = format!("{name}.{}.svc.cluster.local", workload.object.namespace);

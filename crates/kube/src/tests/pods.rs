@@ -111,3 +111,40 @@ fn containers_share_memory_within_their_limits() {
     assert_eq!(service(&text, "web")["volumes"], service(&text, "web-a")["volumes"]);
     assert_eq!(service(&text, "web-b")["volumes"], Value::Null);
 }
+
+#[test]
+fn a_probe_gets_only_values_as_written() {
+    let container = "livenessProbe: {exec: {command: [$(A), $(B), x$(C), $(D)]}}, env: [{name: A, value: a}, \
+        {name: B, value: $(A)}, {name: C, valueFrom: {fieldRef: {fieldPath: status.podIP}}}]";
+    let web = service(&web("", container), "web");
+    assert_eq!(web["x-orca-probes"]["liveness"]["command"], json!(["a", "$$(A)", "x", "$$(D)"]));
+}
+
+#[test]
+fn mentioned_variables_of_services_are_set() {
+    let db = object("v1", "Service", "my-db", "spec: {selector: {app: web}, ports: [{name: sql, port: 5}]}");
+    let container = "args: [$(MY_DB_SERVICE_HOST), $MY_DB_SERVICE_PORT_SQL]";
+    let variables = |pod| service(&(web(pod, container) + &db), "web")["environment"].take();
+
+    let expected = json!({"MY_DB_SERVICE_HOST": "my-db.default.svc.cluster.local", "MY_DB_SERVICE_PORT_SQL": "5"});
+    assert_eq!(variables(""), expected);
+    assert_eq!(variables("enableServiceLinks: false"), Value::Null);
+}
+
+#[test]
+fn long_names_stay_valid() {
+    let task_id = model::TaskId::from_random(7).to_string();
+    let context = model::TemplateContext { task_id, task_slot: "1000".into(), ..Default::default() };
+    let pod = format!("initContainers: [{{name: {}, image: a}}]", "b".repeat(63));
+
+    for name in ["a".repeat(63), "a".repeat(253)] {
+        let bare = object("v1", "Pod", &name, "spec: {containers: [{name: a, image: a}]}");
+        let others = ["Deployment", "StatefulSet", "Job"].map(|kind| workload(kind, &name, ["", &pod, ""]));
+        for spec in load(&converted(&(bare + &others.concat()))).services {
+            spec.validate_group().unwrap();
+            spec.container.validate_unexpanded(&spec.network).unwrap();
+            model::check_object_name("service", &spec.name).unwrap();
+            assert!(context.expand(&spec.container.hostname.unwrap()).len() <= 63);
+        }
+    }
+}
