@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::RouteSpec;
 use serde_json::{Value, json};
 
 use crate::data::Source;
@@ -21,9 +22,8 @@ const PRIVATE_NAMES: [&str; 4] = ["internal", "private", "tailscale", "vpn"];
 /// Adds the routes of all Ingresses to their workloads.
 pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document, options: &Options) {
     let mut routes = Routes { manifests, workloads, document, options, by_location: BTreeMap::new() };
-    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress, false));
+    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
-    manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress, true));
 
     for ((key, route), ingress) in routes.by_location.into_values() {
         routes.document.append(key, "x-orca-routes", route, ingress.origin());
@@ -39,41 +39,17 @@ struct Routes<'a> {
     document: &'a mut Document,
     options: &'a Options,
     /// The route and its Ingress for each host and path prefix.
-    by_location: BTreeMap<(&'a str, &'a str), (Entry<'a>, &'a Object)>,
+    by_location: BTreeMap<(&'a str, String), (Entry<'a>, &'a Object)>,
 }
 
 impl<'a> Routes<'a> {
-    /// Adds either the `Exact` paths or all others.
-    fn add_rules(&mut self, ingress: &'a Object, is_exact: bool) {
+    fn add_rules(&mut self, ingress: &'a Object) {
         for rule in ingress.get("spec.rules").items() {
             for path in rule.get("http.paths").items() {
-                let kind = path.get("pathType");
-                if (kind.choice(&["ImplementationSpecific", "Prefix", "Exact"]) == "Exact") != is_exact {
-                    continue;
-                }
-
                 let Some(host) = self.host(&rule) else { continue };
-                let prefix = prefix(&path);
-                let backend = path.get("backend");
-                if is_exact && !self.is_served(host, &prefix, &backend) {
-                    let reason = "a route cannot match exactly, and also serves every path below this one";
-                    kind.error_unless(self.options.ignore_path_types, "--ignore-path-types", reason);
-                }
-                self.add(host, prefix, &backend);
+                self.add(host, prefix(&path), &path.get("backend"));
             }
         }
-    }
-
-    /// Returns whether the backend's own Ingress already sends it every request below `prefix`.
-    fn is_served(&self, host: &'a str, prefix: &Prefix<'a>, backend: &Field) -> bool {
-        let mut parents = std::iter::successors(Some(prefix.path), |&path| Some(path.rsplit_once('/')?.0));
-        let Some(((key, route), ingress)) = parents.find_map(|path| self.by_location.get(&(host, path))) else {
-            return false;
-        };
-
-        !prefix.is_stripped
-            && std::ptr::eq(*ingress, backend.object)
-            && self.resolve(backend).is_some_and(|(workload, target)| workload.key == *key && route["target"] == target)
     }
 
     /// Returns the host of a rule or a default backend. Only an admin can make a host serve all others.
@@ -102,7 +78,7 @@ impl<'a> Routes<'a> {
         }
 
         for host in self.hosts(ingress) {
-            if !self.by_location.contains_key(&(host, "")) {
+            if !self.by_location.contains_key(&(host, String::new())) {
                 self.add(host, Prefix::default(), &backend);
             }
         }
@@ -111,7 +87,7 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn add(&mut self, host: &'a str, prefix: Prefix<'a>, backend: &Field<'a>) {
+    fn add(&mut self, host: &'a str, prefix: Prefix, backend: &Field<'a>) {
         // Without this route, its requests could reach a less protected one.
         let Some((workload, target)) = self.resolve(backend) else {
             return backend.error("expected a port of a Service that selects a workload in the input");
@@ -119,7 +95,7 @@ impl<'a> Routes<'a> {
 
         let mut route = json!({ "host": host });
         if !prefix.path.is_empty() {
-            set(&mut route, "path", prefix.path);
+            set(&mut route, "path", prefix.path.as_str());
             set(&mut route, "strip_path", prefix.is_stripped);
         }
         set(&mut route, "target", target);
@@ -218,20 +194,24 @@ fn has_value(field: &Field, value: &str) -> bool {
 }
 
 #[derive(Default)]
-struct Prefix<'a> {
-    /// The path without a final slash.
-    path: &'a str,
+struct Prefix {
+    /// The path as a route spells it.
+    path: String,
     is_stripped: bool,
 }
 
-fn prefix<'a>(rule: &Field<'a>) -> Prefix<'a> {
+fn prefix(rule: &Field) -> Prefix {
+    let is_exact = rule.get("pathType").choice(&["ImplementationSpecific", "Prefix", "Exact"]) == "Exact";
+
     // These endings spell a prefix as a pattern. Each has the `rewrite-target` that removes the prefix.
     let endings = [("(/|$)(.*)", "/$2"), ("/?(.*)", "/$1"), ("/(.*)", "/$1"), ("/.*", "/"), ("/*", "/")];
     let text = rule.get("path").text().unwrap_or("/");
     let pattern = endings.iter().find_map(|(ending, rewrite)| Some((text.strip_suffix(ending)?, *rewrite)));
-    let (path, rewrite) = pattern.unwrap_or((text, "/"));
+    let (path, rewrite) = pattern.filter(|_| !is_exact).unwrap_or((text, "/"));
     if !text.starts_with('/') || path.contains(['(', '[', '{', '*', '+', '?', '|', '$', '^', '\\']) {
         rule.get("path").error("expected a prefix such as /api: routes have no regular expressions");
+    } else if path.split('/').any(|segment| segment == "=") {
+        rule.get("path").error("a route cannot match the segment =: use another path");
     }
 
     nginx(rule.object, "use-regex").accept();
@@ -240,7 +220,14 @@ fn prefix<'a>(rule: &Field<'a>) -> Prefix<'a> {
         // Ignoring the target could expose the paths that it hides.
         target.error("a route can only remove its prefix: use a path such as /api(/|$)(.*) with the target /$2");
     }
-    Prefix { path: path.trim_end_matches('/'), is_stripped: target.text().is_some() }
+
+    let trimmed = path.trim_end_matches('/');
+    let path = match path {
+        _ if !is_exact => trimmed.to_owned(),
+        "/" => RouteSpec::EXACT_SUFFIX.to_owned(),
+        _ => [path, RouteSpec::EXACT_SUFFIX].concat(),
+    };
+    Prefix { path, is_stripped: target.text().is_some() && !trimmed.is_empty() }
 }
 
 fn apply_options(ingress: &Object, route: &mut Value) {

@@ -17,8 +17,6 @@ pub struct Options {
     pub network: Option<String>,
     /// The host of Ingress rules that name none (`--ingress-host`).
     pub ingress_host: Option<String>,
-    /// Only warn about `Exact` paths that become prefixes (`--ignore-path-types`).
-    pub ignore_path_types: bool,
     /// Which of Helm's hooks run (`--hooks`).
     pub release: Release,
     /// Only warn about network policies that are not enforced (`--ignore-network-policies`).

@@ -263,7 +263,7 @@ impl Forwarder<'_> {
         {
             let secure = if self.client.scheme == Scheme::Https { "; Secure" } else { "" };
             // Services under different paths of a host may use the same cookie name.
-            let path = if self.route.spec.path.is_empty() { "/" } else { &self.route.spec.path };
+            let path = Some(self.route.spec.request_path()).filter(|path| !path.is_empty()).unwrap_or("/");
             let cookie = format!("{name}={}; Path={path}; HttpOnly; SameSite=Lax{secure}", backend.cookie);
             if let Ok(cookie) = HeaderValue::try_from(cookie) {
                 response.headers_mut().append(header::SET_COOKIE, cookie);

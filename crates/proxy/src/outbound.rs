@@ -157,7 +157,7 @@ fn add_forwarding_fields(headers: &mut HeaderMap, authority: HeaderValue, route:
     headers.insert(headers::X_FORWARDED_PROTO, HeaderValue::from_static(client.scheme.as_str()));
     headers.insert(headers::X_REAL_IP, client.address_field.clone());
     if route.spec.strip_path
-        && let Ok(prefix) = HeaderValue::from_str(&route.spec.path)
+        && let Ok(prefix) = HeaderValue::from_str(route.spec.request_path().trim_end_matches('/'))
     {
         headers.insert(headers::X_FORWARDED_PREFIX, prefix);
     }

@@ -3,32 +3,48 @@
 //! Servers disagree about `%2F`, `//`, `\` and `;`, so no normalization is right for all of them. The proxy forwards
 //! the path unchanged, and rejects it if a more lenient server could read it as belonging to another route.
 
+use model::RouteSpec;
 use percent_encoding::percent_decode_str;
 
-/// The percent-decoded segments of a route's path.
+/// A route's path.
 #[derive(Clone)]
-pub struct Prefix(Vec<Vec<u8>>);
+pub struct Prefix {
+    /// The percent-decoded segments.
+    segments: Vec<Vec<u8>>,
+    /// What must follow the segments of an exact path: nothing or a slash.
+    ending: Option<&'static str>,
+}
 
 impl Prefix {
     pub fn new(path: &str) -> Self {
-        Self(path.split('/').filter(|part| !part.is_empty()).map(|part| percent_decode_str(part).collect()).collect())
+        let exact = path.strip_suffix(RouteSpec::EXACT_SUFFIX);
+        let parts = exact.unwrap_or(path).split('/').filter(|part| !part.is_empty());
+        Self {
+            segments: parts.map(|part| percent_decode_str(part).collect()).collect(),
+            ending: exact.map(|path| if path.is_empty() || path.ends_with('/') { "/" } else { "" }),
+        }
     }
 
-    /// Returns the number of segments.
+    pub fn is_exact(&self) -> bool {
+        self.ending.is_some()
+    }
+
+    /// Returns the number of segments. The end of an exact path counts as one.
     pub fn depth(&self) -> usize {
-        self.0.len()
+        self.segments.len() + usize::from(self.is_exact())
     }
 
     /// Returns the rest of `path` if every server would agree that it starts with this prefix.
     pub fn strip<'a>(&self, path: &'a str) -> Option<&'a str> {
-        self.0.iter().try_fold(path, |rest, expected| {
+        let rest = self.segments.iter().try_fold(path, |rest, expected| {
             let rest = rest.strip_prefix('/')?;
             let (segment, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             let needs_encoding = || expected.iter().any(|byte| !byte.is_ascii_alphanumeric() && !b"-._".contains(byte));
             let is_match = segment.as_bytes() == expected
                 || (percent_decode_str(segment).eq(expected.iter().copied()) && needs_encoding());
             is_match.then_some(rest)
-        })
+        })?;
+        self.ending.is_none_or(|ending| rest == ending).then_some(rest)
     }
 }
 
@@ -52,8 +68,8 @@ impl LenientPath {
 
         // `new URL(request.url, base)` in Node.js reads `//x/admin` as the host `x` and the path `/admin`.
         let rest = path.trim_start_matches(['/', '\\']);
-        let after_host =
-            rest.split_once(['/', '\\']).filter(|_| path.len() - rest.len() > 1).map(|(_, path)| new(path));
+        let has_host = path.len() - rest.len() > 1;
+        let after_host = has_host.then(|| new(rest.split_once(['/', '\\']).map_or("", |(_, path)| path)));
         std::iter::once(new(path)).chain(servlet).chain(after_host)
     }
 
@@ -61,14 +77,14 @@ impl LenientPath {
         self.0.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."))
     }
 
-    pub fn starts_with(&self, prefix: &Prefix, ignore_case: bool) -> bool {
-        let rest = prefix.0.iter().try_fold(self.0.as_slice(), |rest, expected| {
+    pub fn matches(&self, prefix: &Prefix, ignore_case: bool) -> bool {
+        let rest = prefix.segments.iter().try_fold(self.0.as_slice(), |rest, expected| {
             let (segment, rest) = rest.split_at_checked(expected.len())?;
             let is_match = segment == expected || (ignore_case && segment.eq_ignore_ascii_case(expected));
             let rest = if rest.is_empty() { rest } else { rest.strip_prefix(b"/")? };
             is_match.then_some(rest)
         });
-        rest.is_some()
+        rest.is_some_and(|rest| rest.is_empty() || !prefix.is_exact())
     }
 }
 

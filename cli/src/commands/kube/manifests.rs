@@ -29,9 +29,6 @@ pub struct ManifestArgs {
     /// Continue although NetworkPolicies are not enforced
     #[arg(long)]
     ignore_network_policies: bool,
-    /// Continue although Exact paths of an Ingress also serve the paths below them
-    #[arg(long)]
-    ignore_path_types: bool,
     /// Continue without the custom resources
     #[arg(long)]
     ignore_custom_resources: bool,
@@ -59,7 +56,6 @@ impl ManifestArgs {
             namespace: self.namespace.clone(),
             network: self.network.clone(),
             ingress_host: self.ingress_host.as_deref().map(str::to_ascii_lowercase),
-            ignore_path_types: self.ignore_path_types,
             release: self.hooks.map_or(default, |hooks| match hooks {
                 Hooks::Install => Release::Install,
                 Hooks::Upgrade => Release::Upgrade,

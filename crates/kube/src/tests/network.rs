@@ -98,12 +98,13 @@ fn an_ingress_without_a_host_takes_it_from_the_flag() {
 }
 
 #[test]
-fn an_exact_path_needs_the_flag_if_it_would_expose_more() {
-    let exact = |spec| routed("", "/hook", spec).replace("{path:", "{pathType: Exact, path:");
-    assert_rejected(&exact(""), "--ignore-path-types");
-
-    attempt(&exact(""), &Options { ignore_path_types: true, ..Options::default() }).unwrap();
-    converted(&exact(DEFAULT_BACKEND));
+fn an_exact_path_leaves_the_rest_to_the_default_backend() {
+    for (path, expected) in [("/", "/="), ("/hook", "/hook/="), ("/docs/", "/docs//=")] {
+        let web = service(&routed("", path, DEFAULT_BACKEND).replace("{path:", "{pathType: Exact, path:"), "web");
+        assert_eq!(web["x-orca-routes"][0]["path"], Value::Null);
+        assert_eq!(web["x-orca-routes"][1]["path"], expected);
+    }
+    assert_rejected(&routed("", "/hook/=", ""), "the segment =");
 }
 
 #[test]

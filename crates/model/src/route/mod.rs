@@ -51,6 +51,7 @@ pub struct RouteSpec {
     /// A lowercase DNS name without a trailing dot. A leading `*.` matches exactly one label, as in a certificate.
     pub host: String,
     /// A prefix of whole path segments, such as `/api`, without a trailing slash. Empty matches every path.
+    /// With [`EXACT_SUFFIX`](Self::EXACT_SUFFIX), only the path before that suffix matches.
     pub path: String,
     /// Whether `path` is removed from the request before it is forwarded.
     pub strip_path: bool,
@@ -126,6 +127,15 @@ impl RouteTls {
 }
 
 impl RouteSpec {
+    /// The last segment of a path that matches exactly. Such a route is named like a child of the prefix route, so no
+    /// rule that compares names takes it to cover another path (ADR 111).
+    pub const EXACT_SUFFIX: &'static str = "/=";
+
+    /// Returns the path as it appears in requests, without [`EXACT_SUFFIX`](Self::EXACT_SUFFIX).
+    pub fn request_path(&self) -> &str {
+        self.path.strip_suffix(Self::EXACT_SUFFIX).unwrap_or(&self.path)
+    }
+
     /// Returns whether the route redirects plain HTTP requests to HTTPS.
     pub fn requires_https(&self) -> bool {
         self.tls != RouteTls::Off && !self.allow_http

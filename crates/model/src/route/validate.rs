@@ -28,7 +28,7 @@ impl RouteSpec {
     pub fn validate(&self) -> Result<(), RouteError> {
         check_host(&self.host)?;
         check_path(&self.path)?;
-        require(!self.strip_path || !self.path.is_empty(), "strip_path", "strip_path needs a path")?;
+        require(!self.strip_path || !self.request_path().is_empty(), "strip_path", "strip_path needs a path")?;
         self.check_destination()?;
         self.check_tls()?;
         self.basic_auth.iter().try_for_each(|name| check_secret("basic_auth", name))?;
@@ -55,7 +55,7 @@ impl RouteSpec {
         };
         require(self.target == 0, "redirect", "a route cannot have both a target and a redirect")?;
         require(is_base_url(url), "redirect", "redirect must be a URL without a query, such as https://example.com")?;
-        let loops = *url == self.url(Default::default());
+        let loops = *url == self.url(Default::default()).trim_end_matches(Self::EXACT_SUFFIX);
         require(!loops, "redirect", "the route redirects to itself; plain HTTP is redirected to HTTPS by default")
     }
 
@@ -145,12 +145,17 @@ pub(super) fn check_host(host: &str) -> Result<(), RouteError> {
 
 fn check_path(path: &str) -> Result<(), RouteError> {
     require(path.len() <= MAX_PATH_BYTES, "path", format_args!("a path can have at most {MAX_PATH_BYTES} characters"))?;
+
+    // Only an exact path can have a final slash.
+    let exact = path.strip_suffix(RouteSpec::EXACT_SUFFIX);
+    let prefix = exact.map_or(path, |it| it.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(it));
     let hint = match path {
         "" => return Ok(()),
         _ if !path.starts_with('/') => "it must start with /",
         _ if path.contains('*') => "a path is a prefix and needs no *",
         _ if !consists_of(path, "/-._~!$&'()+,=:@") => "use only letters, digits and /-._~!$&'()+,=:@",
-        _ if path.split('/').skip(1).any(|it| matches!(it, "" | "." | "..")) => "a segment cannot be empty, . or ..",
+        _ if prefix.split('/').any(|it| it == "=") => "/= marks an exact path, and must be at the end",
+        _ if prefix.split('/').skip(1).any(|it| matches!(it, "" | "." | "..")) => "a segment cannot be empty, . or ..",
         _ => return Ok(()),
     };
     Err(RouteError::new("path", format!("invalid path {path:?}: {hint}")))

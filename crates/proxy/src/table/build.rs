@@ -82,7 +82,7 @@ impl Builder<'_> {
             let allows_relay = wildcard.allows_relay;
 
             let Some(host) = hosts.get_mut(&name) else { continue };
-            routes.retain(|route| host.routes.iter().all(|own| own.prefix.strip(&route.spec.path).is_none()));
+            routes.retain(|route| host.routes.iter().all(|own| !own.covers(route)));
             if !routes.is_empty() && host.certificate.is_none() {
                 host.certificate = certificate;
                 host.allows_relay |= allows_relay && host.routes.iter().all(|own| own.spec.tls == RouteTls::Off);

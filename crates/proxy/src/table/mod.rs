@@ -170,9 +170,11 @@ impl Host {
 
         let route = self.routes.iter().find(|route| route.prefix.strip(path).is_some()).ok_or(Rejection::NoRoute)?;
         let is_ambiguous = LenientPath::readings(path).any(|path| {
-            let mut longer = self.routes.iter().take_while(|other| other.prefix.depth() > route.prefix.depth());
+            let longer = self.routes.iter().take_while(|other| other.prefix.depth() > route.prefix.depth());
+            // `/docs/` may pass the exact route `/docs`, unless it would escape a restriction.
+            let mut longer = longer.filter(|other| !other.prefix.is_exact() || other.restricts_more_than(route));
             // Express and ASP.NET ignore case, so `/ADMIN` must not bypass the restrictions of `/admin`.
-            path.has_dot_segment() || longer.any(|other| path.starts_with(&other.prefix, other.is_restricted()))
+            path.has_dot_segment() || longer.any(|other| path.matches(&other.prefix, other.is_restricted()))
         });
         if is_ambiguous { Err(Rejection::InvalidPath) } else { Ok(route) }
     }
@@ -186,6 +188,19 @@ impl Route {
             && self.spec.options.forward_auth == other.spec.options.forward_auth
             && self.auth_service == other.auth_service
             && self.identity_fields == other.identity_fields
+    }
+
+    fn restricts_more_than(&self, other: &Self) -> bool {
+        self.spec.is_protected() && !self.has_same_protection(other) || self.rate_limiter.is_some()
+    }
+
+    /// Returns whether the route matches every path that `other` does.
+    fn covers(&self, other: &Self) -> bool {
+        if self.prefix.is_exact() {
+            self.spec.path == other.spec.path
+        } else {
+            self.prefix.strip(&other.spec.path).is_some()
+        }
     }
 
     fn is_restricted(&self) -> bool {

@@ -67,6 +67,42 @@ async fn path_variants_cannot_bypass_a_restricted_route() {
 }
 
 #[tokio::test]
+async fn exact_route_gets_only_its_own_path() {
+    let mut site = Fixture::new().await;
+    for path in ["/=", "/hook/=", "/docs//="] {
+        site.add("a.test", path, 2);
+    }
+    site.apply();
+
+    for (backend, paths) in [(2, "/ /hook /hook?q /docs/"), (1, "/x /hook/ /hook/x /hook/= /docs /docs/x")] {
+        for path in paths.split(' ') {
+            assert_eq!(site.get(path).await.backend(), backend, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn exact_route_neither_opens_nor_protects_other_paths() {
+    let mut site = Fixture::new().await;
+    for (host, path) in [("b.test", "/="), ("b.test", "/stats/="), ("*.test", "/admin")] {
+        site.add(host, path, 1).allow = vec!["10.0.0.0/8".parse().unwrap()];
+    }
+    site.add("*.test", "", 1);
+    site.add("b.test", "/admin/=", 1);
+    site.apply();
+
+    for (status, paths) in [
+        (200, "/admin /stats/x"),
+        (403, "/ /stats /admin/ /admin/x"),
+        (400, "//x /stats/ /STATS /stats;x /%73tats /stats/x/.. /admin%2fx"),
+    ] {
+        for path in paths.split(' ') {
+            assert_eq!(site.connect().await.get("b.test", path).await.status, status, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn ambiguous_host_is_rejected() {
     let site = Fixture::new().await;
     for request in [

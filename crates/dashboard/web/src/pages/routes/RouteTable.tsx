@@ -30,7 +30,7 @@ function RouteLink({ url }: Route) {
   // A wildcard host is not an address that a browser can open.
   if (!/^https?:\/\/[^*]/.test(url)) return <Name value={url} />;
   return (
-    <a href={url} target="_blank" rel="noreferrer">
+    <a href={url.replace(/\/=$/, "")} target="_blank" rel="noreferrer">
       <Name value={url} />
     </a>
   );
