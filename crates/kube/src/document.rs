@@ -8,6 +8,9 @@ use serde_json::{Value, json};
 
 use crate::origin::{Origin, Origins};
 
+/// The host of Ingress rules that name none. It differs for each stack.
+pub const STACK_HOST: &str = "${COMPOSE_PROJECT_NAME}.localhost";
+
 /// The top-level section that holds a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Section {
@@ -114,6 +117,13 @@ impl Document {
         }
 
         escape_dollars(&mut document);
+        for (key, service) in &self.services {
+            let routes = service["x-orca-routes"].as_array().into_iter().flatten();
+            for (index, _) in routes.enumerate().filter(|(_, route)| route["host"] == STACK_HOST) {
+                document["services"][key]["x-orca-routes"][index]["host"] = STACK_HOST.into();
+            }
+        }
+
         // Compose does not add the stack's prefix to an explicit name.
         for (key, volume) in self.volumes.iter().filter(|(_, volume)| volume["external"].is_null()) {
             let name = volume["name"].as_str().map(|name| format!("${{COMPOSE_PROJECT_NAME}}_{name}"));

@@ -6,7 +6,7 @@ use model::RouteSpec;
 use serde_json::{Value, json};
 
 use crate::data::Source;
-use crate::document::{Document, Section, set};
+use crate::document::{Document, STACK_HOST, Section, set};
 use crate::manifests::Manifests;
 use crate::object::{Field, Object, Usage};
 use crate::options::Options;
@@ -24,6 +24,13 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
     let mut routes = Routes { manifests, workloads, document, options, by_location: BTreeMap::new() };
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
+
+    if let Some((_, (_, ingress))) = routes.by_location.iter().find(|((host, _), _)| *host == STACK_HOST) {
+        ingress.get("spec").warn(
+            "rules without a host serve only STACK.localhost: choose another host with --ingress-host HOST; to serve \
+             IP addresses and unknown hosts too, run `orca swarm update --proxy-default-host HOST`",
+        );
+    }
 
     for ((key, route), ingress) in routes.by_location.into_values() {
         routes.document.append(key, "x-orca-routes", route, ingress.origin());
@@ -46,20 +53,14 @@ impl<'a> Routes<'a> {
     fn add_rules(&mut self, ingress: &'a Object) {
         for rule in ingress.get("spec.rules").items() {
             for path in rule.get("http.paths").items() {
-                let Some(host) = self.host(&rule) else { continue };
-                self.add(host, prefix(&path), &path.get("backend"));
+                self.add(self.host(&rule), prefix(&path), &path.get("backend"));
             }
         }
     }
 
     /// Returns the host of a rule or a default backend. Only an admin can make a host serve all others.
-    fn host(&self, rule: &Field<'a>) -> Option<&'a str> {
-        rule.get("host").text().or(self.options.ingress_host.as_deref()).or_else(|| {
-            rule.fail(
-                "a route needs a host: add --ingress-host HOST, such as localhost; to serve IP addresses and unknown \
-                 hosts too, also run `orca swarm update --proxy-default-host HOST`",
-            )
-        })
+    fn host(&self, rule: &Field<'a>) -> &'a str {
+        rule.get("host").text().or(self.options.ingress_host.as_deref()).unwrap_or(STACK_HOST)
     }
 
     /// Returns the hosts of the rules, or that of the default backend if there are no rules.
@@ -68,7 +69,7 @@ impl<'a> Routes<'a> {
         if rules.is_empty() {
             rules.extend(Some(ingress.get("spec.defaultBackend")).filter(Field::exists));
         }
-        rules.iter().filter_map(|rule| self.host(rule)).collect()
+        rules.iter().map(|rule| self.host(rule)).collect()
     }
 
     fn add_default_backend(&mut self, ingress: &'a Object) {

@@ -15,7 +15,7 @@ pub struct Options {
     pub namespace: Option<String>,
     /// An existing network to use instead of the stack's own (`--network`).
     pub network: Option<String>,
-    /// The host of Ingress rules that name none (`--ingress-host`).
+    /// The host of Ingress rules that name none (`--ingress-host`). If unset, it is `STACK.localhost`.
     pub ingress_host: Option<String>,
     /// Which of Helm's hooks run (`--hooks`).
     pub release: Release,

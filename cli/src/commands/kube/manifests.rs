@@ -20,7 +20,7 @@ pub struct ManifestArgs {
     /// Use an existing overlay network instead of the stack's own
     #[arg(long, value_name = "NETWORK")]
     network: Option<String>,
-    /// Host of the Ingress rules that name none
+    /// Host of the Ingress rules that name none (default: STACK.localhost)
     #[arg(long, value_name = "HOST")]
     ingress_host: Option<String>,
     /// Helm hooks to run: install, upgrade, none (default: install, or upgrade for a stack that has converged before)

@@ -86,12 +86,15 @@ fn only_policies_that_restrict_the_stack_need_the_flag() {
 const DEFAULT_BACKEND: &str = "defaultBackend: {service: {name: web, port: {number: 80}}}";
 
 #[test]
-fn an_ingress_without_a_host_takes_it_from_the_flag() {
+fn an_ingress_without_a_host_takes_it_from_the_stack_or_the_flag() {
     let options = Options { ingress_host: Some("shop.test".into()), ..Options::default() };
     let only_default = object("networking.k8s.io/v1", "Ingress", "web", &format!("spec: {{{DEFAULT_BACKEND}}}"));
 
     for text in [routed("", "/", "").replace("host: a.example.com, ", ""), served("web", "") + &only_default] {
-        assert_rejected(&text, "--ingress-host");
+        let conversion = converted(&text);
+        assert_eq!(load(&conversion).services[0].routes[0].host, "shop.localhost");
+        assert_eq!(conversion.warnings.iter().filter(|it| it.message.contains("--ingress-host")).count(), 1);
+
         let web = &attempt(&text, &options).unwrap().document["services"]["web"];
         assert_eq!(web["x-orca-routes"], json!([{"host": "shop.test", "target": 8080, "tls": "off"}]));
     }
