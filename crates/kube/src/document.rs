@@ -1,6 +1,6 @@
 //! The Compose document under construction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compose_spec::STACK_ATTRIBUTE;
 use model::SecretData;
@@ -60,6 +60,8 @@ pub struct Document {
     pub volumes: BTreeMap<String, Value>,
     /// The placement constraints that its volumes add to each service.
     pub volume_constraints: BTreeMap<String, Vec<String>>,
+    /// The services whose volumes allow only one replica.
+    pub singletons: BTreeSet<String>,
     pub origins: Origins,
     files: BTreeMap<(Section, String), File>,
 }

@@ -10,7 +10,10 @@ use crate::workload::{Kind, Workload};
 
 /// Adds the workload's settings to `deploy`. Its pod and placement must have been converted.
 pub fn apply(workload: &Workload, document: &mut Document) {
-    let can_overlap = can_overlap(workload, document);
+    let is_singleton = document.singletons.contains(&workload.key);
+    set(document.service(&workload.key), "x-orca-singleton", is_singleton);
+
+    let can_overlap = !is_singleton && can_overlap(workload, document);
     let deploy = &mut document.service(&workload.key)["deploy"];
     match workload.kind {
         Kind::Pod => pod(workload, deploy),

@@ -49,7 +49,12 @@ impl Pod<'_> {
 
         let is_uniform = definitions.len() == claims.len() && nodes.len() == 1 && self.workload.autoscaler.is_none();
         if is_uniform && let [only] = definitions.as_slice() {
-            template.warn("scale only through the manifests: `orca service scale` gives all replicas this directory");
+            // A limit per node would let a second replica start while the first one stops.
+            self.document.singletons.insert(self.workload.key.clone());
+            template.warn(
+                "with one PersistentVolume, the service is a singleton: it scales only through the manifests, and \
+                 stops while the cluster has no leader",
+            );
             return Some(only.clone());
         }
 

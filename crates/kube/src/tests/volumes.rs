@@ -66,6 +66,8 @@ fn each_replica_gets_its_own_volume() {
 
     assert_eq!(device(&first.replace("replicas: 2", "replicas: 1")), "/disk1/db0");
     assert_eq!(device(&(first.clone() + &local("b", "/disk1/db1", "one"))), "/disk1/db{{.Task.Index}}");
+    assert_eq!(service(&first.replace("replicas: 2", "replicas: 1"), "db")["x-orca-singleton"], true);
+    assert_eq!(service(&(first.clone() + &local("b", "/disk1/db1", "one")), "db")["x-orca-singleton"], Value::Null);
     assert_rejected(&first, "each replica needs");
     assert_rejected(&(first + &local("b", "/disk1/db1", "two")), "each replica needs");
 }
