@@ -44,6 +44,22 @@ impl Volumes {
         }
     }
 
+    /// Applies [`model::CREATE_DEVICE_LABEL`], unless an empty directory would hide that a disk or a service's data is
+    /// missing.
+    pub(super) fn create_device(&self, name: &str) -> Result<()> {
+        if let Some(record) = self.get(name)
+            && record.spec.labels.get(model::CREATE_DEVICE_LABEL).is_some_and(|it| it == "true")
+            && let Driver::Path(path) = Driver::from_spec(name, &record.spec)?
+            && !self.id_path(name).exists()
+            && !path.exists()
+        {
+            self.wait_for_host_disk(name)?;
+            self.check_disk(name)?;
+            super::volumes::make_dir(&path)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn disk_file(&self, name: &str) -> PathBuf {
         self.home(name).join("disk")
     }

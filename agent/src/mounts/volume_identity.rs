@@ -120,6 +120,7 @@ impl Volumes {
     pub fn identify(&self, claims: &VolumeClaims) -> Result<()> {
         self.verify(claims)?;
         for name in claims.keys() {
+            self.create_device(name)?;
             let lock = self.volume_locks.get(name.clone());
             let _alone = lock.lock();
             self.check_disk(name)?;
@@ -199,6 +200,23 @@ mod tests {
         volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
         volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
         [("data".to_owned(), Some(volumes.ids()["data"]))].into()
+    }
+
+    #[test]
+    fn device_is_created_only_before_a_service_has_used_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let device = dir.path().join("host/db");
+        let spec = VolumeSpec {
+            labels: [(model::CREATE_DEVICE_LABEL.into(), "true".into())].into(),
+            driver_opts: [("o".into(), "bind".into()), ("device".into(), device.display().to_string())].into(),
+            ..VolumeSpec::default()
+        };
+        volumes.create(Some("data".into()), spec, Timestamp(1)).unwrap();
+        first_start(&volumes);
+
+        fs::remove_dir(&device).unwrap();
+        assert!(volumes.source("data", "task").is_err());
     }
 
     #[test]

@@ -288,6 +288,7 @@ impl Volumes {
     ) -> Result<T> {
         // Wait outside the lock, so that the waits of several containers do not add up.
         self.wait_for_host_disk(name)?;
+        self.create_device(name)?;
 
         let lock = self.volume_locks.get(name.to_owned());
         let mut alone = lock.lock();

@@ -14,6 +14,9 @@ pub const CACHE_VOLUME_LABEL: &str = "io.orca.volume.cache";
 /// The label that makes all replicas of a service use one copy of a volume, and thus one node, if it is `true`.
 pub const SINGLE_COPY_LABEL: &str = "io.orca.volume.single-copy";
 
+/// The label that lets a node create the missing directory of a volume with `o=bind`, if it is `true`.
+pub const CREATE_DEVICE_LABEL: &str = "io.orca.volume.create-device";
+
 /// The volumes that a task must use, by name. Each has the ID that the node's copy must have, or `None` if the node may
 /// create the volume.
 pub type VolumeClaims = BTreeMap<String, Option<VolumeId>>;

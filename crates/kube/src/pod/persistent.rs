@@ -1,5 +1,6 @@
 //! Converts PersistentVolumes to driver options. Unlike a bind mount, such a volume keeps its tasks with their data.
 
+use model::CREATE_DEVICE_LABEL;
 use serde_json::{Value, json};
 
 use super::Pod;
@@ -71,20 +72,22 @@ impl Pod<'_> {
 
 fn directory(spec: &Field) -> Option<Value> {
     let source = [spec.get("hostPath"), spec.get("local")].into_iter().find(Field::exists)?;
-    source.get("type").choice(&["Directory", "DirectoryOrCreate"]);
+    let kind = source.get("type").choice(&["DirectoryOrCreate", "Directory"]);
     for option in spec.get("mountOptions").items() {
         option.no_effect("the directory keeps the options of its file system");
     }
 
     let path = source.get("path");
     if !spec.get("nodeAffinity").exists() {
-        path.warn("the directory must exist; with several nodes, add a nodeAffinity for the one that has the data");
-    } else if source.get("type").text() == Some("DirectoryOrCreate") {
-        source.get("type").no_effect("the directory must exist");
+        path.warn("with several nodes, add a nodeAffinity for the one that has the data");
     }
 
     let device = escape_braces(&format!("/{}", clean(&path, path.required())));
-    Some(json!({ "driver_opts": { "type": "none", "o": "bind", "device": device } }))
+    let mut definition = json!({ "driver_opts": { "type": "none", "o": "bind", "device": device } });
+    if spec.get("hostPath").exists() && kind == "DirectoryOrCreate" {
+        definition["labels"][CREATE_DEVICE_LABEL] = "true".into();
+    }
+    Some(definition)
 }
 
 /// Returns a template for definitions whose paths count up from 0 or 1.

@@ -48,6 +48,16 @@ fn a_volume_keeps_its_node_and_its_options() {
 }
 
 #[test]
+fn only_a_host_path_is_created() {
+    for (spec, is_created) in
+        [("hostPath: {path: /a}", true), ("hostPath: {path: /a, type: Directory}", false), ("local: {path: /a}", false)]
+    {
+        let data = definition(&(claimed("") + &volume("a", spec)), "data");
+        assert_eq!(data["labels"][model::CREATE_DEVICE_LABEL] == "true", is_created, "{spec}");
+    }
+}
+
+#[test]
 fn a_claim_for_existing_data_never_starts_empty() {
     assert_rejected(&claimed("selector: {matchLabels: {use: db}}"), "would start empty");
     assert_rejected(&(claimed("") + &volume("a", "storageClassName: standard")), "would start empty");
