@@ -15,7 +15,12 @@ const SECRET_SOURCES: [&str; 3] = ["file", "environment", BASE64_ATTRIBUTE];
 /// Returns whether a top-level secret omits its value. A source, as from an override file, takes precedence.
 pub fn is_withheld(secret: &Node) -> bool {
     let is_true = |key: &str| secret.get(key).and_then(Node::as_bool) == Some(true);
-    is_true(WITHHELD_ATTRIBUTE) && !is_true("external") && SECRET_SOURCES.iter().all(|key| secret.get(key).is_none())
+    is_true(WITHHELD_ATTRIBUTE) && !is_true("external") && !has_source(secret)
+}
+
+/// Returns whether a top-level secret says where its value comes from.
+pub fn has_source(secret: &Node) -> bool {
+    SECRET_SOURCES.iter().any(|key| secret.get(key).is_some())
 }
 
 /// Decodes the value of [`BASE64_ATTRIBUTE`].

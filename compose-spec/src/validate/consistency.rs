@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::graph;
+use crate::content::{has_source, is_withheld};
 use crate::error::{Error, Errors};
 use crate::node::{Map, Node};
 use crate::project::Project;
@@ -43,7 +44,7 @@ pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), 
 
     for (name, secret) in &project.secrets {
         let external = secret.get("external").and_then(Node::as_bool) == Some(true);
-        if !external && secret.get("file").is_none() && secret.get("environment").is_none() {
+        if !external && !has_source(secret) && !is_withheld(secret) {
             let reason = format!("secret {name:?} must declare either `file` or `environment`");
             errors.push(Error::invalid(secret.key_span, format!("secrets.{name}"), reason));
         }
