@@ -64,6 +64,8 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
 
         set(&mut service, "pid", pid_mode.clone());
         if role != Role::InitStep && workload.pod.get("shareProcessNamespace").is_true() {
+            // Like the pause container, the init process reaps the orphans of all containers.
+            set(&mut service, "init", pid_mode.is_none());
             pid_mode.get_or_insert_with(|| format!("service:{key}"));
         }
         if let Some((earlier, role)) = previous.replace((key.clone(), role)) {
