@@ -27,7 +27,7 @@ PROFILE := release
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-runtime test-rootless test-arm test-public test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -125,6 +125,10 @@ test-clients: quick ## Test the Engine API with Docker's CLI and other real clie
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server passt python3-venv uidmap
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
 
+test-kube: quick ## Compare single pods with `podman kube play` (needs root and micromamba)
+	@tools/scripts/need $(TEST_PACKAGES)
+	chaos-tests/compat/kube/compare-pods $(QUICK_ORCA)
+
 test-rebuild: quick ## Destroy a cluster and rebuild it from a real S3 server (needs root and micromamba)
 	@tools/scripts/need $(CHAOS_PACKAGES) prometheus-alertmanager restic
 	chaos-tests/rebuild $(QUICK_ORCA)
@@ -145,7 +149,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-runtime test-rootless test-clients test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 
