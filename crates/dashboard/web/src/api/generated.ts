@@ -283,6 +283,11 @@ omitted: number,
 error: string | null, };
 
 /**
+ * A sidecar or an init step of a task.
+ */
+export type MemberRow = { name: string, role: string, state: string, image: string, container: string | null, restarts: number, };
+
+/**
  * How far back a chart reaches.
  */
 export type MetricsRange = "15m" | "1h" | "6h" | "24h";
@@ -746,7 +751,7 @@ running: boolean, addresses: Array<Address>, healthCheck: "none" | "starting" | 
 /**
  * The other tasks of the same replica, newest first.
  */
-history: Array<TaskRow>, id: string,
+history: Array<TaskRow>, members: Array<MemberRow>, id: string,
 /**
  * Without the ID suffix, such as `shop_web.2`.
  */
