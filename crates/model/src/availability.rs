@@ -49,9 +49,15 @@ impl ServiceSpec {
             || self.mounts().any(|mount| !mount.read_only && is_shared(mount))
     }
 
+    /// Returns whether a probe's command could reach the old task. The scheduler separates tasks with network probes.
+    fn probes_host_by_command(&self) -> bool {
+        let mut probes = self.containers().flat_map(|container| container.probes.values());
+        self.network == NetworkMode::Host && probes.any(|probe| probe.test.port().is_none())
+    }
+
     /// Returns the order in which tasks are replaced if `requested` is configured.
     fn effective_order(&self, requested: UpdateConfig) -> UpdateOrder {
-        if self.has_exclusive_container() || self.has_exclusive_volume() {
+        if self.has_exclusive_container() || self.has_exclusive_volume() || self.probes_host_by_command() {
             UpdateOrder::StopFirst
         } else if self.canary().is_some() {
             // Such a service can run two versions in parallel, so it never needs to give up capacity.

@@ -94,6 +94,10 @@ pub fn rejection_reason(
         return Some(format!("max replicas per node ({max_replicas}) reached"));
     }
 
+    if free.has_probe_conflict(task) {
+        return Some("another task of the service uses the probed port on the host's network".into());
+    }
+
     free.insufficient_resource(task)
         .map(|what| format!("not enough {what} left for the reservation"))
         .or_else(|| {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{Node, PortSpec, Protocol, PublishMode, Task};
+use model::{NetworkMode, Node, PortSpec, Protocol, PublishMode, Task};
 
 use crate::state::{Load, State};
 
@@ -64,6 +64,19 @@ impl<'a> AvailableResources<'a> {
             held.any(|held| (held.0, held.1) == (protocol, number) && model::addresses_conflict(held.2, address))
         };
         host_ports(self.state, task).find(clash)
+    }
+
+    /// Returns whether `task` and another task of its swarm service could pass each other's network probes here.
+    pub fn has_probe_conflict(&self, task: &Task) -> bool {
+        let is_on_host = |it: &Task| it.spec.network == NetworkMode::Host;
+        let is_probed = |it: &Task| {
+            it.spec.containers().flat_map(|spec| spec.probes.values()).any(|probe| probe.test.port().is_some())
+        };
+
+        let mut siblings = self.active_tasks().filter(|other| other.service == task.service && other.id != task.id);
+        is_on_host(task)
+            && self.state.services.get(&task.service).is_some_and(|service| service.spec.is_swarm())
+            && siblings.any(|other| is_on_host(other) && (is_probed(task) || is_probed(other)))
     }
 
     /// Returns the node's tasks that have not terminated.

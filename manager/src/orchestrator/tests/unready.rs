@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Health, UpdateOrder, UpdateState};
+use model::{Health, NetworkMode, ProbeKind, ProbeSpec, ProbeTest, ServiceSpec, TaskState, UpdateOrder, UpdateState};
 
 use super::placement::{running, web};
 use super::revisions::{ORDERS, images, serving, status};
@@ -41,4 +41,27 @@ fn flapping_readiness_does_not_extend_the_progress_deadline() {
         world.reconcile();
     }
     assert_eq!(status(&world, "web").state, UpdateState::Paused);
+}
+
+fn probed(count: u32, test: ProbeTest) -> ServiceSpec {
+    let mut spec = web(count, UpdateOrder::StartFirst);
+    let probe = ProbeSpec::parse(ProbeKind::Liveness, "tcp=80").unwrap();
+    spec.container.probes.insert(ProbeKind::Liveness, ProbeSpec { test, ..probe });
+    spec
+}
+
+#[test]
+fn probed_tasks_do_not_overlap_on_the_network_of_a_host() {
+    for test in [ProbeTest::Tcp(80), ProbeTest::Command(vec!["curl".into()])] {
+        let mut world = running(1, ServiceSpec { network: NetworkMode::Host, ..probed(1, test) });
+        world.update("web", |spec| spec.container.image = "next".into());
+        for _ in 0..10 {
+            world.reconcile();
+            world.run_agents();
+            assert!(world.tasks("web").iter().filter(|task| task.status.state == TaskState::Running).count() <= 1);
+        }
+
+        world.finish();
+        assert_eq!(images(&world), ["next"]);
+    }
 }
