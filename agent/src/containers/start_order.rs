@@ -96,11 +96,16 @@ impl State {
     }
 
     fn awaits_dependency(&self, id: ContainerId) -> bool {
-        let Some(entry) = self.entries.get(&id).filter(|entry| entry.machine.needs_dependencies_at_boot()) else {
+        let Some(entry) = self.entries.get(&id).filter(|entry| entry.machine.is_starting_at_boot()) else {
             return false;
         };
+
+        // The owner of the network may be a VPN client, and traffic would bypass a tunnel that does not exist yet.
+        let owners = self.network_owners(&entry.record).unwrap_or_default();
+        let is_owner = |other: &Entry| owners.iter().any(|owner| owner.record.id == other.record.id);
         dependency_conditions(&entry.record.spec).any(|(service, must_be_healthy)| {
             self.service_containers(&entry.record, service)
+                .filter(|other| entry.machine.needs_dependencies_at_boot() || must_be_healthy && is_owner(other))
                 .any(|other| is_booting(other) || other.machine.is_pending_dependency(must_be_healthy))
         })
     }

@@ -15,8 +15,12 @@ impl StateMachine {
 
     /// Returns whether this Compose container starts at boot, and could use up its attempts without its dependencies.
     pub fn needs_dependencies_at_boot(&self) -> bool {
-        let is_limited = self.policy.restart.max_attempts.is_some();
-        self.is_restoring && is_limited && self.should_run() && self.policy.stops_on_user_signal()
+        self.is_starting_at_boot() && self.policy.restart.max_attempts.is_some()
+    }
+
+    /// Returns whether this Compose container should run, and has not started since the daemon did.
+    pub fn is_starting_at_boot(&self) -> bool {
+        self.is_restoring && self.should_run() && self.policy.stops_on_user_signal()
     }
 
     /// Returns whether the container is about to run or, if it `must_be_healthy`, has yet to pass its health check.

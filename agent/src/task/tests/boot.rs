@@ -153,6 +153,7 @@ fn only_a_boot_with_limited_attempts_needs_dependencies() {
     for condition in [OnFailure, Always] {
         let mut harness = Harness::running(standalone(condition));
         assert!(starts_at_boot(&mut harness));
+        assert!(harness.machine.is_starting_at_boot());
         assert_eq!(harness.machine.needs_dependencies_at_boot(), condition == OnFailure);
 
         harness.step(Event::Run);
