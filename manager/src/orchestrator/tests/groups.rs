@@ -122,3 +122,13 @@ fn one_off_task_gets_only_the_members_that_keep_their_volumes() {
     assert_eq!(members(VolumeAccess::ReadOnly), ["proxy"]);
     assert_eq!(members(VolumeAccess::ReadWrite), ["log", "proxy"]);
 }
+
+#[test]
+fn writer_is_told_how_to_become_a_sidecar() {
+    let mut log = rolling("log", |_| ());
+    mount_volume(&mut log.container);
+    let mut world = running(stack([rolling("web", |_| ()), log]));
+
+    let error = world.up(stack([grouped(mount_volume)])).unwrap_err().to_string();
+    assert!(error.contains("before it joins the tasks of"), "{error}");
+}

@@ -89,6 +89,14 @@ impl<'a> Release<'a> {
         let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other));
         let unproven = other.or(Some(successor).filter(|_| !is_only_renamed))?;
 
+        if successor.spec.group.member(old.spec.key()).is_some() {
+            return Some(format!(
+                "it must be removed before it joins the tasks of {}, and would be missing if {} then failed. To \
+                 accept that, run `orca service rm {}`, which keeps its named volumes, and deploy again",
+                successor.spec.name, unproven.spec.name, old.spec.name
+            ));
+        }
+
         Some(format!(
             "it must be removed before {} starts, and would be missing if {} then failed. Rename it in a release that \
              changes nothing else, with the old name as an alias if clients need it, or first run `orca service rm {}`",
