@@ -45,6 +45,7 @@ pub fn fold<'a>(project: &'a Project, is_stack: bool, diagnostics: &mut Diagnost
         let mut main_node = with_inner_references(project, main, main.name);
         for member in project.members_of(main.name) {
             let mut node = with_inner_references(project, member, main.name);
+            check_separate_sidecars(project, member, main.name, diagnostics);
             move_lists(&mut node, &mut main_node);
             remove_shared(member, main, &mut node, diagnostics);
             folded.services.insert(member.name.to_owned(), node);
@@ -59,7 +60,8 @@ pub fn fold<'a>(project: &'a Project, is_stack: bool, diagnostics: &mut Diagnost
         folded.services.insert(main.name.to_owned(), main_node);
     }
 
-    if is_stack {
+    // The error for a cycle would hide the more precise ones above.
+    if is_stack || !diagnostics.rejected.is_empty() {
         break_cycles(&mut folded, diagnostics);
     }
     Cow::Owned(folded)
@@ -82,6 +84,21 @@ fn with_inner_references(project: &Project, service: Service, main: &str) -> Nod
         }
     }
     node
+}
+
+/// Rejects an init step that depends on a sidecar outside its group, as every sidecar is under `up`.
+fn check_separate_sidecars(project: &Project, member: Service, main: &str, diagnostics: &mut Diagnostics) {
+    let fields = Fields::new(member.node, format!("services.{}", member.name));
+    for (name, _) in member.map("depends_on").filter(|(name, _)| project.main_of(name).is_none()) {
+        let Some(other) = project.service(name).filter(|_| is_init_step(member.node)) else { continue };
+        if other.text("network_mode").and_then(|mode| mode.strip_prefix("service:")) == Some(main) {
+            let reason = format!(
+                "under `up`, {name} starts after {main}, so an init step cannot use it: remove the dependency, or use \
+                 `orca stack deploy`"
+            );
+            fields.invalid(&format!("depends_on.{name}"), reason, diagnostics);
+        }
+    }
 }
 
 fn move_lists(member: &mut Node, main: &mut Node) {

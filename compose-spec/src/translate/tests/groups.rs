@@ -114,3 +114,10 @@ fn volume_of_a_member_keeps_its_policy() {
     let text = [services, "volumes: {data: {x-orca-backup: {target: offsite}}}\n"].concat();
     assert!(deploy(text.leak()).unwrap().0["web"].volume_policies["p_data"].backup.is_some());
 }
+
+#[test]
+fn step_cannot_use_a_sidecar_under_up() {
+    let text = file(&["web:", "setup: STEP, depends_on: [proxy]", "proxy: SIDECAR"]);
+    let error = stack_of(text, &TranslateOptions::default()).unwrap_err().to_string();
+    assert!(error.contains("proxy starts after web"), "{error}");
+}
