@@ -6,7 +6,7 @@ use model::{ErrorText, Health, TaskState, Timestamp};
 
 use super::group::{MainEvent, MainState};
 use super::interrupt::Interruption;
-use super::policy::BACKOFF_RESET_AFTER;
+use super::policy::{BACKOFF_RESET_AFTER, PROBE_BACKOFF_RESET_AFTER};
 use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
 use crate::clock::Now;
 use crate::health::{Monitor, Probe};
@@ -523,18 +523,20 @@ impl StateMachine {
         // Use the monotonic clock, unless the run exited while no daemon was running.
         let lasted =
             run_start.map_or_else(|| exit.finished_at.since(exit.started_at), |at| now.monotonic.saturating_sub(at));
-        if lasted >= BACKOFF_RESET_AFTER {
+        let stable_run = if has_failed_probe { PROBE_BACKOFF_RESET_AFTER } else { BACKOFF_RESET_AFTER };
+        if lasted >= stable_run {
             self.attempts = 0;
         }
 
         // A run that a power cut has ended gets code 255. It is restored even if it was the last attempt.
         let restarts = if was_missed && exit.code == 255 { 0 } else { self.counted_restarts(exit.finished_at) };
         let failed = exit.code != 0 || self.stopped_unhealthy || interrupted;
-        // The managers replace an unhealthy task, so it is not restarted here.
+        // The managers replace a task that fails its health check, so it is not restarted here.
         let stays_stopped =
             self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
 
-        let is_revived = has_failed_probe && !user_signaled && self.policy.restarts_after_probe(restarts);
+        let is_revived =
+            has_failed_probe && !post_start_failed && !user_signaled && self.policy.restarts_after_probe(restarts);
         // An error between two runs would mean a failed start.
         self.error.take_if(|_| is_revived);
 

@@ -13,6 +13,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A run that lasts at least this long resets the restart backoff, as in Docker.
 pub(super) const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
+/// The same for a run that fails a probe, as in Kubernetes. Detecting the failure alone often takes half a minute.
+pub(super) const PROBE_BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);
 
 /// The settings that control how a container is restarted, stopped and health-checked.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,10 +12,13 @@ impl Policy {
         self.health.is_some() || self.probes.iter().any(|it| it.kind != Some(ProbeKind::Liveness))
     }
 
-    /// Returns whether a run that has failed a probe restarts in place. Like a dead mount, that needs no restart
-    /// condition, but it counts towards the limit. The managers replace a swarm task instead.
+    /// Returns whether a run that has failed a probe restarts in place. Only a swarm task needs a restart
+    /// condition for that, but the limit always applies.
     pub(super) fn restarts_after_probe(&self, restarts: u64) -> bool {
-        !self.restart.ends_unhealthy && self.restart.max_attempts.is_none_or(|max| restarts < max)
+        if self.restart.ends_unhealthy {
+            return self.should_restart(true, restarts);
+        }
+        self.restart.max_attempts.is_none_or(|max| restarts < max)
     }
 
     fn has_startup_probe(&self) -> bool {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, ContainerStatus, Health, RestartCondition, Service, Task, TaskState};
+use model::{
+    ContainerPhase, ContainerSpec, ContainerStatus, Health, ProbeKind, RestartCondition, Service, Task, TaskState,
+};
 
 use crate::scheduler;
 use crate::state::State;
@@ -60,8 +62,12 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
             may_retry.then_some(backoff.max(policy.delay.unwrap_or_default()))
         }
-        // The node has already restarted a project's container after each failed probe, up to the limit.
-        (Ready | Running, Failed) if !is_swarm && !task.spec.container.probes.is_empty() => None,
+        // The node has already restarted the container after each failed probe, up to the limit.
+        (Ready | Running, Failed)
+            if !task.spec.container.probes.is_empty() && (!is_swarm || has_exhausted_probe(task)) =>
+        {
+            None
+        }
         (Ready | Running, Failed) if was_unhealthy(task) => may_retry.then_some(after_exit),
         (Running, Failed) if restarts && is_swarm && has_missed_dependency(state, service, task) => Some(after_exit),
         // The node has already restarted the container as often as the restart policy allows.
@@ -117,13 +123,34 @@ fn has_exhausted_step(task: &Task) -> bool {
     })
 }
 
+/// Returns whether the last attempt was unhealthy for another reason than a sidecar that cannot start.
+fn has_exhausted_probe(task: &Task) -> bool {
+    let restarts = u64::from(super::task::restart_count(task));
+    let is_last = task.spec.container.restart.max_attempts.is_some_and(|limit| restarts >= limit);
+    let has_failed_start = |member: &ContainerStatus| member.exit_code.is_some() && !member.started_at.is_set();
+    is_last && was_unhealthy(task) && !task.status.members.values().any(has_failed_start)
+}
+
+/// Returns how long probes can take to end a run that never works.
+fn time_to_fail_probes(spec: &ContainerSpec) -> Duration {
+    let vital = spec.probes.iter().filter(|(kind, _)| **kind != ProbeKind::Readiness);
+    let times =
+        vital.flat_map(|(_, it)| [it.initial_delay, it.interval.saturating_add(it.timeout).saturating_mul(it.retries)]);
+    // The drain and the stop each get a grace period.
+    times.fold(spec.stop_grace_period.unwrap_or_default().saturating_mul(2), Duration::saturating_add)
+}
+
 /// Returns whether the task keeps crashing on its node, would be restarted there forever, and could run elsewhere.
 fn should_leave_node(state: &State, service: &Service, task: &Task) -> bool {
     let keeps_crashing = |container: &ContainerStatus| {
+        let is_unhealthy = container.health == Health::Unhealthy;
+        let detection = task.spec.containers().filter(|_| is_unhealthy).map(time_to_fail_probes).max();
+
         container.phase == ContainerPhase::Restarting
-            && container.exit_code != Some(0)
+            && (container.exit_code != Some(0) || is_unhealthy)
             && container.restart_count >= CRASHES_PER_NODE << task.failed_attempts.min(MAX_DOUBLINGS)
-            && container.finished_at.since(container.started_at) < STABLE_RUN
+            && container.finished_at.since(container.started_at)
+                < STABLE_RUN.saturating_add(detection.unwrap_or_default())
             && task.spec.container.restart.may_restart_forever(container.restart_count)
     };
     // A sidecar must not interrupt a job, or make it run twice.

@@ -165,6 +165,9 @@ pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: 
 /// Describes why a task failed.
 pub fn failure_reason(task: &Task) -> ErrorText {
     task.status.error.clone().or_else(|| member_failure(task)).unwrap_or_else(|| match &task.status.container {
+        Some(container) if container.health == Health::Unhealthy && !task.spec.container.probes.is_empty() => {
+            "its startup or liveness probe failed".into()
+        }
         Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
         _ if task.status.state == TaskState::Complete => {
             "it exited with code 0 (a service that should end needs `mode: replicated-job`)".into()

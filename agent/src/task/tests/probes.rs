@@ -96,7 +96,25 @@ fn failed_startup_or_liveness_restarts_a_container_of_a_project() {
 }
 
 #[test]
-fn failed_liveness_ends_a_swarm_task_or_the_last_attempt() {
+fn failed_liveness_restarts_a_swarm_task_in_place_with_backoff() {
+    let condition = RestartCondition::OnFailure;
+    let restart = RestartPolicy { condition, max_attempts: Some(2), ends_unhealthy: true, ..RestartPolicy::default() };
+    let mut harness = probed(&[Liveness], restart);
+    for generation in [2, 3] {
+        run(&mut harness, Liveness, &[1, 1]);
+        harness.exited(0);
+        assert_eq!(harness.machine.attempts(), generation - 1);
+        assert_eq!(harness.after(SECOND), [Action::Start { generation }]);
+        harness.step(Event::Started { generation, pid: 7, started_at: now(SECOND).wall });
+    }
+
+    run(&mut harness, Liveness, &[1, 1]);
+    harness.exited(0);
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
+}
+
+#[test]
+fn failed_liveness_ends_a_task_that_may_not_restart() {
     for restart in [
         RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() },
         RestartPolicy { max_attempts: Some(0), ..RestartPolicy::default() },

@@ -1,8 +1,11 @@
-//! Tests for tasks whose readiness probe fails.
+//! Tests for tasks whose probes fail.
 
 use std::time::Duration;
 
-use model::{Health, NetworkMode, ProbeKind, ProbeSpec, ProbeTest, ServiceSpec, TaskState, UpdateOrder, UpdateState};
+use model::{
+    ContainerPhase, Health, NetworkMode, ProbeKind, ProbeSpec, ProbeTest, ServiceSpec, TaskState, UpdateOrder,
+    UpdateState,
+};
 
 use super::placement::{running, web};
 use super::revisions::{ORDERS, images, serving, status};
@@ -63,5 +66,29 @@ fn probed_tasks_do_not_overlap_on_the_network_of_a_host() {
 
         world.finish();
         assert_eq!(images(&world), ["next"]);
+    }
+}
+
+#[test]
+fn task_that_keeps_failing_its_probe_is_treated_like_a_crash_loop() {
+    for (limit, restarts, seconds, tasks) in
+        [(None, 1, 80, 1), (None, 4, 80, 2), (None, 4, 3600, 1), (Some(4), 4, 80, 1)]
+    {
+        let mut spec = probed(1, ProbeTest::Tcp(80));
+        spec.container.restart.max_attempts = limit;
+        let mut world = running(2, spec);
+        world.finish();
+
+        let state = if limit.is_some() { TaskState::Failed } else { TaskState::Running };
+        world.report(&world.task("web"), state, |status| {
+            let container = status.container.as_mut().unwrap();
+            container.phase = if limit.is_some() { ContainerPhase::Exited } else { ContainerPhase::Restarting };
+            container.health = Health::Unhealthy;
+            container.exit_code = Some(0);
+            container.restart_count = restarts;
+            container.finished_at = container.started_at.plus(Duration::from_secs(seconds));
+        });
+        world.finish();
+        assert_eq!(world.tasks("web").len(), tasks, "{limit:?}, {restarts} restarts, {seconds} s");
     }
 }
