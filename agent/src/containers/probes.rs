@@ -38,6 +38,7 @@ impl ContainerManagerInner {
         let is_same_run = self.state.lock().entries.get(&id).is_some_and(|it| it.machine.generation() == generation);
         if is_same_run {
             self.dispatch(id, Event::Probed(Probe { kind: check.kind, start, end: clock::wall(), exit_code, output }));
+            self.restart_pid_sharers(id);
         }
     }
 

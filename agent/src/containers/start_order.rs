@@ -92,7 +92,8 @@ impl State {
         let is_restart = entry.machine.restart_count() > 0;
         let of_network = self.network_owners(record).ok().filter(|_| !record.uses_group_network());
         let mut owners = owners.chain(of_network.unwrap_or_default());
-        owners.any(|owner| owner.record.id != id && (is_booting(owner) || is_restart && is_about_to_run(owner)))
+        let is_returning = |owner: &Entry| is_booting(owner) || owner.machine.is_recovering_from_probe();
+        owners.any(|owner| owner.record.id != id && (is_returning(owner) || is_restart && is_about_to_run(owner)))
     }
 
     fn awaits_dependency(&self, id: ContainerId) -> bool {

@@ -2,7 +2,7 @@
 
 use model::{ProbeKind, Timestamp};
 
-use super::{Policy, StateMachine};
+use super::{ContainerState, Policy, StateMachine};
 use crate::clock::Now;
 use crate::health::Monitor;
 
@@ -37,6 +37,15 @@ impl StateMachine {
         let wait = self.monitor.as_ref().and_then(Monitor::wait_message);
         let restart = self.failed_probe.as_ref().map(|reason| format!("restarted because {reason}"));
         wait.into_iter().chain(restart).reduce(|wait, restart| format!("{wait}; {restart}"))
+    }
+
+    /// Returns whether a failed probe is ending the current run, or the run after it has yet to start.
+    pub fn is_recovering_from_probe(&self) -> bool {
+        match self.state {
+            ContainerState::Running { .. } => !self.policy.probes.is_empty() && self.must_stop_unhealthy(),
+            ContainerState::Waiting { .. } | ContainerState::Starting => self.failed_probe.is_some(),
+            _ => false,
+        }
     }
 
     pub(super) fn has_passed_startup_probe(&self) -> bool {

@@ -13,6 +13,7 @@ services:
   own: {<<: *base, command: [sh, -c, 'exec httpd -f -p $$(hostname -i):8080'], x-orca-probes: *ready}
   shared: {<<: *base, command: sleep 1000, network_mode: 'service:own', x-orca-probes: *ready}
   host: {<<: *base, command: httpd -f -p 8080, network_mode: host, x-orca-probes: *ready}
+  debug: {image: busybox, command: sleep 1000, pid: 'service:web'}
   web:
     <<: *base
     command: sh -c 'touch /tmp/alive; exec httpd -f -h /tmp -p 127.0.0.1:80'
@@ -27,6 +28,9 @@ services:
     node.ok(&["exec", "-d", "shop-web-1", "rm", "/tmp/alive"]);
     let state = || node.ok(&["inspect", "-f", "{{.RestartCount}} {{.State.Health.Status}}", "shop-web-1"]);
     node.wait_for("the container has restarted", || state() == "1 healthy\n");
+    node.wait_for("its PID namespace is shared again", || {
+        node.ok(&["exec", "shop-web-1", "ps"]).contains("sleep 1000")
+    });
     node.ok(&["compose", "down", "-t", "0"]);
 }
 
