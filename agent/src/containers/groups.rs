@@ -115,9 +115,13 @@ impl ContainerManagerInner {
 
     /// Performs the part of a main container's start that comes before its members start.
     pub(super) async fn open_round(self: &Arc<Self>, record: &ContainerRecord, generation: u64) -> Result<()> {
-        let is_new = record.lifecycle.round.is_none_or(|round| round.number == 0);
-        if is_new && record.uses_group_network() {
-            self.executor.create_group_network(record, round_sandbox(generation)).await?;
+        let open = record.lifecycle.round.map(|round| round.number).filter(|number| *number > 0);
+        let sandbox = round_sandbox(open.unwrap_or(generation));
+        let is_unused = !self.state.lock().members(record.id).any(|member| member.machine.is_active());
+
+        let must_create = open.is_none() || is_unused && self.executor.is_group_network_outdated(record, sandbox);
+        if must_create && record.uses_group_network() {
+            self.executor.create_group_network(record, sandbox).await?;
         }
         self.dispatch(record.id, Event::Main(MainEvent::Opened));
         Ok(())

@@ -39,6 +39,12 @@ impl Executor {
         connected
     }
 
+    /// Returns whether `--userns-remap` has been turned on or off since a group's network was created.
+    pub fn is_group_network_outdated(&self, main: &ContainerRecord, sandbox: u64) -> bool {
+        let has_userns = self.paths.userns(&self.paths.netns(main.id, sandbox)).exists();
+        has_userns != bundle::userns::id_map(&main.spec, &self.host).is_some()
+    }
+
     /// Registers the network that a previous daemon created for a group. Returns `false` if the host has rebooted.
     pub fn adopt_group_network(&self, main: &ContainerRecord, sandbox: u64) -> bool {
         if !main.uses_group_network() {
