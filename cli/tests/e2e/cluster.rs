@@ -80,6 +80,7 @@ fn workers_join_run_tasks_and_leave() {
     assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
     // A worker keeps its role and its containers across a daemon restart.
     let before = cluster.host(2).ok(&["ps", "-q"]);
+    cluster.host(2).ok(&["restart", before.lines().next().unwrap()]);
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]), before);

@@ -59,7 +59,7 @@ pub async fn resume_schedule(client: &mut Connection, container: &Container) -> 
 /// Stops a container and waits until it has exited.
 pub async fn stop(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
     // A swarm task has no stopped state to record. Its node ends it, also on a worker or without a quorum.
-    let mut task = task_of(container).filter(|_| !container.labels.contains_key("com.docker.swarm.task.id"));
+    let mut task = task_of(container).filter(|_| !is_swarm_task(container));
 
     // The node keeps the container stopped even if the managers cannot record that, as on a full disk. An intent
     // cannot carry a signal or a timeout, so with either it is recorded after the stop.
@@ -76,7 +76,9 @@ pub async fn stop(client: &mut Connection, container: &Container, options: &Stop
 /// Restarts a container and waits until its new process has started.
 pub async fn restart(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
     // With a signal or a timeout, restart a running container through the node API and leave its intent unchanged.
-    if let Some(task) = task_of(container).filter(|_| *options == StopOptions::default() || !is_up(container)) {
+    // The same goes for a swarm task, whose node may be a worker.
+    let prefers_intent = *options == StopOptions::default() && !is_swarm_task(container);
+    if let Some(task) = task_of(container).filter(|_| prefers_intent || !is_up(container)) {
         return set_intent_and_wait(client, task, IntentAction::Restart, container).await;
     }
     Ok(change::restart(client, container.id.clone(), options.timeout.map(grace_period), options.signal.clone()).await?)
@@ -90,6 +92,10 @@ pub async fn restart(client: &mut Connection, container: &Container, options: &S
 fn start_action(container: &Container) -> IntentAction {
     let has_exited = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
     if has_exited { IntentAction::Restart } else { IntentAction::Start }
+}
+
+fn is_swarm_task(container: &Container) -> bool {
+    container.labels.contains_key("com.docker.swarm.task.id")
 }
 
 /// Returns the ID of the container's task, or `None` for a standalone container.
