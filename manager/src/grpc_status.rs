@@ -121,6 +121,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         ApplyError::KeyMismatch { .. } | ApplyError::DuplicateMeshKey { .. } => Code::AlreadyExists,
         ApplyError::NotInSwarm
         | ApplyError::CannotRun { .. }
+        | ApplyError::TaskOfIdleService { .. }
         | ApplyError::ClusterFull { .. }
         | ApplyError::NoRelease { .. }
         | ApplyError::ReleaseVolumeGone { .. }

@@ -58,3 +58,29 @@ fn stack_wakes_through_a_follower_after_the_leader_is_killed() {
     let requests = [2, 3].map(|number| request(cluster.host(number).command("curl")));
     assert_eq!(requests.map(response), ["awake\n"; 2]);
 }
+
+#[test]
+fn idle_project_keeps_what_it_needs_until_down() {
+    let host = Node::start().with_busybox();
+    let application = APPLICATION.replace("mkdir", "echo started; mkdir");
+    let text = format!("name: nap{application}    volumes: [/cache, 'data:/data']\nvolumes:\n  data:\n");
+    let file = host.file("compose.yml", &text);
+    let compose = |args: &[&str]| host.ok(&[&["compose", "-f", file.to_str().unwrap()], args].concat());
+
+    compose(&["up", "-d"]);
+    host.wait_for("the route works", || response(request(host.host_command("curl"))) == "awake\n");
+    host.wait_for("the service is at zero", || host.ok(&["ps", "-q"]).is_empty());
+    assert!(host.ok(&["compose", "ls"]).contains("idle(1)"));
+    assert!(compose(&["logs"]).contains("started"));
+
+    compose(&["stop"]);
+    host.ok(&["system", "prune", "-af"]);
+    host.ok(&["volume", "prune", "-af"]);
+    assert_eq!(host.ok(&["volume", "ls", "-q"]).lines().count(), 2);
+
+    compose(&["start"]);
+    host.wait_for("the service wakes", || response(request(host.host_command("curl"))) == "awake\n");
+    host.wait_for("the service is at zero", || host.ok(&["ps", "-q"]).is_empty());
+    compose(&["down", "-v"]);
+    assert_eq!(host.ok(&["volume", "ls", "-q"]), "");
+}

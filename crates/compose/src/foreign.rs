@@ -89,8 +89,7 @@ impl ForeignReplicas {
 
     /// Returns `graph` without the services that have only these replicas, which the managers cannot wait for.
     pub fn remove_from(&self, graph: ServiceGraph, view: &ProjectState) -> ServiceGraph {
-        graph
-            .without(self.0.iter().map(service).filter(|key| view.service(key).is_none_or(|it| !it.wants_containers())))
+        graph.without(self.0.iter().map(service).filter(|key| view.service(key).is_none_or(|it| !it.has_containers())))
     }
 
     /// Returns the named volumes of a service's replicas, as mounts.

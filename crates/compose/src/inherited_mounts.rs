@@ -14,7 +14,7 @@ use crate::session::Session;
 /// Copies such mounts from the deployed services and the `foreign` replicas into `stack`, and warns about each.
 pub async fn apply(session: &Session, stack: &mut Stack, view: &ProjectState, foreign: &ForeignReplicas) -> Result<()> {
     for spec in &mut stack.services {
-        let previous = match view.service(spec.key()).filter(|it| it.wants_containers()) {
+        let previous = match view.service(spec.key()).filter(|it| it.has_containers()) {
             Some(deployed) => deployed.spec.container.mounts.clone(),
             None => foreign.volume_mounts(spec.key()),
         };

@@ -123,7 +123,7 @@ fn containers_to_remove(
 ) -> (Vec<String>, Vec<Container>) {
     let mut services = target.graph(view).with_dependents(target.named).keys(&[]);
     // A service without containers exists only in the managers, where it would keep its networks alive.
-    let empty = view.services.iter().filter(|service| target.named.is_empty() && !service.wants_containers());
+    let empty = view.services.iter().filter(|service| target.named.is_empty() && !service.has_containers());
     services.extend(empty.map(|service| service.spec.key().to_owned()));
     if !remove_orphans {
         return (services, Vec::new());

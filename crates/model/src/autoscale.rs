@@ -271,6 +271,17 @@ impl Service {
         self.wakes_on_request() && self.spec.mode.slots() == Some(0)
     }
 
+    /// Returns whether this is a project's service that has scaled to zero. Its last containers stay, so that its
+    /// volumes and images are in use and its logs are readable.
+    pub fn keeps_idle_containers(&self) -> bool {
+        self.spec.autoscale.is_some() && self.spec.mode.slots() == Some(0) && !self.spec.is_swarm() && !self.removing
+    }
+
+    /// Returns whether the service has containers, which may be stopped.
+    pub fn has_containers(&self) -> bool {
+        self.wants_containers() || self.keeps_idle_containers()
+    }
+
     /// Returns whether the service should have containers, or gets one with the next request.
     pub fn may_have_containers(&self) -> bool {
         self.wants_containers() || self.wakes_on_request()

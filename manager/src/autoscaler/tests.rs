@@ -246,3 +246,34 @@ fn stopped_project_is_not_scaled() {
     fixture.requests.milli_concurrency = 99_000;
     assert_eq!(fixture.run(30), 1);
 }
+
+fn idle_project() -> Fixture {
+    let ServiceSpec { autoscale, routes, .. } = web(TO_ZERO, "v1");
+    let mut fixture = Fixture::new(ServiceSpec { autoscale, routes, ..service("web") });
+    fixture.world.state.cluster_mut().spec.task_history = 0;
+    assert_eq!(fixture.run(10), 0);
+    fixture
+}
+
+#[test]
+fn idle_project_keeps_its_container_until_it_wakes() {
+    let mut fixture = idle_project();
+    assert_eq!(fixture.world.task("web").desired, TaskState::Shutdown);
+
+    fixture.requests.waiting = 1;
+    assert_eq!(fixture.run(1), 1);
+    assert!(fixture.world.task("web").status.is_serving());
+}
+
+#[test]
+fn idle_container_is_removed_only_after_a_stop() {
+    let mut world = idle_project().world;
+    let task = world.task("web").id;
+    let request = |action| [Command::SetIntent { tasks: vec![task], action, ids: IdSource::new(9) }];
+    assert!(world.try_apply(request(IntentAction::Remove)).is_err());
+
+    world.apply(request(IntentAction::Stop));
+    world.apply(request(IntentAction::Remove));
+    world.converge();
+    assert_eq!(world.state.service_of_stack(STACK, "web"), None);
+}

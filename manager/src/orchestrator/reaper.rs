@@ -15,8 +15,8 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
     // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
     let history_limit = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
 
-    // For a scheduled job, the limit applies to the attempts of each run.
-    let history_limit = history_limit.max(usize::from(service.is_scheduled()));
+    // For a scheduled job, the limit applies to the attempts of each run. An idle service keeps its last task.
+    let history_limit = history_limit.max(usize::from(service.is_scheduled() || service.spec.autoscale.is_some()));
     let mut by_slot: BTreeMap<(SlotKey, Option<u64>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
         match task.desired {

@@ -7,8 +7,8 @@ use model::{Service, SlotKey, Task, TaskState, Timestamp};
 
 use super::Plan;
 use super::slots::DesiredSlots;
-use super::task::{create, must_evict, new_task, reconcile_task, remove};
-use crate::state::{IdSource, State};
+use super::task::{create, must_evict, new_task, reconcile_task, remove, shut_down};
+use crate::state::{Command, IdSource, State};
 
 /// Reconciles one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
@@ -24,16 +24,29 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
             return;
         }
 
-        // The runs of a former schedule would occupy the slot forever.
-        plan.commands.extend(
-            tasks
-                .iter()
-                .filter(|task| task.desired == TaskState::Shutdown && task.run.is_some())
-                .map(|task| remove(task)),
-        );
+        // The node gets both changes together, so that the slot's volumes belong to a task at every moment.
+        if let [idle] = tasks.as_slice()
+            && service.spec.autoscale.is_some()
+            && desired.contains(slot)
+            && idle.desired == TaskState::Shutdown
+            && idle.status.container.is_some()
+        {
+            if idle.status.state.is_terminal() {
+                let next = new_task(state, service, slot, ids, now, TaskState::Running, plan);
+                let delete = Command::DeleteTask { task: idle.id, expected_version: idle.meta.version };
+                plan.commands.extend([delete, create(service, next)]);
+            }
+            continue;
+        }
+
+        // The runs of a former schedule, or the containers of a service that was idle, would occupy the slot forever.
+        let is_kept = |task: &Task| service.keeps_idle_containers() && task.status.container.is_some();
+        let ended = tasks.iter().filter(|task| task.desired == TaskState::Shutdown && !is_kept(task));
+        plan.commands.extend(ended.map(|task| remove(task)));
 
         let current = tasks.iter().find(|task| task.is_live());
         match current {
+            Some(task) if is_kept(task) => plan.commands.push(shut_down(task)),
             Some(task) if !desired.keeps(slot) || is_outdated(task) => plan.commands.push(remove(task)),
             Some(task) => reconcile_task(state, service, task, now, ids, plan),
             // The old container must be gone before the new one takes its name, volumes and ports.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::control::ListServicesRequest;
 use api::node::{Container, ListContainersRequest};
 use clap::Args;
 use docker_types::convert::summary;
@@ -49,9 +50,16 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let mut client = Client::connect(host).await?;
     let labels = [PROJECT, CONFIG_HASH].map(|key| (key.to_owned(), String::new())).into();
-    let request = ListContainersRequest { all: args.all, labels, ..Default::default() };
-    let containers = client.node.containers(request).await?;
-    let mut projects = projects(&containers);
+    let request = ListContainersRequest { all: true, labels, ..Default::default() };
+    let mut containers = client.node.containers(request).await?;
+
+    // Without an answer, idle services count as stopped.
+    let services = client.for_projects().control.services(ListServicesRequest::default()).await.unwrap_or_default();
+    let idle = Vec::from_iter(services.iter().filter(|it| it.is_idle()).map(|it| it.id.to_string()));
+    let is_idle = |container: &Container| container.task.as_ref().is_some_and(|task| idle.contains(&task.service));
+    containers.retain(|container| args.all || summary::is_up(container) || is_idle(container));
+
+    let mut projects = projects(&containers, is_idle);
     projects.retain(|name, _| filters.matches("name", name));
 
     let names = args.quiet.then(|| projects.keys().map(|name| (*name).to_owned()).collect());
@@ -67,13 +75,13 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     format::print(&args.format, names, rows, table)
 }
 
-fn projects(containers: &[Container]) -> BTreeMap<&str, Project> {
+fn projects(containers: &[Container], is_idle: impl Fn(&Container) -> bool) -> BTreeMap<&str, Project> {
     let mut projects: BTreeMap<&str, Project> = BTreeMap::new();
     for container in containers {
         let Some(name) = container.labels.get(PROJECT) else { continue };
         let project = projects.entry(name).or_default();
         let state = container.status.as_ref().map_or("created", summary::state);
-        *project.states.entry(state).or_default() += 1;
+        *project.states.entry(if is_idle(container) { "idle" } else { state }).or_default() += 1;
         for file in container.labels.get(CONFIG_FILES).into_iter().flat_map(|files| files.split(',')) {
             if !project.files.iter().any(|known| known == file) {
                 project.files.push(file.to_owned());

@@ -38,7 +38,8 @@ pub async fn start(client: &mut Connection, container: &Container) -> Result<boo
 }
 
 /// Resumes the schedule if the container is a run of a project's scheduled job, and returns whether it is one. Docker
-/// Compose starts every container of a project, and gives up on the others if one is refused.
+/// Compose starts every container of a project, and gives up on the others if one is refused. The container of a
+/// service that has scaled to zero is treated in the same way.
 pub async fn resume_schedule(client: &mut Connection, container: &Container) -> Result<bool> {
     let Some(task) = container.task.as_ref().filter(|_| project_of_replica(container).is_some()) else {
         return Ok(false);
@@ -46,12 +47,13 @@ pub async fn resume_schedule(client: &mut Connection, container: &Container) -> 
 
     let mut projects = client.for_projects();
     let services = list_named(&mut projects, std::slice::from_ref(&task.service)).await.unwrap_or_default();
-    let Some(job) = services.iter().find(|it| it.id.to_string() == task.service && it.is_scheduled()) else {
+    let service = services.iter().find(|it| it.id.to_string() == task.service);
+    let Some(service) = service.filter(|it| it.is_scheduled() || it.keeps_idle_containers()) else {
         return Ok(false);
     };
 
-    if job.runs.paused {
-        set_paused(&projects, job, false).await?;
+    if service.runs.paused || service.scaling.is_stopped {
+        set_paused(&projects, service, false).await?;
     }
     Ok(true)
 }

@@ -188,7 +188,7 @@ pub async fn prune(client: &mut Connection, mut request: PruneRequest, warn: War
 /// a job, and while containers wait, are replaced or are retried.
 async fn used_by_projects(client: &Connection) -> Result<Vec<String>, Status> {
     let services = client.for_projects().control.services(ListServicesRequest::default()).await?;
-    let wanted = services.iter().filter(|service| service.spec.belongs_to_node() && service.may_have_containers());
+    let wanted = services.iter().filter(|service| service.spec.belongs_to_node() && service.has_containers());
     let attachments = wanted.flat_map(|service| service.spec.network.attachments());
     Ok(attachments.map(|attachment| attachment.network.clone()).collect())
 }

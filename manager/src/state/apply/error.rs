@@ -285,6 +285,9 @@ pub enum ApplyError {
     /// A request tries to remove a task that its service would replace.
     #[error("cannot remove task {task}: its service would replace it; scale the service down instead")]
     TaskOfSwarmService { task: String },
+    /// The task's container keeps the volumes and the image of an idle service in use.
+    #[error("cannot remove container {task}: its service is idle and starts with the next request; stop it first")]
+    TaskOfIdleService { task: String },
     /// An update tries to change an immutable property of a service.
     #[error("service {service}: its {what} cannot be changed; remove the service and create it again")]
     Immutable {

@@ -198,6 +198,10 @@ impl Draft<'_> {
             let Some(service) = self.state.services.get(&task.service) else { continue };
             let rolls = service.spec.is_swarm();
             match action {
+                _ if service.keeps_idle_containers() => {
+                    self.set_idle_intent(service.clone(), &task, action)?;
+                    continue;
+                }
                 IntentAction::Remove if rolls => {
                     return Err(ApplyError::TaskOfSwarmService { task: task.name });
                 }
@@ -225,10 +229,26 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Applies a request for a container of an idle service to the service. A script that removes exited containers
+    /// must not take a working service away.
+    fn set_idle_intent(&mut self, service: Service, task: &Task, action: IntentAction) -> Result<(), ApplyError> {
+        match action {
+            IntentAction::Stop => self.set_idle_stopped(service, true),
+            IntentAction::Remove if service.scaling.is_stopped => self.remove_slot(task),
+            IntentAction::Remove => return Err(ApplyError::TaskOfIdleService { task: task.name.clone() }),
+            IntentAction::Start | IntentAction::Restart => {
+                let reason = "it has scaled to zero, and its last container is not started again; use `orca up`";
+                return Err(ApplyError::CannotRun { service: service.spec.name, reason });
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the slot of `task` from its service. With its last slot, the service and its `pre_start` steps are
     /// removed too.
     fn remove_slot(&mut self, task: &Task) {
-        let found = self.state.services.get(&task.service).filter(|service| service.has_slot(task.slot));
+        let has_task = |service: &&Service| service.has_slot(task.slot) || service.keeps_idle_containers();
+        let found = self.state.services.get(&task.service).filter(has_task);
         let Some(mut service) = found.cloned() else { return };
         if let ServiceMode::Replicated { replicas: replicas @ 2.. } = &mut service.spec.mode {
             *replicas -= 1;
