@@ -1,6 +1,6 @@
 //! Translates `deploy.x-orca-autoscale`, which applies in stacks and under `up`.
 
-use model::{Autoscale, ServiceMode, ServiceSpec, setting_label};
+use model::{Autoscale, RestartCondition, ServiceMode, ServiceSpec, setting_label};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -35,5 +35,11 @@ pub fn finish(service: &Fields, is_scaled: bool, spec: &mut ServiceSpec, diagnos
         // Without a replica, the service's `pre_start` steps would not run.
         (Ok(()), ServiceMode::Replicated { replicas: 0 }) => spec.mode = ServiceMode::default(),
         (Ok(()), _) => {}
+    }
+
+    // A container that stayed down would keep its slot, so that no request could start another one.
+    if autoscale.min == 0 && !spec.is_swarm() && spec.container.restart.condition != RestartCondition::Always {
+        spec.container.restart.condition = RestartCondition::UnlessStopped;
+        spec.container.restart.max_attempts = None;
     }
 }

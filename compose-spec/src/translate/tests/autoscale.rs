@@ -31,3 +31,16 @@ fn invalid_autoscaling_is_reported_with_its_line() {
         assert!(error.contains(reason), "{error}");
     }
 }
+
+#[test]
+fn project_service_that_scales_to_zero_restarts_after_any_exit() {
+    for restart in ["", "restart: on-failure:2"] {
+        let route = "x-orca-routes: [{host: a.test, target: 80, tls: off}]";
+        let file = file(&format!("{{min: 0, max: 1}}\n    {route}\n    {restart}"));
+        let stack = stack_of(file, &TranslateOptions::default()).unwrap();
+
+        let policy = &stack.services[0].container.restart;
+        assert_eq!(policy.condition, model::RestartCondition::UnlessStopped);
+        assert_eq!(policy.max_attempts, None);
+    }
+}
