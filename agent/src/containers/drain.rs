@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerId, NetworkMode};
+use model::{ContainerId, NetworkMode, Timestamp};
 use net::netlink::{Connection, Connections};
 
 use super::ContainerManagerInner;
@@ -13,6 +13,10 @@ use crate::task::{DesiredState, Drain};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The extra time that other nodes get to remove a container from their load balancers, after this node has done so.
 pub(crate) const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
+/// How long a replica that autoscaling has removed may take to finish its requests.
+const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The interval at which such a replica checks whether it must stop sooner.
+const SCALE_DOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ContainerRecord {
     /// Returns whether the container's connections are drained before it receives its stop signal.
@@ -45,6 +49,40 @@ impl ContainerManagerInner {
             }
         };
         tokio::join!(connections, self.drain_proxy(record));
+    }
+
+    /// Lets a replica that autoscaling has removed finish the requests of all proxies. The wait ends when it would
+    /// hold something up: a user's stop, a release, or the next replica in the slot.
+    pub(super) async fn finish_requests_after_scaling(&self, record: &ContainerRecord) {
+        let Some(owner) = record.task.filter(|it| it.fence.is_none() && !record.is_member()) else { return };
+        let Some(revision) = self.scaled_away_revision(record) else { return };
+
+        let is_proxied = self.proxied_connections(record);
+        let is_done = |found: &[Connection]| !found.iter().any(&is_proxied);
+        let finished = async {
+            self.proxy.wait_for_requests(owner.task).await;
+            self.poll_connections(record, record.lifecycle.generation, SCALE_DOWN_TIMEOUT, is_done).await;
+        };
+        let cancelled = async {
+            while self.scaled_away_revision(record) == Some(revision) {
+                tokio::time::sleep(SCALE_DOWN_POLL_INTERVAL).await;
+            }
+        };
+
+        tokio::select! {
+            _ = tokio::time::timeout(SCALE_DOWN_TIMEOUT, finished) => {}
+            () = cancelled => {}
+        }
+    }
+
+    /// Returns when the container's service was last revised, if autoscaling is the only reason to stop the container.
+    fn scaled_away_revision(&self, record: &ContainerRecord) -> Option<Timestamp> {
+        let owner = record.task?;
+        let assigned = self.executor.networks().assignments();
+        let endpoint = assigned.endpoints.get(&owner.service).filter(|it| it.route_state.is_scaled_away(owner.slot))?;
+
+        let may_delay = self.state.lock().entries.get(&record.id)?.machine.may_delay_stop();
+        (may_delay && !endpoint.routes.is_empty()).then_some(endpoint.revised_at)
     }
 
     /// Returns how long a routed container of `orca up` waits for the proxies of other nodes. Returns `None` for other

@@ -26,6 +26,11 @@ impl ContainerManagerInner {
             tracing::warn!(container = %record.name, %error, "failed to unpause the container to run its hook");
         }
 
+        // A hook may already end the server.
+        if phase == HookPhase::PreStop && index == 0 {
+            self.finish_requests_after_scaling(&record).await;
+        }
+
         let result = match get_hook(&record.spec, phase, index) {
             Some(_) if let Err(error) = self.check_quarantine(id) => HookResult::Failed(error.text()),
             Some(hook) => self.run_hook(id, phase, index, hook).await,

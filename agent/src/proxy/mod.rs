@@ -175,7 +175,8 @@ impl ProxySupervisor {
         self.desired.send_if_modified(|desired| desired.stopping.remove(&task) && desired.refresh());
     }
 
-    async fn wait_for_requests(&self, task: TaskId) {
+    /// Waits until no proxy of this node has a request in progress for `task`.
+    pub(crate) async fn wait_for_requests(&self, task: TaskId) {
         self.wait_applied().await;
         let processes = self.observed.borrow().processes.clone();
         for process in processes {

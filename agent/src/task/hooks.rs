@@ -112,6 +112,12 @@ impl StateMachine {
         self.options.grace.unwrap_or(self.policy.grace)
     }
 
+    /// Returns whether the managers have ended the running task, and neither a user nor the node waits for its exit.
+    pub fn may_delay_stop(&self) -> bool {
+        let is_running = matches!(self.state, ContainerState::Running { .. });
+        is_running && self.is_ending() && !self.stopped && !self.is_interrupted()
+    }
+
     /// Handles a finished hook. A failed `post_start` hook fails the container, except that a container of `up` keeps
     /// running, as in Docker Compose. A failed `pre_stop` hook does not prevent the container from stopping.
     pub(super) fn on_hook_finished(&mut self, phase: HookPhase, index: u32, result: HookResult) {

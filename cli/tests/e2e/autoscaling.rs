@@ -32,3 +32,43 @@ fn cpu_use_adds_a_replica_that_a_deployment_keeps() {
     node.ok(&["service", "scale", "app_spin=0"]);
     assert!(!why().contains("is autoscaled"), "{}", why());
 }
+
+/// Only the second replica answers, and only once `/done` exists.
+const SLOW_STACK: &str = r#"
+services:
+  web:
+    image: busybox
+    environment:
+      SLOT: "{{.Task.Slot}}"
+      SCRIPT: |
+        #!/bin/sh
+        touch /busy; until [ -e /done ]; do sleep 0.1; done; printf 'Content-Type: text/plain\r\n\r\nfinished'
+    command:
+      - sh
+      - -c
+      - mkdir -p /www/cgi-bin; cd /www; printf %s "$$SCRIPT" >cgi-bin/$$SLOT; chmod +x cgi-bin/*; exec httpd -f
+    stop_signal: SIGKILL
+    stop_grace_period: 100ms
+    x-orca-routes: [{host: slow.test, target: 80, tls: off}]
+    deploy:
+      x-orca-autoscale: {min: 2, max: 2}
+"#;
+
+#[test]
+fn request_outlasts_the_grace_period_of_a_removed_replica() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    node.ok(&["stack", "deploy", "-c", node.file("stack.yml", SLOW_STACK).to_str().unwrap(), "app"]);
+    let second = node.ok(&["ps", "-qf", "name=app_web.2"]);
+
+    let mut curl = node.host_command("curl");
+    curl.args(["-sf", "--noproxy", "*", "--retry", "30", "--retry-delay", "1", "--retry-all-errors"]);
+    curl.args(["-H", "Host: slow.test", "http://127.0.0.1/cgi-bin/2"]);
+    let request = curl.stdout(std::process::Stdio::piped()).spawn().unwrap();
+    node.wait_for("the request arrives", || node.orca(&["exec", second.trim(), "ls", "/busy"]).status.success());
+
+    node.ok(&["service", "update", "-d", "--autoscale", "min=1,max=1", "app_web"]);
+    node.ok(&["exec", "-d", second.trim(), "sh", "-c", "sleep 2; touch /done"]);
+    assert_eq!(request.wait_with_output().unwrap().stdout, b"finished");
+    node.wait_for("the replica stops", || node.ok(&["ps", "-q"]).lines().count() == 1);
+}

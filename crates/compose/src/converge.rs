@@ -69,7 +69,8 @@ pub fn evaluate(view: &ProjectState, key: &str, condition: WaitCondition) -> Wai
     let replicas = view.replicas(service);
     let is_leaving = |task: &&Task| task.desired == TaskState::Remove || task.is_live() && !service.has_slot(task.slot);
     let is_incomplete = replicas.len() < service.spec.mode.slots().unwrap_or(1) as usize
-        || view.tasks_of(service).iter().any(is_leaving);
+        // A replica that autoscaling has removed may take long to finish its requests.
+        || service.spec.autoscale.is_none() && view.tasks_of(service).iter().any(is_leaving);
     let statuses = replicas.into_iter().map(|task| evaluate_task(service, task, condition));
     statuses.chain(is_incomplete.then_some(WaitStatus::Pending)).collect()
 }

@@ -64,6 +64,7 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
         withheld_versions: versions.filter(|it| service.withholds_requests(*it) && service.is_routed()).collect(),
         counts_requests,
         holds_requests: counts_requests && service.wakes_on_request(),
+        slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),
     }
 }
 

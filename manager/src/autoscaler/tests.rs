@@ -6,7 +6,7 @@ use model::{CanaryConfig, FailureAction, Health, RouteSpec, RouteTls, ServiceSpe
 
 use super::*;
 use crate::state::{Command, Entry, IdSource, IntentAction, codec};
-use crate::test_fixture::{STACK, TestCluster, node, rolling, service, stack};
+use crate::test_fixture::{STACK, TestCluster, node, replicas, rolling, service, stack};
 
 const CPU: u64 = 1_000_000_000;
 const BY_CPU: &str = "max=8,cpu=1,idle=20s";
@@ -276,4 +276,18 @@ fn idle_container_is_removed_only_after_a_stop() {
     world.apply(request(IntentAction::Remove));
     world.converge();
     assert_eq!(world.state.service_of_stack(STACK, "web"), None);
+}
+
+#[test]
+fn growth_avoids_the_slot_of_a_replica_that_is_finishing_its_requests() {
+    let mut world = Fixture::new(ServiceSpec { mode: replicas(2), ..web(BY_CPU, "v1") }).world;
+    for to in [1, 2] {
+        let change = change(world.service("web"), to, String::new());
+        world.apply([Command::ScaleService(change)]);
+        world.reconcile();
+    }
+
+    let assigned = crate::assignment::assignments(&world.state, node(1));
+    let routes = &assigned.endpoints[&world.service("web").id].route_state;
+    assert_eq!([1, 2, 3].map(|slot| routes.is_scaled_away(slot)), [false, true, false]);
 }

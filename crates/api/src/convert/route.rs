@@ -42,6 +42,7 @@ messages! {
         withheld_versions: List<Same>,
         counts_requests,
         holds_requests,
+        slots: List<Same>,
     }
 }
 

@@ -25,9 +25,17 @@ pub struct RouteState {
     /// Whether the service scales to zero, so that requests wait for a task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub holds_requests: bool,
+    /// The slots of an autoscaled service.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub slots: BTreeSet<u32>,
 }
 
 impl RouteState {
+    /// Returns whether autoscaling has removed the replica in `slot`.
+    pub fn is_scaled_away(&self, slot: u32) -> bool {
+        self.counts_requests && slot <= crate::CANARY_SLOT_BASE && !self.slots.contains(&slot)
+    }
+
     /// Returns whether the specs alone describe the routes.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

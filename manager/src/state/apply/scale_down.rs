@@ -19,17 +19,31 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
         return SlotHistory::default();
     };
 
+    let is_interchangeable = !after.ordered && !after.containers().any(has_slot_identity);
+    if let Some(autoscale) = after.autoscale.filter(|_| is_interchangeable && (1..new).contains(&old)) {
+        // A removed replica may still be finishing its requests, and would have to stop for the next one in its slot.
+        let is_busy =
+            |slot| state.tasks_in_slot(service.id, SlotKey::Slot(slot)).any(|task| !task.status.state.is_terminal());
+        let unused = || (1..=autoscale.max).filter(|slot| !service.has_slot(*slot));
+        let added = unused().filter(|slot| !is_busy(*slot)).chain(unused().filter(|slot| is_busy(*slot)));
+        return history_of(service.slots.numbers(old).chain(added).take(new as usize));
+    }
+
     if new >= old {
         let skipped = service.slots.skipped.iter().skip((new - old) as usize).copied().collect();
         return SlotHistory { skipped, ..SlotHistory::default() };
     }
 
     let mut slots: Vec<u32> = service.slots.numbers(old).collect();
-    if !after.ordered && !after.containers().any(has_slot_identity) {
+    if is_interchangeable {
         slots = by_priority(state, service, slots);
     }
 
-    let kept: BTreeSet<u32> = slots.into_iter().take(new as usize).collect();
+    history_of(slots.into_iter().take(new as usize))
+}
+
+fn history_of(slots: impl Iterator<Item = u32>) -> SlotHistory {
+    let kept: BTreeSet<u32> = slots.collect();
     let skipped = (1..kept.last().copied().unwrap_or(0)).filter(|slot| !kept.contains(slot)).collect();
     SlotHistory { skipped, ..SlotHistory::default() }
 }

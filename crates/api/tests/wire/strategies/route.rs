@@ -36,6 +36,7 @@ prop_compose! {
             withheld_versions: (1..).take(services.len()).collect(),
             counts_requests: services.len() > 1,
             holds_requests: services.len() == 1,
+            slots: (2..).take(services.len()).collect(),
             auth_services: services.collect(),
         }
     }
