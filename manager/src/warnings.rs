@@ -312,8 +312,8 @@ fn autoscaled_writers(spec: &ServiceSpec) -> Option<String> {
     let max = spec.autoscale?.max;
     let volume = written_volumes(spec).find(|name| max > 1 && !model::depends_on_slot(name))?;
     Some(format!(
-        "service {} scales up to {max} replicas, which write to volume {volume} together or get an empty one on \
-         another node; set max to 1, or if that is safe, give the volume the label {SHARED_VOLUME_LABEL}=true",
+        "service {} scales up to {max} replicas, which write to volume {volume} together; \
+         set max to 1, or if that is safe, give the volume the label {SHARED_VOLUME_LABEL}=true",
         spec.name
     ))
 }

@@ -168,9 +168,9 @@ impl<'a> SlotVolume<'a> {
         self.is_exclusive
     }
 
-    /// Returns whether the volume has [`SINGLE_COPY_LABEL`].
+    /// Returns whether the volume has [`SINGLE_COPY_LABEL`], or the service is autoscaled. Load must not split data.
     pub fn has_single_copy(&self) -> bool {
-        self.has_single_copy
+        self.has_single_copy || self.service.spec.autoscale.is_some()
     }
 
     /// Returns the volume's own `x-orca-standby` settings.

@@ -89,6 +89,16 @@ fn replicas_share_the_node_of_a_single_copy_volume() {
 }
 
 #[test]
+fn autoscaled_replicas_spread_only_if_each_has_its_own_volume() {
+    for (name, second) in [("uploads", 1), ("uploads-{{.Task.Slot}}", 2)] {
+        let mut world = cluster();
+        let autoscale = Some("max=3,cpu=1".parse().unwrap());
+        deploy(&mut world, [ServiceSpec { autoscale, ..with_volumes("web", 2, &[name]) }]);
+        assert_eq!(nodes(&world, "web"), [Some(node(1)), Some(node(second))], "{name}");
+    }
+}
+
+#[test]
 fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
     for name in ["data", "data-{{.Task.Slot}}", "data-{{.Node.Hostname}}", "{{.Service.Name}}"] {
         let mut world = cluster();
