@@ -15,6 +15,8 @@ impl Explainer<'_> {
             lines.push("It is idle. The next request starts a replica.".into());
         } else if service.update.as_ref().is_some_and(|update| update.state.is_in_progress()) {
             lines.push("It is not scaled down until its update has ended.".into());
+        } else if autoscale.min == 0 && service.is_paused() {
+            lines.push("Its paused update keeps it from scaling to zero. Deploy a fix, or roll it back.".into());
         } else if service.spec.mode.slots() == Some(autoscale.max) {
             lines.push("It has its maximum number of replicas.".into());
             if autoscale.memory.is_some() {
@@ -26,5 +28,23 @@ impl Explainer<'_> {
             lines.push(format!("Scaled from {from} to {to} ({}): {reason}.", self.ago(*at)));
         }
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Meta, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus};
+
+    use super::*;
+    use crate::state::ClusterState;
+
+    #[test]
+    fn paused_update_explains_why_a_service_is_not_idle() {
+        let spec = ServiceSpec { autoscale: Some("min=0,max=1".parse().unwrap()), ..ServiceSpec::default() };
+        let mut service = Service::new(ServiceId::from_random(1), Meta::default(), spec, false);
+        service.update = Some(UpdateStatus::started(UpdateState::Paused, Timestamp(1)));
+
+        let lines = Explainer::new(&ClusterState::default(), Timestamp(2)).describe_autoscaling(&service);
+        assert!(lines[1].contains("paused update"), "{lines:?}");
     }
 }
