@@ -6,7 +6,7 @@ use model::{CanaryConfig, FailureAction, Health, RouteSpec, RouteTls, ServiceSpe
 
 use super::*;
 use crate::state::{Command, Entry, IdSource, IntentAction, codec};
-use crate::test_fixture::{STACK, TestCluster, node, replicas, rolling, service, stack};
+use crate::test_fixture::{STACK, TestCluster, description, node, replicas, rolling, service, stack};
 
 const CPU: u64 = 1_000_000_000;
 const BY_CPU: &str = "max=8,cpu=1,idle=20s";
@@ -290,4 +290,23 @@ fn growth_avoids_the_slot_of_a_replica_that_is_finishing_its_requests() {
     let assigned = crate::assignment::assignments(&world.state, node(1));
     let routes = &assigned.endpoints[&world.service("web").id].route_state;
     assert_eq!([1, 2, 3].map(|slot| routes.is_scaled_away(slot)), [false, true, false]);
+}
+
+#[test]
+fn woken_service_gets_room_from_a_service_that_it_avoids() {
+    let mut spec = web(TO_ZERO, "v1");
+    spec.placement.anti_affinity.push("worker".parse().unwrap());
+    let mut fixture = Fixture::new(spec);
+    assert_eq!(fixture.run(10), 0);
+
+    let world = &mut fixture.world;
+    world.apply([Command::RegisterNode { node: node(2), description: description() }]);
+    world.up(stack([ServiceSpec { mode: replicas(2), ..rolling("worker", |_| ()) }])).unwrap();
+    world.finish();
+    assert_ne!(world.live("worker")[0].node, world.live("worker")[1].node);
+
+    fixture.requests.waiting = 1;
+    assert_eq!(fixture.run(1), 1);
+    fixture.world.finish();
+    assert!(fixture.world.task("web").status.is_serving());
 }
