@@ -488,6 +488,15 @@ impl ContainerManager {
         state.entries.values().filter(|entry| uses(&entry.record)).map(|entry| entry.record.id).collect()
     }
 
+    /// Returns whether a live task of a project mounts the volume. Its container may not exist yet.
+    pub fn is_volume_assigned(&self, name: &str) -> bool {
+        let assigned = self.shared.executor.contents().borrow().clone();
+        let tasks = assigned.tasks.values().filter(|task| task.is_compose_container() && task.is_live());
+        tasks
+            .flat_map(|task| task.spec.mounts())
+            .any(|mount| matches!(&mount.source, model::MountSource::Volume { name: Some(own), .. } if own == name))
+    }
+
     /// Removes an unused volume from this node. A plugin keeps its data.
     ///
     /// # Errors

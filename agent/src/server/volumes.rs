@@ -149,6 +149,7 @@ pub async fn prune_volumes(
         let is_bound = node.volumes.check_not_bound(&record.name).is_err() || node.volumes.awaits_task(&record.name);
         if is_bound
             || node.volumes.may_be_newer(&record.name)
+            || node.containers.is_volume_assigned(&record.name)
             || !node.containers.users_of_volume(&record.name).is_empty()
         {
             continue;
