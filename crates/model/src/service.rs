@@ -118,7 +118,7 @@ impl ServiceSpec {
             || self.singleton != after.singleton
             || self.has_failover_lease() != after.has_failover_lease()
             || self.container_ports() != after.container_ports()
-            || !after.required_ports().is_subset(&self.required_ports())
+            || self.has_untested_port(after)
     }
 
     /// Returns whether the specs are equal, apart from how a client spelled them and from an autoscaled count.

@@ -124,3 +124,30 @@ fn a_service_for_one_replica_never_reaches_the_others() {
         assert_rejected(&narrow(routed("", "/", "")), "selects one replica");
     }
 }
+
+fn first_spec(text: &str) -> model::ServiceSpec {
+    load(&converted(text)).services.remove(0)
+}
+
+#[test]
+fn an_ingress_to_the_only_port_keeps_the_tasks() {
+    let before = served("web", "");
+    let after = first_spec(&routed("", "/", ""));
+    assert!(!first_spec(&before).needs_recreate(&after));
+    assert_eq!(after.required_ports(), [8080].into());
+
+    assert!(first_spec(&before.replace("[{port: 80,", "[{port: 81}, {port: 80,")).needs_recreate(&after));
+    assert!(first_spec(&web("", "")).needs_recreate(&after));
+}
+
+#[test]
+fn tasks_with_a_readiness_probe_stay_when_they_are_selected() {
+    let probed =
+        |text: &str| first_spec(&text.replace("image: app,", "image: app, readinessProbe: {tcpSocket: {port: 1}},"));
+    let mut selected = probed(&routed("", "/", ""));
+    assert!(!probed(&web("", "")).needs_recreate(&selected));
+    assert!(selected.required_ports().is_empty());
+
+    selected.endpoints.clear();
+    assert_eq!(selected.required_ports(), [8080].into());
+}

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
-use crate::{EndpointMode, IpSubnet, ServiceSpec};
+use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
 pub use state::{Maintenance, RouteState};
@@ -221,8 +221,39 @@ pub(crate) fn targets(routes: &[RouteSpec]) -> BTreeSet<u16> {
 impl ServiceSpec {
     /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes (ADR 59). A
     /// container of a Compose project has none, because no earlier revision serves in its place.
+    ///
+    /// As in Kubernetes, a readiness probe alone decides for the targets of endpoints.
     pub fn required_ports(&self) -> BTreeSet<u16> {
-        if self.endpoint_mode == EndpointMode::Container { BTreeSet::new() } else { targets(&self.routes) }
+        if self.endpoint_mode == EndpointMode::Container {
+            return BTreeSet::new();
+        }
+
+        let mut ports = targets(&self.routes);
+        if self.container.probes.contains_key(&ProbeKind::Readiness) {
+            ports.retain(|port| !self.endpoint_targets().any(|target| target == (*port, Protocol::Tcp)));
+        }
+        ports
+    }
+
+    /// Returns whether `after` requires a port that an update must test, so that it cannot fail a later restart.
+    pub(crate) fn has_untested_port(&self, after: &Self) -> bool {
+        after.required_ports().difference(&self.required_ports()).any(|port| !self.serves_only_on(*port))
+    }
+
+    /// Returns whether endpoints lead to this TCP port, and nothing leads to another. A task that does not listen on it
+    /// already serves no client.
+    fn serves_only_on(&self, port: u16) -> bool {
+        let published = self.ports.iter().map(|it| (it.target, it.protocol));
+        let routed = targets(&self.routes).into_iter().map(|target| (target, Protocol::Tcp));
+        let forwards_all = self.endpoints.iter().any(|it| it.external.is_none() && it.ports.is_empty());
+
+        !forwards_all
+            && self.endpoint_targets().next().is_some()
+            && self.endpoint_targets().chain(published).chain(routed).all(|target| target == (port, Protocol::Tcp))
+    }
+
+    fn endpoint_targets(&self) -> impl Iterator<Item = (u16, Protocol)> {
+        self.endpoints.iter().flat_map(|endpoint| &endpoint.ports).map(|port| (port.target, port.protocol))
     }
 
     /// Returns the names of the secrets that the routes use. A route always uses the current secret of that name.
