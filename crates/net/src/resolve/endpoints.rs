@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DnsClient, LookupResult, QueryType, SrvTarget, Tables, Zone, reverse_address, rotated};
+use super::{ADDRESS, DnsClient, LookupResult, QueryType, SrvTarget, Tables, Zone, reverse_address, rotated};
 
 /// The domain of Kubernetes' service names.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -149,6 +149,17 @@ pub(super) fn is_in_cluster_domain(name: &str) -> bool {
     name.strip_suffix(CLUSTER_DOMAIN).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
+/// Answers for a name in the cluster domain that no endpoint has. Every Kubernetes cluster has a name for its DNS
+/// server, and one for each address.
+pub(super) fn answer_undeclared(name: &str, kind: QueryType) -> LookupResult {
+    let address: Option<IpAddr> = match Vec::from_iter(name.split('.')).as_slice() {
+        ["kube-dns", "kube-system", "svc", _, _] => Some(IpAddr::V4(*ADDRESS.ip())),
+        [label, _, "pod", _, _] => [".", ":"].into_iter().find_map(|it| label.replace('-', it).parse().ok()),
+        _ => None,
+    };
+    address_result(BTreeSet::from_iter(address), kind)
+}
+
 impl Zone {
     /// Adds an endpoint with lowercase `names`. A name that several endpoints have resolves to all of them.
     pub fn add_endpoint(&mut self, names: &[String], records: EndpointRecords) {
@@ -194,7 +205,7 @@ impl DnsClient {
             Some(LookupResult::Addresses(list)) => Some(LookupResult::Addresses(rotated(list, rotation))),
             // A worker could otherwise name a container after what a search domain makes of an endpoint's name.
             None if is_in_cluster_domain(name) && all.any(|zone| zone.endpoints.has_cluster_domain) => {
-                Some(LookupResult::NxDomain)
+                Some(answer_undeclared(name, kind))
             }
             other => other,
         }

@@ -17,7 +17,7 @@ use model::{ContainerId, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
 
 pub use endpoints::{CLUSTER_DOMAIN, EndpointRecords, replica_name, service_of_replica};
-use endpoints::{Endpoints, is_in_cluster_domain};
+use endpoints::{Endpoints, answer_undeclared, is_in_cluster_domain};
 pub use upstream::{Upstream, default_servers};
 
 /// The address of the DNS server inside containers. It is the same as Docker's, because configurations for nginx and
@@ -390,7 +390,7 @@ pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType,
     let is_address_query = matches!(kind, QueryType::A | QueryType::Aaaa);
     match found {
         Some(found) => found,
-        None if client.is_cluster_domain_local && is_in_cluster_domain(&name) => LookupResult::NxDomain,
+        None if client.is_cluster_domain_local && is_in_cluster_domain(&name) => answer_undeclared(&name, kind),
         // Anyone could register the name of a missing replica, such as `app-2.app`.
         None if is_address_query && service_of_replica(&name).is_some_and(is_known) => LookupResult::NxDomain,
         None if is_address_query && name.strip_prefix("tasks.").is_some_and(is_own) => LookupResult::NxDomain,

@@ -49,6 +49,29 @@ fn address(text: &str) -> LookupResult {
 }
 
 #[test]
+fn local_cluster_domain_has_names_for_the_server_and_for_addresses() {
+    let server = "kube-dns.kube-system.svc.cluster.local.";
+    assert_eq!(query(2, server, QueryType::A), LookupResult::Forward);
+
+    let mut tables = tables();
+    tables.clients.get_mut(&id(2)).unwrap().is_cluster_domain_local = true;
+    let back = tables.zones.get_mut(&network(2)).unwrap();
+    back.add_endpoint(&["db.a.svc.cluster.local".into()], EndpointRecords::default());
+
+    for (name, kind, expected) in [
+        (server, QueryType::A, address("127.0.0.11")),
+        (server, QueryType::Aaaa, LookupResult::Addresses(Vec::new())),
+        ("10-1-0-5.a.pod.cluster.local", QueryType::A, address("10.1.0.5")),
+        ("fd00-2--9.a.pod.cluster.local", QueryType::Aaaa, address("fd00:2::9")),
+        ("10-1-0.a.pod.cluster.local", QueryType::A, LookupResult::NxDomain),
+        ("10-1-0-5.a.pod.svc.cluster.local", QueryType::A, LookupResult::NxDomain),
+    ] {
+        assert_eq!(lookup(&tables, id(2), name, kind, 0), expected, "{name}");
+        assert_eq!(lookup(&tables, id(3), name, kind, 0), expected, "{name}");
+    }
+}
+
+#[test]
 fn extending_old_tables_with_added_entries_yields_new_tables() {
     let before = tables();
     let mut after = tables();
