@@ -13,6 +13,12 @@ pub fn apply(workload: &Workload, document: &mut Document) {
     let is_singleton = document.singletons.contains(&workload.key);
     set(document.service(&workload.key), "x-orca-singleton", is_singleton);
 
+    // As with `kubectl apply`, a manifest without a count keeps a manual scale.
+    let is_scalable = matches!(workload.kind, Kind::Deployment | Kind::StatefulSet) && !is_singleton;
+    if is_scalable && workload.autoscaler.is_none() && workload.spec.get("replicas").number().is_none() {
+        set(document.service(&workload.key), "x-orca-replicas", "keep");
+    }
+
     let can_overlap = !is_singleton && can_overlap(workload, document);
     let deploy = &mut document.service(&workload.key)["deploy"];
     match workload.kind {

@@ -16,6 +16,19 @@ fn strategies_set_the_order_and_parallelism() {
 }
 
 #[test]
+fn only_a_manifest_without_a_count_keeps_a_manual_scale() {
+    for (kind, spec, expected) in [
+        ("Deployment", "", Some("keep")),
+        ("StatefulSet", "replicas: null", Some("keep")),
+        ("Deployment", "replicas: 0", None),
+        ("Job", "", None),
+    ] {
+        let web = service(&workload(kind, "web", [spec, "", ""]), "web");
+        assert_eq!(web["x-orca-replicas"].as_str(), expected, "{kind} {spec}");
+    }
+}
+
+#[test]
 fn a_budget_leaves_room_for_updates_at_the_smallest_scale() {
     let scaler = "spec: {scaleTargetRef: {kind: StatefulSet, name: db}, minReplicas: 3, maxReplicas: 5}";
     let text = workload("StatefulSet", "db", [""; 3])
