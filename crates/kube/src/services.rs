@@ -1,5 +1,6 @@
 //! Converts Services to endpoints and published ports.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -156,10 +157,14 @@ fn add_endpoint(object: &Object, names: &[String], workload: &Workload, service:
     set(service, "deploy.x-orca-affinity", (is_sticky && is_published).then_some("client"));
 }
 
-/// Returns the workload and container port for traffic from outside, which can go to only one service.
+/// Returns the workload and container port for traffic from outside, which can go to only one service. It is
+/// the one with the most replicas, and a canary loses a tie.
 pub fn single_backend<'a>(port: &Field, backends: &[&'a Workload<'a>]) -> Option<(&'a Workload<'a>, u16)> {
     let mut targets = backends.iter().filter_map(|workload| Some((*workload, target(port, workload)?)));
-    let all = Vec::from_iter(targets.clone().filter(|(workload, _)| workload.replicas() > 0));
+    let mut all = Vec::from_iter(targets.clone().filter(|(workload, _)| workload.replicas() > 0));
+    let is_canary = |it: &Workload| it.key.contains("canary") || it.labels.values().any(|value| *value == "canary");
+    all.sort_by_key(|(workload, _)| (Reverse(workload.replicas()), is_canary(workload)));
+
     if let [(first, _), _, ..] = all.as_slice() {
         port.warn(format!("of the selected workloads, only {} gets traffic from outside the stack", first.key));
     }

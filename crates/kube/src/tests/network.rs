@@ -151,3 +151,12 @@ fn tasks_with_a_readiness_probe_stay_when_they_are_selected() {
     selected.endpoints.clear();
     assert_eq!(selected.required_ports(), [8080].into());
 }
+
+#[test]
+fn traffic_from_outside_goes_to_the_largest_workload() {
+    for (name, spec, expected) in [("canary", "", "web"), ("a", "replicas: 2", "a"), ("z", "replicas: 2", "z")] {
+        let other = workload("Deployment", name, [spec, "", "ports: [{name: http, containerPort: 8080}]"]);
+        assert!(service(&(routed("", "/", "") + &other), expected)["x-orca-routes"].is_array(), "{name}");
+        assert!(service(&(served("web", "type: NodePort") + &other), expected)["ports"].is_array(), "{name}");
+    }
+}
