@@ -54,8 +54,8 @@ fn attribute(label: &str) -> String {
 
 fn constraints(pod: &Field) -> Vec<String> {
     let mut constraints = Vec::from_iter(pod.get("nodeName").text().map(|name| format!("{HOSTNAME}=={name}")));
-    for (label, field) in pod.get("nodeSelector").entries() {
-        constraints.extend(compare(&field, label, "In", field.text().as_slice()));
+    for (label, field) in pod.get("nodeSelector").entries().into_iter().filter(|(_, field)| field.exists()) {
+        constraints.extend(compare(&field, label, "In", &[field.text().unwrap_or_default()]));
     }
 
     let terms = pod.get("affinity.nodeAffinity").get(REQUIRED).get("nodeSelectorTerms");
@@ -85,9 +85,10 @@ pub fn volume_constraints(spec: &Field) -> Vec<String> {
 
     let mut constraints = Vec::new();
     for rule in rules {
-        let found =
-            compare(&rule, rule.get("key").required(), rule.get("operator").required(), &rule.get("values").texts());
-        if found.is_empty() || terms.len() > 1 {
+        let operator = rule.get("operator").required();
+        let values = rule.get("values").texts();
+        let found = compare(&rule, rule.get("key").required(), operator, &values);
+        if found.is_empty() || operator != "NotIn" && values.len() != 1 || terms.len() > 1 {
             rule.error("select the node that has the data, with one term and one value for each label");
         }
         constraints.extend(found);
@@ -101,9 +102,13 @@ fn compare(rule: &Field, label: &str, operator: &str, values: &[&str]) -> Vec<St
         ("In" | "Exists", _) if attribute == ROLE => vec![format!("{ROLE}==manager")],
         ("NotIn" | "DoesNotExist", _) if attribute == ROLE => vec![format!("{ROLE}!=manager")],
         ("In", [value]) if !value.is_empty() => vec![format!("{attribute}=={value}")],
+        ("In", [_, _, ..]) if !values.contains(&"") => vec![format!("{attribute} in ({})", values.join(", "))],
+        // Labels that only mark a node have an empty value.
+        ("Exists", _) | ("In", [""]) => vec![format!("{attribute} exists")],
+        ("DoesNotExist", _) => vec![format!("{attribute} missing")],
         ("NotIn", _) if !values.contains(&"") => values.iter().map(|value| format!("{attribute}!={value}")).collect(),
         _ => {
-            rule.no_effect("a constraint compares a label with one value: give the nodes a label, and select that");
+            rule.no_effect("constraints have no such comparison: give the nodes a label, and select that");
             Vec::new()
         }
     }

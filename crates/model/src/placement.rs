@@ -126,7 +126,9 @@ pub enum PlacementError {
     )]
     Attribute(String),
     /// The constraint has no comparison operator.
-    #[error("invalid constraint {0:?}: expected one of == and !=, as in node.role==worker")]
+    #[error(
+        "invalid constraint {0:?}: expected one of == and !=, as in node.role==worker, or `in (A, B)`, `exists` or `missing`"
+    )]
     Operator(String),
     /// The constraint has no value.
     #[error("invalid constraint {0:?}: missing value after the operator")]
@@ -185,7 +187,8 @@ impl From<Attribute> for String {
 #[serde(try_from = "String", into = "String")]
 pub struct Constraint {
     attribute: Attribute,
-    /// `true` for `==`, `false` for `!=`.
+    test: Test,
+    /// `false` for `!=` and `missing`, which negate the test.
     equal: bool,
     /// The value to compare with. The comparison is case-insensitive, as in Swarm.
     value: String,
@@ -193,9 +196,23 @@ pub struct Constraint {
     text: String,
 }
 
+/// What a constraint tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Test {
+    /// The attribute has the value.
+    Value,
+    /// The attribute has one of the values, which commas separate.
+    List,
+    /// The node has the attribute, even if it is empty.
+    Presence,
+}
+
 impl PartialEq for Constraint {
     fn eq(&self, other: &Self) -> bool {
-        self.attribute == other.attribute && self.equal == other.equal && self.value == other.value
+        self.attribute == other.attribute
+            && self.test == other.test
+            && self.equal == other.equal
+            && self.value == other.value
     }
 }
 
@@ -214,16 +231,46 @@ impl Constraint {
         self.matches(node) || node.spec.labels.get(Self::MET_LABEL).is_some_and(is_listed)
     }
 
+    /// Parses `ATTRIBUTE in (A, B)`, `ATTRIBUTE exists` or `ATTRIBUTE missing`, which Swarm rejects.
+    fn parse_extension(text: &str) -> Result<Self, PlacementError> {
+        let malformed = || PlacementError::Operator(truncate(text));
+        let (attribute, rest) = text.trim().split_once(' ').ok_or_else(malformed)?;
+
+        let (test, equal, value) = match rest.trim() {
+            "exists" => (Test::Presence, true, String::new()),
+            "missing" => (Test::Presence, false, String::new()),
+            rest => {
+                let list = rest.strip_prefix("in").and_then(|it| it.trim().strip_prefix('(')?.strip_suffix(')'));
+                let values = Vec::from_iter(list.ok_or_else(malformed)?.split(',').map(str::trim));
+                if values.contains(&"") {
+                    return Err(PlacementError::Value(truncate(text)));
+                }
+                (Test::List, true, values.join(","))
+            }
+        };
+        Ok(Self { attribute: attribute.parse()?, test, equal, value, text: text.to_owned() })
+    }
+
     fn matches(&self, node: &Node) -> bool {
+        match (self.test, &self.attribute) {
+            (Test::Value, _) => self.matches_value(node, &self.value),
+            (Test::List, _) => self.value.split(',').any(|value| self.matches_value(node, value)),
+            (Test::Presence, Attribute::NodeLabel(key)) => node.spec.labels.contains_key(key) == self.equal,
+            (Test::Presence, Attribute::EngineLabel(key)) => node.description.labels.contains_key(key) == self.equal,
+            (Test::Presence, _) => self.equal,
+        }
+    }
+
+    fn matches_value(&self, node: &Node, value: &str) -> bool {
         if self.attribute == Attribute::Ip
             && let Ok(address) = node.address.parse::<std::net::IpAddr>()
         {
-            let is_inside = self.value.parse().ok().map(|subnet: crate::IpSubnet| subnet.contains(address));
-            let is_same = self.value.parse().ok().map(|other: std::net::IpAddr| other == address);
+            let is_inside = value.parse().ok().map(|subnet: crate::IpSubnet| subnet.contains(address));
+            let is_same = value.parse().ok().map(|other: std::net::IpAddr| other == address);
             // As in Swarm, a malformed value matches no node, even with `!=`.
             return is_inside.or(is_same) == Some(self.equal);
         }
-        let value = if self.attribute == Attribute::Arch { normalize_arch(&self.value) } else { &self.value };
+        let value = if self.attribute == Attribute::Arch { normalize_arch(value) } else { value };
         self.attribute.value(node).eq_ignore_ascii_case(value) == self.equal
     }
 }
@@ -245,14 +292,14 @@ impl FromStr for Constraint {
             // The first operator applies. The second is part of the value.
             (Some(equal), Some(other)) if equal.0.len() < other.0.len() => (true, equal),
             (Some(_), Some(other)) => (false, other),
-            (None, None) => return Err(PlacementError::Operator(truncate(text))),
+            (None, None) => return Self::parse_extension(text),
         };
 
         let value = value.trim().to_owned();
         if value.is_empty() {
             return Err(PlacementError::Value(truncate(text)));
         }
-        Ok(Self { attribute: attribute.trim().parse()?, equal, value, text: text.to_owned() })
+        Ok(Self { attribute: attribute.trim().parse()?, test: Test::Value, equal, value, text: text.to_owned() })
     }
 }
 
@@ -316,6 +363,27 @@ mod tests {
     }
 
     #[test]
+    fn constraints_test_lists_and_presence() {
+        let mut node = node();
+        node.spec.labels.insert("gpu".into(), String::new());
+
+        for (text, expected) in [
+            ("node.labels.rack in (a, B)", true),
+            ("node.labels.rack in (a,c)", false),
+            ("node.labels.rack==a,b", false),
+            ("node.platform.arch in (arm64, amd64)", true),
+            ("node.labels.gpu exists", true),
+            ("node.labels.gpu missing", false),
+            ("engine.labels.gpu exists", false),
+            ("engine.labels.gpu missing", true),
+            ("node.hostname exists", true),
+        ] {
+            assert_eq!(text.parse::<Constraint>().unwrap().is_met(&node), expected, "{text}");
+        }
+        assert_ne!("node.id in (a,b)".parse::<Constraint>(), "node.id==a,b".parse::<Constraint>());
+    }
+
+    #[test]
     fn ip_constraint_takes_an_address_or_subnet() {
         for (address, value, expected) in [
             ("10.1.2.3", "10.1.2.3", [true, false]),
@@ -337,6 +405,8 @@ mod tests {
         for (text, expected) in [
             ("node.role", "expected one of == and !="),
             ("node.role=manager", "expected one of == and !="),
+            ("node.role in (a,)", "missing value"),
+            ("node.role in a", "in (A, B)"),
             ("node.role==", "missing value"),
             ("node.colour==red", "node.colour"),
             ("node.labels.==red", "node.labels"),

@@ -93,6 +93,17 @@ fn selectors_become_placement_rules() {
 }
 
 #[test]
+fn a_node_affinity_keeps_lists_and_tests_for_existence() {
+    let pod = "nodeSelector: {edge: '', unset: null}, \
+        affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {\
+        nodeSelectorTerms: [{matchExpressions: [{key: zone, operator: In, values: [a, b]}, \
+        {key: gpu, operator: Exists}, {key: spot, operator: DoesNotExist}]}]}}}";
+    let expected =
+        ["edge exists", "zone in (a, b)", "gpu exists", "spot missing"].map(|it| format!("node.labels.{it}"));
+    assert_eq!(service(&web(pod, ""), "web")["deploy"]["placement"]["constraints"], json!(expected));
+}
+
+#[test]
 fn an_indexed_job_keeps_its_parallelism() {
     let text = workload("Job", "work", ["completions: 5, parallelism: 2, completionMode: Indexed", "", ""]);
     let job = load(&converted(&text)).services.remove(0);
