@@ -161,3 +161,9 @@ fn routes_must_agree_with_each_other_and_the_service() {
     assert_eq!(first_invalid(|it| it.network = NetworkMode::Host), Some(0));
     assert_eq!(first_invalid(|it| it.routes.extend((0..999).map(|n| route(&format!("a.org/{n}:1"))))), Some(1000));
 }
+
+#[test]
+fn only_hosts_under_localhost_may_have_underscores() {
+    super::validate::check_host("my_shop.localhost").unwrap();
+    super::validate::check_host("my_shop.example.com").unwrap_err();
+}

@@ -128,10 +128,12 @@ pub(super) fn check_host(host: &str) -> Result<(), RouteError> {
     require(!host.is_empty(), "host", "a route needs a host")?;
     require(host.len() <= 253, "host", "a host can have at most 253 characters")?;
     let name = host.strip_prefix("*.").unwrap_or(host);
+    // `STACK.localhost` must be valid for a stack such as `my_shop`. No public CA has to accept it.
+    let is_valid = is_dns_name(name) || name.ends_with(".localhost") && is_dns_name(&name.replace('_', "x"));
     let hint = match name {
         _ if !name.is_ascii() => "write an international name in Punycode (xn--)",
         _ if name.contains('*') => "a wildcard must be the whole first label, as in *.example.com",
-        _ if !is_dns_name(name) || name != name.to_ascii_lowercase() => "expected a DNS name such as shop.example.com",
+        _ if !is_valid || name != name.to_ascii_lowercase() => "expected a DNS name such as shop.example.com",
         _ if name.rsplit('.').take(1).flat_map(str::chars).all(|c| c.is_ascii_digit()) => {
             "use a DNS name instead of an IP address"
         }
