@@ -153,5 +153,5 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let planned = planned.map_err(|error| relocate(&conversion, locate_rejection(&loaded.project, error).into()))?;
 
     baseline.check(&client).await?;
-    show_for_stack(&client, &planned, args.output.as_deref(), &args.format).await
+    show_for_stack(&client, &planned, args.release.resolve_image, args.output.as_deref(), &args.format).await
 }

@@ -9,6 +9,7 @@ use futures::StreamExt;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::registry::ResolveImage;
 
 /// Maximum number of nodes to query concurrently.
 const MAX_CONCURRENT: usize = 16;
@@ -87,10 +88,11 @@ fn changed_names<'a>(planned_ids: &'a ResolvedImages, now: &ResolvedImages) -> B
     all.filter(|(node, name, id)| !is_same(node, name, id)).map(|(_, name, _)| name.as_str()).collect()
 }
 
-/// Returns the images that planned tasks need but that their target nodes do not have.
-pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> {
+/// Returns the images that planned tasks need but that their target nodes do not have. The nodes ask registries for
+/// the sizes, so [`ResolveImage::Never`] skips this check.
+pub async fn missing(client: &Client, plan: &Plan, when: ResolveImage) -> Result<Vec<MissingImage>> {
     let required = required_images(plan);
-    if required.is_empty() {
+    if required.is_empty() || when == ResolveImage::Never {
         return Ok(Vec::new());
     }
 

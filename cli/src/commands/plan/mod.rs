@@ -95,9 +95,9 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         _ => None,
     };
 
+    let resolve = args.resolve_image.unwrap_or_default();
     let PreparedRequest { request, before: pre_steps, networks, .. } = match &stack_name {
         Some(name) => {
-            let resolve = args.resolve_image.unwrap_or_default();
             let options = stack::ImageOptions { build: args.build, quiet: false, resolve };
             let purpose = if saves { Purpose::Apply } else { Purpose::Preview };
             let (request, _) = stack::build_request(
@@ -134,7 +134,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let action = PlanAction::Created.into();
     planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));
 
-    let images = images::missing(&client, &planned).await?;
+    let images = images::missing(&client, &planned, resolve).await?;
     if let Some(path) = &args.output {
         // Record image IDs only for a Compose project. The images of a stack are already pinned to digests.
         let image_ids = if stack_name.is_none() {
@@ -149,8 +149,14 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
 }
 
 /// Prints the plan of a stack, and saves it to `output`. Exits with code 2 if it has changes.
-pub async fn show_for_stack(client: &Client, planned: &Plan, output: Option<&Path>, style: &str) -> Result<()> {
-    let images = images::missing(client, planned).await?;
+pub async fn show_for_stack(
+    client: &Client,
+    planned: &Plan,
+    resolve: ResolveImage,
+    output: Option<&Path>,
+    style: &str,
+) -> Result<()> {
+    let images = images::missing(client, planned, resolve).await?;
     if let Some(path) = output {
         file::write(path, planned, &images, &images::ResolvedImages::new(), &[], false)?;
     }
