@@ -91,3 +91,9 @@ fn a_volume_in_memory_gets_the_rest_of_the_memory_limit() {
     assert_eq!(size(&format!("{MOUNT}, resources: {{limits: {{memory: 64Mi}}}}")), "60M");
     assert_eq!(size(MOUNT), Value::Null);
 }
+
+#[test]
+fn a_host_file_that_is_not_created_gets_a_warning() {
+    let text = web("volumes: [{name: data, hostPath: {path: /a, type: FileOrCreate}}]", MOUNT);
+    assert!(converted(&text).warnings.iter().any(|it| it.message.contains("the file must exist")));
+}
