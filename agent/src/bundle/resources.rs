@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cgroup::parse_cpuset;
-use model::{ContainerSpec, Limits, Setting, format_cpus};
+use model::{ContainerSpec, Setting, format_cpus};
 use oci_spec::runtime::{
     LinuxCpuBuilder, LinuxDeviceCgroup, LinuxMemoryBuilder, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
     PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
@@ -44,7 +44,7 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
     let limits = &spec.resources.limits;
     let mut cpu = LinuxCpuBuilder::default();
     let mut is_limited = false;
-    if let Some((quota, period)) = quota(limits, host)? {
+    if let Some((quota, period)) = quota(spec, host)? {
         is_limited = true;
         cpu = cpu.period(period);
         if let Some(quota) = quota {
@@ -89,7 +89,8 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
 }
 
 /// Returns the CPU quota and period in microseconds, or `None` if neither is set.
-fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>> {
+fn quota(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>> {
+    let limits = &spec.resources.limits;
     let period = limits.cpu_period.filter(|period| *period > 0);
     let quota = limits.cpu_quota.filter(|quota| *quota != 0).map(|quota| quota.max(-1));
     if let Some(nano_cpus) = limits.nano_cpus.filter(|nano_cpus| *nano_cpus > 0) {
@@ -102,13 +103,16 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
         }
 
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
-        if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
+        let capacity = if online == 0 { u64::MAX } else { online.saturating_mul(1_000_000_000) };
+        // A service has one limit for nodes of all sizes.
+        let is_swarm_task = spec.restart.ends_unhealthy;
+        if nano_cpus > capacity && !is_swarm_task {
             let value = format_cpus(nano_cpus);
             let reason = format!("the node has {online} CPU(s)");
             return Err(Error::Spec { key: Setting::Cpus, value, reason });
         }
 
-        let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
+        let quota = u128::from(nano_cpus.min(capacity)) * u128::from(CPU_PERIOD) / 1_000_000_000;
         return Ok(Some((Some(i64::try_from(quota).unwrap_or(i64::MAX)), CPU_PERIOD)));
     }
 

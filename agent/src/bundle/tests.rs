@@ -359,6 +359,17 @@ fn confined_container_has_a_process_limit_and_is_killed_first() {
 }
 
 #[test]
+fn cpu_limit_of_a_swarm_task_is_clamped_to_the_node() {
+    let host = host(true);
+    let mut spec = ContainerSpec::default();
+    spec.restart.ends_unhealthy = true;
+    spec.resources.limits.nano_cpus = Some(64_000_000_000);
+
+    check(&spec, &model::NetworkMode::None, &host).unwrap();
+    assert_eq!(config(&spec, &root(), &host)["linux"]["resources"]["cpu"]["quota"], 200_000);
+}
+
+#[test]
 fn limits_without_delegation_give_one_warning_and_no_cgroup() {
     let host = HostInfo { cgroup_access: CgroupAccess::None, controllers: BTreeSet::new(), ..host(true) };
     let mut spec = ContainerSpec::default();
