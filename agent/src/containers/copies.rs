@@ -127,6 +127,7 @@ fn complete_copy(record: &mut ContainerRecord, task: &Task) {
     record.spec.expand = declared.expand;
     record.spec.fs_group = declared.fs_group;
     record.spec.non_root = declared.non_root;
+    record.spec.fresh_root = declared.fresh_root;
     record.spec.configs.clone_from(&declared.configs);
     record.spec.probes.clone_from(&declared.probes);
     record.spec.post_start.clone_from(&declared.post_start);

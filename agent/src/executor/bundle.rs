@@ -32,6 +32,10 @@ impl Executor {
     /// Writes the OCI bundle for one run of a container. Blocks the calling thread.
     pub(super) fn write_bundle(&self, record: &ContainerRecord, peers: NamespaceOwners, generation: u64) -> Result<()> {
         let image = self.images.get(&record.image_id)?;
+        if record.spec.fresh_root {
+            self.reset_writable_layer(record, &image)?;
+        }
+
         // The first attempt may have failed or been interrupted.
         self.initialize_once(record, &image)?;
         let lower = self.container_layers(record, &image)?;

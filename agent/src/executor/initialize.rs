@@ -92,16 +92,7 @@ impl Executor {
             return Ok(());
         }
 
-        let mut layers = self.container_layers(record, image)?;
-        layers.insert(0, self.paths.upper(record.id));
-        let root = MergedRoot::new(layers);
-        let cwd = bundle::working_dir(&record.spec, &image.config.config);
-        let resolved = root.canonicalize(cwd.as_bytes())?;
-
-        // The runtime mounts kernel file systems on these directories.
-        if !matches!(resolved.split(|byte| *byte == b'/').nth(1), Some(b"dev" | b"proc" | b"sys")) {
-            root.create_directory(&cwd)?;
-        }
+        let root = self.create_working_dir(record, image)?;
 
         // A host directory has host IDs, so it cannot take the files of a container with a user namespace.
         let is_remapped = bundle::userns::id_map(&record.spec, &self.host).is_some();
@@ -112,6 +103,38 @@ impl Executor {
         self.volumes.release_mounts(&holder);
         populated?;
         File::create(&marker).map(drop).map_err(Error::io("create", &marker))
+    }
+
+    /// Gives a stopped container the writable layer of a new one. Its volumes are not populated again.
+    ///
+    /// Every start does this, so an interrupted reset needs no recovery.
+    pub(super) fn reset_writable_layer(&self, record: &ContainerRecord, image: &Image) -> Result<()> {
+        super::remove_tree(&self.paths.upper(record.id))?;
+        super::remove_tree(&self.paths.work(record.id))?;
+        super::create_dirs(&self.paths, record.id)?;
+
+        if let Some(kept) = bundle::KeepId::of(&record.spec, &self.host) {
+            self.set_root_owner(record, &kept)?;
+        }
+        if needs_initialization(record, image) {
+            self.create_working_dir(record, image)?;
+        }
+        Ok(())
+    }
+
+    /// Creates the container's working directory, and returns its root file system.
+    fn create_working_dir(&self, record: &ContainerRecord, image: &Image) -> Result<MergedRoot> {
+        let mut layers = self.container_layers(record, image)?;
+        layers.insert(0, self.paths.upper(record.id));
+        let root = MergedRoot::new(layers);
+        let cwd = bundle::working_dir(&record.spec, &image.config.config);
+        let resolved = root.canonicalize(cwd.as_bytes())?;
+
+        // The runtime mounts kernel file systems on these directories.
+        if !matches!(resolved.split(|byte| *byte == b'/').nth(1), Some(b"dev" | b"proc" | b"sys")) {
+            root.create_directory(&cwd)?;
+        }
+        Ok(root)
     }
 }
 

@@ -26,8 +26,7 @@ impl Executor {
     ) -> Result<Vec<PathBuf>> {
         let top = self.paths.bundle(record.id).join("keep-id-layer");
         if !top.exists() {
-            let upper = self.paths.upper(record.id);
-            chown(&upper, kept.map.uid(0), kept.map.gid(0)).map_err(Error::io("set the owner of", &upper))?;
+            self.set_root_owner(record, kept)?;
 
             let mut layers = self.images.lower_dirs(image);
             layers.insert(0, init.to_owned());
@@ -38,6 +37,12 @@ impl Executor {
         }
 
         Ok([top].into_iter().chain(self.images.remapped_layer(image, &kept.map)?).collect())
+    }
+
+    /// Makes the container's root user the owner of its `/`.
+    pub(super) fn set_root_owner(&self, record: &ContainerRecord, kept: &KeepId) -> Result<()> {
+        let upper = self.paths.upper(record.id);
+        chown(&upper, kept.map.uid(0), kept.map.gid(0)).map_err(Error::io("set the owner of", &upper))
     }
 
     /// Returns the name of the daemon's user. Users from a directory service are not in `/etc/passwd`.

@@ -112,3 +112,31 @@ fn scratch_volumes_follow_the_network_and_survive_restarts_under_up() {
     host.ok(&["compose", "-f", path, "down"]);
     cluster.wait_for("no scratch volume is mounted", || scratch_mounts(host) == 0);
 }
+
+const CRASHES_ONCE: &str = r#"
+name: shop
+services:
+  web:
+    image: busybox
+    x-orca-fresh-root: true
+    restart: always
+    stop_grace_period: 0s
+    working_dir: /new/dir
+    command: [sh, -ec, "mkdir lock; mkdir /work/ran && exit 1; echo recovered; exec sleep 600"]
+    volumes: ["work:/work"]
+volumes: {work: {x-orca-scratch: true}}
+"#;
+
+#[test]
+fn restart_with_a_fresh_root_keeps_only_the_volumes() {
+    let cluster = start_cluster(1);
+    let host = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("compose.yml");
+    std::fs::write(&file, CRASHES_ONCE).unwrap();
+    let path = file.to_str().unwrap();
+
+    host.ok(&["compose", "-f", path, "up", "-d"]);
+    cluster.wait_for("the second run gets the lock", || host.ok(&["logs", "shop-web-1"]).contains("recovered"));
+    host.ok(&["compose", "-f", path, "down"]);
+}

@@ -57,6 +57,7 @@ pub fn spec(
         group_add: fields.texts("group_add"),
         fs_group: fields.scalar("x-orca-fs-group", "a numeric group ID", diagnostics),
         non_root: fields.is_enabled("x-orca-non-root", diagnostics),
+        fresh_root: fields.is_enabled("x-orca-fresh-root", diagnostics),
         expand: fields.is_enabled("x-orca-expand", diagnostics),
         hostname: fields.text("hostname"),
         domainname: fields.text("domainname"),

@@ -100,6 +100,7 @@ fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: 
         expand: parent.expand,
         fs_group: parent.fs_group,
         non_root,
+        fresh_root: parent.fresh_root,
         user,
         working_dir: hook.text("working_dir").or_else(|| parent.working_dir.clone()),
         privileged: hook.flag("privileged"),

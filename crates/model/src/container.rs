@@ -38,6 +38,8 @@ pub struct ContainerSpec {
     pub fs_group: Option<u32>,
     /// Refuse to start if the user resolves to root.
     pub non_root: bool,
+    /// Empty the writable layer at each start.
+    pub fresh_root: bool,
     /// The hostname. Defaults to the short container id.
     pub hostname: Option<String>,
     /// NIS domain name.
@@ -143,6 +145,7 @@ impl ContainerSpec {
             image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
             working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname",
             fs_group: "x-orca-fs-group", non_root: "x-orca-non-root", expand: "x-orca-expand",
+            fresh_root: "x-orca-fresh-root",
             domainname: "domainname", annotations: "annotations", tty: "tty", open_stdin: "stdin_open",
             stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
             privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",

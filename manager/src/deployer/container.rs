@@ -28,7 +28,7 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
         ulimits, devices, device_requests, resources, device_cgroup_rules, pid, ipc, uts, userns, cgroupns,
         cgroup_parent, runtime, oom_score_adj, log, post_start, pre_stop,
         // The node bounds the expansion, and changes the group only of volumes that the container can write to.
-        expand: _, fs_group: _, non_root: _,
+        expand: _, fs_group: _, non_root: _, fresh_root: _,
     } = spec;
 
     let mut files = secrets.iter().map(|it| &it.file).chain(configs.iter().map(|it| &it.file));

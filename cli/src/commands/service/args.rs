@@ -98,6 +98,9 @@ pub struct CommonFlags {
     /// Refuse to start a container whose user is root
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub non_root: Option<bool>,
+    /// Discard the changes to a container's root file system each time it starts
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub fresh_root: Option<bool>,
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,

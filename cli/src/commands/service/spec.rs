@@ -33,6 +33,7 @@ impl CommonFlags {
                 gid.map_err(|_| invalid("--fs-group", text)("expected a numeric group ID, or none".into()))?;
         }
         set_if_given(&mut spec.container.non_root, self.non_root);
+        set_if_given(&mut spec.container.fresh_root, self.fresh_root);
 
         let unsupported = match &mut spec.kind {
             ServiceKind::Swarm(_) if spec.mode.is_job() => {

@@ -16,6 +16,7 @@ messages! {
         group_add,
         fs_group,
         non_root,
+        fresh_root,
         expand,
         hostname,
         domainname,

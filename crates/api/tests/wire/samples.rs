@@ -62,6 +62,7 @@ fn container(test: HealthTest) -> ContainerSpec {
         user: some("www:33"),
         fs_group: None,
         non_root: false,
+        fresh_root: false,
         expand: false,
         group_add: strings(&["video"]),
         hostname: some("web"),

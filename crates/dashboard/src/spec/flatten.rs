@@ -250,6 +250,7 @@ impl Settings {
 
         self.set_some("x-orca-fs-group", rest.fs_group.take());
         self.set_some("x-orca-non-root", take(&mut rest.non_root).then_some(true));
+        self.set_some("x-orca-fresh-root", take(&mut rest.fresh_root).then_some(true));
         self.set_some("x-orca-expand", take(&mut rest.expand).then_some(true));
         self.fields("", &rest);
     }

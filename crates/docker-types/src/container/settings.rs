@@ -226,6 +226,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
         expand: false,
         fs_group: None,
         non_root: false,
+        fresh_root: false,
         exposed: request_network::exposed(body.exposed_ports.keys())?,
         mounts,
         group_add: host.group_add.unwrap_or_default(),

@@ -23,6 +23,7 @@ impl<'a> Pod<'a> {
         set(&mut service, "working_dir", container.get("workingDir").text());
         set(&mut service, "stdin_open", container.get("stdin").is_true());
         set(&mut service, "tty", container.get("tty").is_true());
+        set(&mut service, "x-orca-fresh-root", true);
 
         security::apply(&self.workload.pod, container, &mut service);
         self.mount_all(container, &environment, &mut service);

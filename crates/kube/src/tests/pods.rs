@@ -99,6 +99,7 @@ fn a_container_overrides_the_security_context_and_names_its_ports() {
 
     assert_eq!(web["user"], "0:6");
     assert_eq!(web["x-orca-non-root"], Value::Null);
+    assert_eq!(web["x-orca-fresh-root"], true);
     assert_eq!(web["security_opt"], json!(["no-new-privileges:true"]));
     assert_eq!(web["x-orca-probes"], json!({"readiness": {"http": {"port": 81}}}));
 }

@@ -254,7 +254,8 @@ prop_compose! {
         (cgroup_parent, systemd) in (maybe(text()), one_of(&[SystemdMode::Detect, SystemdMode::Never, SystemdMode::Always])),
         device_cgroup_rules in texts(),
         runtime in maybe(text()),
-        (oom_score_adj, fs_group, non_root, expand) in any::<(Option<i32>, Option<u32>, bool, bool)>().boxed(),
+        (oom_score_adj, fs_group, non_root, expand, fresh_root)
+            in any::<(Option<i32>, Option<u32>, bool, bool, bool)>().boxed(),
         restart in restart_policy().boxed(),
         log in log_config().boxed(),
         (exposed, init, unset_env) in (texts(), any::<bool>(), texts()),
@@ -262,7 +263,7 @@ prop_compose! {
     ) -> ContainerSpec {
         ContainerSpec {
             probes,
-            fs_group, non_root, expand,
+            fs_group, non_root, expand, fresh_root,
             image, entrypoint, command, env, working_dir, user, group_add, hostname, domainname, labels, annotations,
             tty, open_stdin, stop_signal, stop_grace_period, read_only, privileged, cap_add, cap_drop, security, mounts,
             secrets, configs, healthcheck, extra_hosts, dns, dns_search, dns_options, sysctls, ulimits, shm_size,
