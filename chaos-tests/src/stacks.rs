@@ -219,6 +219,7 @@ fn update(random: &mut Random) -> UpdateConfig {
         monitor,
         max_failure_ratio: 0,
         progress_deadline: UpdateConfig::default().progress_deadline,
+        tolerate_restarts: false,
         order,
         canary: None,
     }

@@ -245,6 +245,7 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
             parallelism: if tasks > MAX_STEPWISE_TASKS { 0 } else { config.parallelism },
             delay: Duration::ZERO,
             monitor: Duration::ZERO,
+            tolerate_restarts: false,
             ..config
         };
         if let Some(config) = service.spec.update_config_mut() {

@@ -166,6 +166,7 @@ fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfi
     config.delay = section.duration("delay", diagnostics).unwrap_or(config.delay);
     config.monitor = section.duration("monitor", diagnostics).unwrap_or(config.monitor);
     config.progress_deadline = section.duration(PROGRESS_DEADLINE, diagnostics).unwrap_or(config.progress_deadline);
+    config.tolerate_restarts = section.is_enabled("x-orca-tolerate-restarts", diagnostics);
     for key in ["failure_action", "order"] {
         let Some(text) = section.text(key) else { continue };
         let read = match key {

@@ -37,6 +37,10 @@ pub fn apply(workload: &Workload, document: &mut Document) {
             }
         }
     }
+
+    for key in ["update_config", "rollback_config"] {
+        set(deploy, &format!("{key}.x-orca-tolerate-restarts"), !workload.is_job());
+    }
 }
 
 /// Returns whether a task can start before its predecessor has stopped.

@@ -25,6 +25,9 @@ pub struct UpdateConfig {
     pub order: UpdateOrder,
     /// How long an update may make no progress before it has failed, and how long a drain waits for a replacement.
     pub progress_deadline: Duration,
+    /// Whether the update waits for a new task whose containers restart, instead of counting it as failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tolerate_restarts: bool,
     /// If set, a new version must pass as a canary before it replaces any task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<crate::CanaryConfig>,
@@ -40,6 +43,7 @@ impl Default for UpdateConfig {
             max_failure_ratio: 0,
             order: UpdateOrder::Auto,
             progress_deadline: Duration::from_secs(600),
+            tolerate_restarts: false,
             canary: None,
         }
     }

@@ -30,7 +30,10 @@ pub fn check(
 
     let config = service.active_config();
     let is_unproven = update::is_unproven(state, service, slots, now, plan);
-    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| is_unproven || update::is_unfinished(service, slot)));
+    let is_stalled = |slot: &&Slot<'_>| {
+        is_unproven || update::is_unfinished(service, slot) || update::is_on_probation(service, slot, now, plan)
+    };
+    let mut stalled = Vec::from_iter(slots.iter().filter(is_stalled));
     if service.spec.has_exclusive_container() {
         stalled.extend(slots.iter().filter(|slot| slot.is_outdated(service)));
     }
@@ -46,9 +49,15 @@ pub fn check(
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
     let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
     let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && task.status.restart_count() == 0);
-    let last_progress = first_attempts.map(progressed_at).fold(status.started_at, Timestamp::max);
+    let mut last_progress = first_attempts.map(progressed_at).fold(status.started_at, Timestamp::max);
 
     let mut deadline = config.progress_deadline;
+    if config.tolerate_restarts {
+        deadline = deadline.saturating_add(config.monitor);
+        if stalled.iter().any(|slot| update::has_failed(service, slot)) {
+            last_progress = last_progress.max(last_turn(service, slots));
+        }
+    }
     if stalled.iter().any(|slot| slot.has_stopping_task) {
         deadline = deadline.saturating_add(service.serving_spec().stop_grace());
     }
@@ -56,6 +65,13 @@ pub fn check(
         let blocker = misfit.unwrap_or_else(|| blocker(state, service, &stalled));
         plan.commands.push(update::fail(state, service, status, deadline_reason(service, &blocker)));
     }
+}
+
+/// Returns when the update last began to replace a replica.
+fn last_turn(service: &Service, slots: &[Slot<'_>]) -> Timestamp {
+    let tasks = slots.iter().flat_map(|slot| &slot.tasks);
+    let first_attempts = tasks.filter(|task| task.spec_version == service.spec_version && task.failed_attempts == 0);
+    first_attempts.map(|task| task.meta.created_at).max().unwrap_or_default()
 }
 
 /// Words the failure of an update that `blocker` has held until its deadline.
@@ -104,6 +120,10 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
     let reasons = Vec::from_iter(unplaced.into_iter().chain(held));
     match new.next() {
         _ if !reasons.is_empty() => reasons.join("; "),
+        Some(task) if service.active_config().tolerate_restarts && task.status.restart_count() > 0 => {
+            let member = task.failing_member().map(|(member, _)| format!("the {} of ", member.describe()));
+            format!("{}task {} keeps restarting", member.unwrap_or_default(), task.name)
+        }
         Some(task) => not_serving_reason(task),
         None if stalled.is_empty() => "none of its nodes is ready".into(),
         None => "the old task has not stopped".into(),

@@ -117,7 +117,9 @@ impl Replacer<'_> {
         let should_stop = may_start && (is_prepared || is_given_up || self.in_the_way.contains(&old.id))
             || slot.is_evicted && current.node.is_none();
 
-        let is_replaced = is_available(self.state, current) || is_complete(target, current);
+        let is_proven =
+            is_available(self.state, current) && !update::is_on_probation(target, slot, self.now, self.plan);
+        let is_replaced = is_proven || is_complete(target, current);
         if is_replaced || !may_run(old) || should_stop && !slot.is_available {
             self.plan.commands.push(shut_down(old));
         } else if should_stop && self.budget.has_room() || slot.is_evicted && self.is_overdue(target, current) {

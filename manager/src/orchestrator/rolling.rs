@@ -181,7 +181,8 @@ impl Rollout<'_> {
         let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version)?;
 
         let is_unplaced = current.node.is_none() && !self.replacer.in_the_way.contains(&old.id);
-        let is_starting = may_run(current) && !slot.is_available && !slot.is_failing;
+        let is_awaited = !slot.is_failing || update::tolerated_task(self.service, slot).is_some();
+        let is_starting = may_run(current) && !slot.is_available && is_awaited;
         (is_unplaced || is_starting && !may_run(old)).then_some(old)
     }
 }

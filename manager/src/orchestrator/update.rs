@@ -16,6 +16,8 @@ use crate::state::{Command, State};
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
 const RATIO_SCALE: u128 = 1_000_000;
+/// The longest time by which restarts extend the probation of a task.
+const MAX_EXTRA_PROBATION: Duration = Duration::from_secs(60);
 
 /// The number of further slots whose update may begin now.
 #[derive(Debug, Clone, Copy)]
@@ -97,7 +99,8 @@ fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatu
         return None;
     }
 
-    let failed = Vec::from_iter(slots.iter().filter(|slot| has_failed(service, slot)).filter_map(|slot| slot.current));
+    let counts = |slot: &&Slot<'_>| has_failed(service, slot) && tolerated_task(service, slot).is_none();
+    let failed = Vec::from_iter(slots.iter().filter(counts).filter_map(|slot| slot.current));
     let tolerated = u128::from(config.max_failure_ratio) * slots.len() as u128;
     match (failed.first(), dependencies) {
         (Some(task), _) if failed.len() as u128 * RATIO_SCALE > tolerated => {
@@ -113,6 +116,41 @@ fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatu
 fn new_task<'a>(service: &Service, slot: &Slot<'a>) -> Option<&'a Task> {
     let update = running(service)?;
     slot.current.filter(|task| task.meta.created_at >= update.started_at)
+}
+
+/// Returns the slot's new task if the update waits for it through its restarts. One that has ended is a failure.
+pub fn tolerated_task<'a>(service: &Service, slot: &Slot<'a>) -> Option<&'a Task> {
+    let task = new_task(service, slot).filter(|task| !task.status.state.is_terminal())?;
+    (service.active_config().tolerate_restarts && !is_forced(service)).then_some(task)
+}
+
+/// Returns whether the slot's new task has yet to show that it stays up. If restarts are tolerated, only this keeps a
+/// release that crashes from replacing one replica after another.
+pub fn is_on_probation(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut Plan) -> bool {
+    let Some(task) = tolerated_task(service, slot) else { return false };
+    if !has_arrived(service, slot) {
+        return true;
+    }
+
+    let config = service.active_config();
+    let period = if task.failed_attempts > 0 {
+        config.monitor.saturating_add(MAX_EXTRA_PROBATION).max(config.delay)
+    } else if slot.is_failing {
+        // This run must outlast those that failed.
+        let earlier_runs = task.meta.updated_at.since(task.meta.created_at);
+        config.monitor.saturating_add(earlier_runs.min(MAX_EXTRA_PROBATION)).max(config.delay)
+    } else if has_passed_check(task) {
+        Duration::ZERO
+    } else {
+        config.monitor
+    };
+    !period.is_zero() && !plan.has_elapsed(task.meta.updated_at, period, now)
+}
+
+/// Returns whether a check has shown that the task works. With only a liveness probe, it is healthy from the start.
+fn has_passed_check(task: &Task) -> bool {
+    !task.spec.container.probes.keys().eq([&model::ProbeKind::Liveness])
+        && task.status.container.as_ref().is_some_and(|container| container.health == Health::Healthy)
 }
 
 fn has_arrived(service: &Service, slot: &Slot<'_>) -> bool {
@@ -159,6 +197,7 @@ pub fn is_unfinished(service: &Service, slot: &Slot<'_>) -> bool {
 pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut Plan) -> bool {
     let first_attempt = new_task(service, slot).filter(|task| task.failed_attempts == 0 && !slot.is_failing);
     is_unfinished(service, slot)
+        || is_on_probation(service, slot, now, plan)
         || first_attempt.is_some_and(|task| !plan.has_elapsed(task.meta.updated_at, service.active_config().delay, now))
 }
 

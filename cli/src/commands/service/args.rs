@@ -195,6 +195,9 @@ pub struct UpdateFlags {
     /// Time without progress after which an update has failed, and a drain stops waiting (default 10m)
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_progress_deadline: Option<Duration>,
+    /// Let an update wait for a task that restarts, until the progress deadline
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub update_tolerate_restarts: Option<bool>,
 }
 
 /// Flags that configure rollbacks.
@@ -221,6 +224,9 @@ pub struct RollbackFlags {
     /// Time without progress after which a rollback has failed (default 10m)
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub rollback_progress_deadline: Option<Duration>,
+    /// Let a rollback wait for a task that restarts, until the progress deadline
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub rollback_tolerate_restarts: Option<bool>,
 }
 
 /// Arguments of `orca service create`.

@@ -187,6 +187,9 @@ fn update_config(title: &str, config: UpdateConfig) -> Vec<String> {
     let order = if config.canary.is_some() { model::UpdateOrder::StartFirst } else { config.order };
     let label = format!("{title} order:");
     lines.push(format!("{label:<19}{order}"));
+    if config.tolerate_restarts {
+        lines.push("Tolerate restarts: true".into());
+    }
     if config.progress_deadline != UpdateConfig::default().progress_deadline {
         lines.push(format!("Progress deadline: {:?}", config.progress_deadline));
     }

@@ -48,6 +48,7 @@ impl CommonFlags {
                 // That format also shows a default order as if it had been chosen.
                 set_if_given(&mut update.order, self.update.update_order.or(before.update_config().map(|it| it.order)));
                 set_if_given(&mut update.progress_deadline, self.update.update_progress_deadline);
+                set_if_given(&mut update.tolerate_restarts, self.update.update_tolerate_restarts);
                 if let Some(settings) = &self.update.update_canary {
                     update.canary = edit_canary(update.canary, settings)
                         .map_err(|reason| invalid("--update-canary", settings)(reason.into()))?;
@@ -60,6 +61,7 @@ impl CommonFlags {
                 );
                 set_if_given(&mut rollback.order, self.rollback.rollback_order.or(before.rollback.map(|it| it.order)));
                 set_if_given(&mut rollback.progress_deadline, self.rollback.rollback_progress_deadline);
+                set_if_given(&mut rollback.tolerate_restarts, self.rollback.rollback_tolerate_restarts);
                 None
             }
             // Reject the flags instead of enabling rolling updates, which would cause the next `orca up` to be

@@ -637,6 +637,7 @@ mod tests {
             monitor: Duration::from_secs(4),
             max_failure_ratio: 250_000,
             progress_deadline: UpdateConfig::default().progress_deadline,
+            tolerate_restarts: false,
             canary: None,
             order: UpdateOrder::StartFirst,
         };

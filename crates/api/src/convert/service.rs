@@ -63,6 +63,7 @@ messages! {
         max_failure_ratio,
         order: Enum,
         progress_deadline: Nanos,
+        tolerate_restarts,
         canary: Optional<Message>,
     }
 

@@ -200,6 +200,7 @@ impl Settings {
         let Some(mut config) = config else { return };
         let ratio = take(&mut config.max_failure_ratio);
         self.set_some(&format!("{key}.max_failure_ratio"), (ratio > 0).then(|| f64::from(ratio) / 1e6));
+        self.set_some(&format!("{key}.x-orca-tolerate-restarts"), take(&mut config.tolerate_restarts).then_some(true));
         if let Some(canary) = config.canary.take() {
             let percent = |millionths: u32| Value::from(format!("{}%", f64::from(millionths) / 1e4));
             let mut fields = to_json(&canary);

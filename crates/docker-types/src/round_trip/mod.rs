@@ -182,5 +182,6 @@ fn keep_extensions(config: Option<&mut UpdateConfig>, current: Option<UpdateConf
     if let Some((config, current)) = config.zip(current) {
         config.canary = current.canary;
         config.progress_deadline = current.progress_deadline;
+        config.tolerate_restarts = current.tolerate_restarts;
     }
 }

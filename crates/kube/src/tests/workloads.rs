@@ -11,7 +11,11 @@ fn strategies_set_the_order_and_parallelism() {
         ("", "ports: [{containerPort: 1, hostPort: 2}]", "stop-first", 1),
     ] {
         let web = service(&workload("Deployment", "web", [spec, "", container]), "web");
-        assert_eq!(web["deploy"]["update_config"], json!({"order": order, "parallelism": parallelism}), "{spec}");
+        assert_eq!(
+            web["deploy"]["update_config"],
+            json!({"order": order, "parallelism": parallelism, "x-orca-tolerate-restarts": true}),
+            "{spec}"
+        );
     }
 }
 

@@ -21,6 +21,7 @@ mod progress;
 mod revisions;
 mod rolling;
 mod scheduled;
+mod tolerated_restarts;
 mod unhealthy;
 mod unready;
 

@@ -303,6 +303,7 @@ impl ConvergenceTracker {
             runs_to_completion,
             monitor: service.spec.update_config().unwrap_or_default().monitor,
             progress_deadline: service.active_config().progress_deadline,
+            tolerate_restarts: service.active_config().tolerate_restarts,
             monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
             blocked_reason: view.blocked.contains(&task.id).then(why),
         };

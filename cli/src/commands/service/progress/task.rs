@@ -27,6 +27,8 @@ pub struct TaskCriteria<'a> {
     pub monitor: Duration,
     /// How long a running task with routes may take to serve.
     pub progress_deadline: Duration,
+    /// Whether a task that restarts also has until the progress deadline.
+    pub tolerate_restarts: bool,
     /// The time at which the managers finished monitoring the service's last update. A task created earlier that has
     /// never restarted needs no further monitoring.
     pub monitored_until: Timestamp,
@@ -127,6 +129,11 @@ impl TaskProgress {
         if let Some(why) = criteria.blocked_reason {
             return Some((criteria.monitor, format!("cannot start: {why}")));
         }
+        if criteria.tolerate_restarts && !criteria.runs_to_completion && (self.unhealthy || self.exits > 0) {
+            let deadline = criteria.progress_deadline;
+            let reason = if self.unhealthy { "its health check fails".into() } else { exit_reason(task) };
+            return Some((deadline, format!("does not serve after {deadline:?}: {reason}")));
+        }
         if self.unhealthy && !criteria.runs_to_completion {
             return Some((criteria.monitor, "its health check fails".into()));
         }
@@ -176,6 +183,7 @@ mod tests {
         runs_to_completion: false,
         monitor: Duration::from_secs(5),
         progress_deadline: Duration::from_secs(600),
+        tolerate_restarts: false,
         monitored_until: Timestamp::NEVER,
         blocked_reason: None,
     };
@@ -258,6 +266,14 @@ mod tests {
         ] {
             assert_eq!(evaluate(CRITERIA, &observations), results, "{case}");
         }
+    }
+
+    #[test]
+    fn tolerated_restarts_fail_only_at_the_progress_deadline() {
+        let criteria = TaskCriteria { tolerate_restarts: true, ..CRITERIA };
+        let unhealthy = task_in(ContainerPhase::Running, Health::Unhealthy, 0);
+        let ended = |count| task_in(ContainerPhase::Restarting, Health::None, count);
+        assert_eq!(evaluate(criteria, &[(0, unhealthy), (90, ended(9)), (600, ended(20))]), "600 600 -");
     }
 
     #[test]

@@ -136,6 +136,7 @@ prop_compose! {
         failure_action in one_of(&[FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback]),
         monitor in any::<u32>(),
         progress_deadline in any::<u32>(),
+        tolerate_restarts in any::<bool>(),
         max_failure_ratio in any::<u32>(),
         order in one_of(&[UpdateOrder::Auto, UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
         canary in proptest::option::of(super::canary::config().boxed()),
@@ -145,6 +146,7 @@ prop_compose! {
         let progress_deadline = seconds(progress_deadline);
         UpdateConfig {
             parallelism, delay, failure_action, monitor, max_failure_ratio, order, progress_deadline, canary,
+            tolerate_restarts,
         }
     }
 }

@@ -412,6 +412,7 @@ fn rolling_spec() -> ServiceSpec {
         monitor: nanos(4),
         max_failure_ratio: 5,
         progress_deadline: std::time::Duration::from_secs(6),
+        tolerate_restarts: false,
         order: UpdateOrder::StartFirst,
     };
 

@@ -1,0 +1,75 @@
+//! Tests for updates that wait for tasks that restart.
+
+use std::time::Duration;
+
+use model::{Task, TaskState, UpdateOrder, UpdateState};
+
+use super::placement::{running, web};
+use super::revisions::{ORDERS, images, status};
+use crate::test_fixture::TestCluster;
+
+fn updating(order: UpdateOrder) -> TestCluster {
+    let mut world = running(3, web(3, order));
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        let config = spec.update_config_mut().unwrap();
+        config.tolerate_restarts = true;
+        config.monitor = Duration::from_secs(5);
+    });
+    world.converge();
+    world
+}
+
+fn new_tasks(world: &TestCluster) -> Vec<Task> {
+    world.live("web").into_iter().filter(|task| task.spec.container.image == "new").collect()
+}
+
+fn restart_after(world: &mut TestCluster, seconds: u64) {
+    world.now = world.now.plus(Duration::from_secs(seconds));
+    world.converge();
+
+    for task in new_tasks(world) {
+        world.report(&task, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count += 1);
+    }
+    world.converge();
+}
+
+#[test]
+fn update_continues_once_a_restarted_task_stays_up() {
+    for order in ORDERS {
+        let mut world = updating(order);
+        restart_after(&mut world, 1);
+        assert_eq!(new_tasks(&world).len(), 1);
+
+        world.finish();
+        assert_eq!(status(&world, "web").state, UpdateState::Completed);
+        assert_eq!(images(&world), ["new"; 3]);
+    }
+}
+
+#[test]
+fn crash_loop_without_probes_holds_one_slot_until_the_deadline() {
+    for order in ORDERS {
+        let mut world = updating(order);
+        for seconds in [4, 8, 16].into_iter().chain([30; 18]) {
+            restart_after(&mut world, seconds);
+            assert_eq!(status(&world, "web").state, UpdateState::Updating);
+
+            let old = images(&world).iter().filter(|image| *image == "orca/demo").count();
+            assert_eq!(old, if order == UpdateOrder::StartFirst { 3 } else { 2 });
+        }
+
+        world.now = world.now.plus(Duration::from_secs(50));
+        world.converge();
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+        assert!(status(&world, "web").message.contains("keeps restarting"));
+    }
+}
+
+#[test]
+fn task_that_has_ended_fails_the_update_immediately() {
+    let mut world = updating(UpdateOrder::StartFirst);
+    world.exit(&new_tasks(&world)[0], TaskState::Failed, 1);
+    world.converge();
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+}
