@@ -48,7 +48,10 @@ impl Switch {
         let port = switch_port(number);
         let mac = format!("02:77:00:00:00:{number:02x}");
 
-        // The veth of a powered-off host disappears asynchronously, so retry.
+        // Closing TCP connections can keep the namespace of a powered-off host, and thus its veth, for minutes.
+        netns_command(&self.network(), "ip").args(["link", "delete", &port]).output().unwrap();
+
+        // The kernel may be in the middle of removing it, so retry.
         Wait::every_millis(20).until("the host's veth pair is created", || {
             // Enter only the network namespace, because `pid` is a PID of this machine.
             let mut ip = netns_command(&self.network(), "ip");
