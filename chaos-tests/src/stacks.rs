@@ -310,6 +310,7 @@ pub fn deployment(stack: Stack, ids: IdSource) -> ApplyStack {
         force: Vec::new(),
         stale_tasks: Vec::new(),
         orphans: Vec::new(),
+        deferred: Vec::new(),
         renew_volumes: false,
         keep_replicas: Vec::new(),
         expected_version: None,

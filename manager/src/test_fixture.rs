@@ -114,6 +114,7 @@ impl TestCluster {
             force: Vec::new(),
             stale_tasks: Vec::new(),
             orphans: Vec::new(),
+            deferred: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

@@ -198,6 +198,7 @@ pub(crate) fn apply_stack(stack: Stack, ids: IdSource) -> Command {
         force: Vec::new(),
         stale_tasks: Vec::new(),
         orphans: Vec::new(),
+        deferred: Vec::new(),
         renew_volumes: false,
         keep_replicas: Vec::new(),
         expected_version: None,

@@ -118,6 +118,7 @@ impl World {
             force: Vec::new(),
             stale_tasks,
             orphans: Vec::new(),
+            deferred: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

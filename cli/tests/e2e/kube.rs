@@ -143,6 +143,30 @@ fn hooks_follow_the_history_of_the_stack() {
 }
 
 #[test]
+fn upgrade_changes_no_workload_until_its_hook_has_succeeded() {
+    let node = start();
+    let hook = HOOK.replace("EVENT", "upgrade").replace("DIRECTORY", node.files().to_str().unwrap());
+    let upgrade = chart("two").replace("600", "601") + &hook;
+    let deploy = format!("{DEPLOY} --secrets replace");
+    let spec = || node.ok(&["service", "inspect", "-f", "{{json .Spec}}", "shop_web"]);
+    pipe(&node, &chart("one"), DEPLOY, 0);
+    let before = spec();
+
+    let broken = node.file("broken", "");
+    let failed = run(&node, &upgrade, &format!("{deploy} --detach"));
+    assert!(!failed.status.success(), "{failed:?}");
+    assert_eq!(spec(), before);
+    node.ok(&["stack", "rollback", "shop"]);
+    assert_eq!(echo(&node, "$password"), "pw-one");
+    node.wait_for("the hook is removed", || !node.ok(&["service", "ls"]).contains("shop_upgrade"));
+
+    std::fs::remove_file(broken).unwrap();
+    pipe(&node, &(upgrade + "      envFrom: [{secretRef: {name: db}}]\n"), &deploy, 0);
+    assert_eq!(echo(&node, "$password"), "pw-two");
+    assert_eq!(std::fs::read_to_string(node.files().join("log")).unwrap(), "upgrade\nupgrade\n");
+}
+
+#[test]
 fn containers_of_a_job_cooperate_and_must_all_succeed() {
     let pod = r#"
 apiVersion: v1

@@ -47,7 +47,7 @@ volumes:
   fast: {x-orca-scratch: {memory: true}}
 "#;
 
-/// Counts the host's own scratch mounts. Its mount namespace also has copies of those that other tests had at its start.
+/// Counts the host's own scratch mounts. Its mount namespace also has copies of those of other tests.
 fn scratch_mounts(host: &Host) -> usize {
     let own = format!("orca-scratch {}/", host.data_dir().parent().unwrap().display());
     host.run(&["cat", "/proc/self/mounts"]).matches(&own).count()

@@ -445,6 +445,7 @@ impl CreateOptions<'_> {
             recreate: recreate.into(),
             remove_orphans: false,
             orphans: Vec::new(),
+            deferred: Vec::new(),
             start_stopped: start,
             no_start: !start,
             keep_replicas,

@@ -32,6 +32,8 @@ pub struct Conversion {
     pub warnings: Vec<Diagnostic>,
     /// The objects from which the parts of the document come.
     pub origins: Origins,
+    /// The keys of the services that must succeed before the others change.
+    pub pre_hooks: Vec<String>,
 }
 
 /// Converts manifests to a Compose document.
@@ -84,7 +86,9 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
 
     let (document, files) = document.finish(options.network.as_deref());
     let hook_keys = workloads.iter().filter(|it| it.phase != workload::Phase::Main).map(|it| it.key.clone()).collect();
-    Ok((Conversion { document, files, warnings: manifests.warnings(), origins }, hook_keys))
+    let pre_hooks =
+        workloads.iter().filter(|it| it.phase == workload::Phase::PreHook).map(|it| it.key.clone()).collect();
+    Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks }, hook_keys))
 }
 
 impl Conversion {

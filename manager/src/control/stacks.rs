@@ -44,6 +44,7 @@ pub fn parse_apply_request(api: &ControlApi, request: ApplyStackRequest) -> Resu
         no_start: request.no_start,
         force: request.force,
         orphans: request.orphans,
+        deferred: request.deferred,
         stale_tasks: stale_tasks.map_err(|error| Status::invalid_argument(error.to_string()))?,
         renew_volumes: request.renew_volumes,
         keep_replicas: request.keep_replicas,

@@ -296,6 +296,7 @@ mod tests {
             force: Vec::new(),
             stale_tasks: Vec::new(),
             orphans: Vec::new(),
+            deferred: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

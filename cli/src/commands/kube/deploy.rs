@@ -12,11 +12,12 @@ use compose::withheld::Purpose;
 use kube::{Conversion, Release};
 
 use super::manifests::{ManifestArgs, relocate};
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, services};
 use crate::commands::plan::{EXIT_CHANGES, show_for_stack};
-use crate::commands::service::WaitFlags;
+use crate::commands::service::{self, Operation, WaitFlags};
 use crate::commands::stack::{self, ImageOptions};
 use crate::error::{Error, Result};
+use crate::output::options;
 use crate::output::reporter::{self, StderrReporter};
 use crate::registry::ResolveImage;
 
@@ -80,6 +81,7 @@ struct Prepared {
     client: Client,
     /// The release on which the choice of hooks and secrets is based.
     baseline: Baseline,
+    is_installed: bool,
     conversion: Conversion,
     loaded: LoadedProject,
     request: ApplyStackRequest,
@@ -95,7 +97,7 @@ impl ReleaseArgs {
         let conversion =
             self.manifests.convert(&inputs, if is_installed { Release::Upgrade } else { Release::Install })?;
         let (loaded, request) = self.request(&mut client, &conversion).await.map_err(|it| relocate(&conversion, it))?;
-        Ok(Prepared { client, baseline, conversion, loaded, request })
+        Ok(Prepared { client, baseline, is_installed, conversion, loaded, request })
     }
 
     async fn request(
@@ -139,16 +141,48 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         };
     }
 
-    let Prepared { mut client, baseline, conversion, loaded, request } = release.prepare(host).await?;
-    let built = BuiltImages::default();
-    stack::submit(&mut client, &loaded, request, built, Some(baseline), release.with_registry_auth, &wait)
+    let Prepared { mut client, baseline, is_installed, conversion, loaded, request } = release.prepare(host).await?;
+    let planned = stack::preflight(&mut client, &loaded, &request, Some(baseline), release.with_registry_auth, &wait)
         .await
-        .map_err(|error| relocate(&conversion, error))
+        .map_err(|error| relocate(&conversion, error))?;
+
+    if is_installed && !conversion.pre_hooks.is_empty() {
+        run_hooks(&mut client, &release.stack, &conversion.pre_hooks, &request, &wait).await.inspect_err(|_| {
+            options::warn("the upgrade stopped at its hooks, so the workloads are unchanged; deploy again to continue");
+        })?;
+    }
+    stack::submit(&mut client, request, planned, BuiltImages::default(), &wait).await
+}
+
+/// Deploys only the `hooks` of a request, and waits until they have succeeded.
+async fn run_hooks(
+    client: &mut Client,
+    name: &str,
+    hooks: &[String],
+    whole: &ApplyStackRequest,
+    wait: &WaitFlags,
+) -> Result<()> {
+    let deployed = services::list_all(client, Some(name.to_owned())).await?;
+    let request = kubernetes::hooks_request(whole, hooks, &deployed)?;
+    let since = client::services::apply_stack(client, request).await.map_err(service::change_failed)?;
+    let baseline = Baseline::read(client, name).await?;
+
+    let is_hook = |it: &model::Service| hooks.iter().any(|key| key == it.spec.key());
+    service::wait_for_stack(client, name, is_hook, since, Operation::Update, &wait.attached()).await?;
+    Ok(baseline.check(client).await?)
 }
 
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
-    let Prepared { client, baseline, conversion, loaded, request } = args.release.prepare(host).await?;
+    let Prepared { client, baseline, is_installed, conversion, loaded, request } = args.release.prepare(host).await?;
+    if args.output.is_some() && is_installed && !conversion.pre_hooks.is_empty() {
+        return Err(Error::Compose(
+            "cannot save this plan, because `orca apply` would change the workloads before their hooks have succeeded: \
+             use `orca kube deploy`, or add `--hooks none`"
+                .into(),
+        ));
+    }
+
     let planned = compose::dry_run::plan(&reporter::session(&client), request, args.output.is_some()).await;
     let planned = planned.map_err(|error| relocate(&conversion, locate_rejection(&loaded.project, error).into()))?;
 

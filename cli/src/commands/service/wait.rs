@@ -57,6 +57,11 @@ impl WaitFlags {
         self.detach != Some(true)
     }
 
+    /// Returns these flags without `--detach`.
+    pub fn attached(&self) -> Self {
+        Self { detach: None, ..self.clone() }
+    }
+
     /// Returns whether the command should display progress.
     pub fn shows_progress(&self) -> bool {
         !self.quiet

@@ -95,25 +95,22 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         Purpose::Apply,
     )
     .await?;
-    submit(&mut client, &loaded, request, built, baseline, args.with_registry_auth, &args.wait).await
+
+    let plan = preflight(&mut client, &loaded, &request, baseline, args.with_registry_auth, &args.wait).await?;
+    submit(&mut client, request, plan, built, &args.wait).await
 }
 
-/// Applies the result of [`build_request`], prints its changes, and waits for the stack to converge.
-pub async fn submit(
+/// Validates the result of [`build_request`], pulls its private images, and returns its plan.
+pub async fn preflight(
     client: &mut Client,
     loaded: &LoadedProject,
-    request: ApplyStackRequest,
-    built: BuiltImages,
+    request: &ApplyStackRequest,
     baseline: Option<Baseline>,
     with_registry_auth: bool,
     wait: &service::WaitFlags,
-) -> Result<()> {
-    let names: Vec<String> =
-        request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
+) -> Result<compose::Plan> {
     let plan = compose::dry_run::plan(&reporter::session(client), request.clone(), false).await;
     let plan = plan.map_err(|error| routes::locate_rejection(&loaded.project, error))?;
-    let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
-    let routed = routed.map(|service| service.name.clone()).collect();
 
     for network in request.stack.as_ref().map(|stack| stack.networks.as_slice()).unwrap_or_default() {
         client::networks::check_not_local(client, &network.name).await?;
@@ -130,6 +127,22 @@ pub async fn submit(
     if let Some(baseline) = baseline {
         baseline.check(client).await?;
     }
+    Ok(plan)
+}
+
+/// Applies a request that has passed [`preflight`], prints its changes, and waits for the stack to converge.
+pub async fn submit(
+    client: &mut Client,
+    request: ApplyStackRequest,
+    plan: compose::Plan,
+    built: BuiltImages,
+    wait: &service::WaitFlags,
+) -> Result<()> {
+    let names: Vec<String> =
+        request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
+    let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
+    let routed = routed.map(|service| service.name.clone()).collect();
+
     let since = client::services::apply_stack(client, request).await.map_err(service::change_failed)?;
     built.tag(&reporter::session(client)).await;
     plan_summary::print(&plan)?;

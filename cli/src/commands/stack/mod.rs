@@ -21,7 +21,7 @@ use ps::{PsArgs, list_tasks};
 use remove::{RemoveArgs, remove};
 use services::{ServicesArgs, list_services};
 
-pub use deploy::{build_request, submit};
+pub use deploy::{build_request, preflight, submit};
 pub use images::ImageOptions;
 
 /// Subcommands of `orca stack`.

@@ -1,5 +1,6 @@
 //! Turns Kubernetes manifests into a project that is deployed like any other stack.
 
+mod hooks;
 mod inputs;
 mod secrets;
 
@@ -10,6 +11,7 @@ use crate::error::Result;
 use crate::frontend::Frontend;
 use crate::project::LoadedProject;
 
+pub use hooks::hooks_request;
 pub use inputs::read;
 pub use secrets::{OnChange, SecretPolicy};
 

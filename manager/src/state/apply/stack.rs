@@ -100,8 +100,14 @@ impl Draft<'_> {
         // `up` may declare only some of a project's services, so it lists the orphans.
         let is_listed = |key: &str| apply.orphans.is_empty() || apply.orphans.iter().any(|orphan| orphan == key);
         let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
-        self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
-        super::orphans::check_renames(&before, &self.state, apply)?;
+        if apply.deferred.is_empty() {
+            self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
+            super::orphans::check_renames(&before, &self.state, apply)?;
+        } else if !apply.stack.services.iter().all(|spec| spec.is_swarm() && spec.mode.is_job()) {
+            let reason = "only jobs can be deployed while other services are deferred".into();
+            return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });
+        }
+
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
@@ -306,10 +312,13 @@ impl Draft<'_> {
         }
 
         let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
+        let deferred = apply.deferred.iter().filter_map(|key| self.state.service_of_stack(&apply.stack.name, key));
+        let deferred = BTreeSet::from_iter(deferred.map(|service| service.id));
         let concerned = |service: &&Service| {
             !declared.contains(service.spec.name.as_str())
                 && !service.retiring
                 && !service.spec.is_derived()
+                && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
                 && changed.affects(&service.spec)
         };
         for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
@@ -454,9 +463,13 @@ pub(super) struct ChangedObjects {
 impl ChangedObjects {
     /// Returns whether the service's containers use any of the changed objects.
     pub(super) fn affects(&self, spec: &ServiceSpec) -> bool {
-        spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
+        self.affects_network(spec)
             || spec.secret_files().any(|file| self.secrets.contains(&file.secret))
             || spec.config_files().any(|file| self.configs.contains(&file.config))
+    }
+
+    fn affects_network(&self, spec: &ServiceSpec) -> bool {
+        spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
     }
 }
 

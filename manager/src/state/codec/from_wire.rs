@@ -361,6 +361,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             expected_version,
             stale_tasks,
             orphans,
+            deferred,
         } = apply;
 
         let recreate =
@@ -375,6 +376,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             force,
             stale_tasks: parse_all(stale_tasks)?,
             orphans,
+            deferred,
             keep_replicas,
             expected_version: Some(expected_version).filter(|expected_version| *expected_version > 0),
             ids: ids(source)?,

@@ -308,6 +308,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             ids: source,
             stale_tasks,
             orphans,
+            deferred,
         } = apply;
 
         Self {
@@ -320,6 +321,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             force,
             stale_tasks: strings(stale_tasks),
             orphans,
+            deferred,
             keep_replicas,
             ids: ids(source),
             expected_version: expected_version.unwrap_or_default(),

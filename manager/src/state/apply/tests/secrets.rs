@@ -44,6 +44,28 @@ fn new_secret_data_creates_version_and_rollback_restores_old() {
 }
 
 #[test]
+fn deferred_service_keeps_its_secret_until_it_is_declared() {
+    let mut world = TestCluster::new(1);
+    world.up(app("one")).unwrap();
+    world.finish();
+    let before = world.service("web").spec.clone();
+
+    let mut hook = rolling("hook", |_| ());
+    hook.mode = model::ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    hook.normalize_job_restart();
+    hook.container.secrets = vec![secret_file("shop_key")];
+    let first_step = Stack { services: vec![hook.clone()], ..app("two") };
+    world.up_with(first_step, |apply| apply.deferred.push("web".into())).unwrap();
+    assert_eq!(world.service("web").spec, before);
+
+    let mut whole = app("two");
+    whole.services.push(hook);
+    world.up(whole).unwrap();
+    assert_eq!(world.service("web").spec_version, 2);
+    assert_eq!(world.service("hook").spec_version, 1);
+}
+
+#[test]
 fn unreferenced_secret_versions_are_garbage_collected() {
     let mut world = TestCluster::new(1);
     for value in ["one", "two", "three", "four"] {

@@ -171,6 +171,7 @@ fn apply_stack() -> ApplyStack {
         force: Vec::new(),
         stale_tasks: Vec::new(),
         orphans: Vec::new(),
+        deferred: Vec::new(),
         renew_volumes: false,
         keep_replicas: vec!["web".into()],
         expected_version: None,
