@@ -161,9 +161,17 @@ fn upgrade_changes_no_workload_until_its_hook_has_succeeded() {
     node.wait_for("the hook is removed", || !node.ok(&["service", "ls"]).contains("shop_upgrade"));
 
     std::fs::remove_file(broken).unwrap();
-    pipe(&node, &(upgrade + "      envFrom: [{secretRef: {name: db}}]\n"), &deploy, 0);
+    let sharing = upgrade + "      envFrom: [{secretRef: {name: db}}]\n";
+    pipe(&node, &sharing, &deploy, 0);
     assert_eq!(echo(&node, "$password"), "pw-two");
     assert_eq!(std::fs::read_to_string(node.files().join("log")).unwrap(), "upgrade\nupgrade\n");
+
+    node.file("broken", "");
+    assert!(!run(&node, &sharing.replace("pw-two", "pw-three"), &deploy).status.success());
+    assert_eq!(echo(&node, "$password"), "pw-two");
+    let stderr = String::from_utf8(run(&node, "", "stack rollback --detach shop").stderr).unwrap();
+    assert!(stderr.contains("newest value of secret shop_db.password"), "{stderr}");
+    assert!(!stderr.contains("shop_db.token"), "{stderr}");
 }
 
 #[test]

@@ -6,8 +6,8 @@ use api::client::Connection;
 use api::control::plan_request::Change;
 use api::control::{ListReleasesRequest, ListServicesRequest, PlanRequest, ReleaseSummary, RollbackStackRequest};
 use api::image::{PinMode, PinRequest};
-use model::ServiceSpec;
 use model::confinement::is_own_image;
+use model::{Service, ServiceSpec};
 use oci::Reference;
 use tonic::Status;
 
@@ -50,15 +50,41 @@ async fn newest(client: &Connection, stack: &str) -> Result<Option<ReleaseSummar
     Ok(client.control.clone().list_releases(request).await?.into_inner().releases.pop())
 }
 
-/// Returns an image to which the rollback would return, and which neither a node nor a registry provides.
-pub(crate) async fn lost_image(client: &Connection, rollback: &RollbackStackRequest) -> Result<Option<String>, Status> {
-    let mut client = client.clone();
+/// Returns the secrets of which the rollback would give a service another value than it serves with.
+pub async fn pending_secrets(client: &Connection, rollback: &RollbackStackRequest) -> Result<BTreeSet<String>, Status> {
+    let (restored, current) = restored_and_current(&mut client.clone(), rollback).await?;
+
+    let mut names = BTreeSet::new();
+    for service in &current {
+        let specs = restored.iter().filter(|spec| spec.name == service.spec.name);
+        names.extend(specs.flat_map(|spec| rotated_secrets(service.serving_spec(), spec)));
+    }
+    Ok(names)
+}
+
+fn rotated_secrets(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let rotated =
+        new.secret_files().filter(|file| old.secret_files().any(|it| it.secret == file.secret && it.id != file.id));
+    rotated.map(|file| file.secret.clone()).collect()
+}
+
+async fn restored_and_current(
+    client: &mut Connection,
+    rollback: &RollbackStackRequest,
+) -> Result<(Vec<ServiceSpec>, Vec<Service>), Status> {
     let request = PlanRequest { change: Some(Change::RollbackStack(rollback.clone())), save: false };
     let restored = client.control.plan(request).await?.into_inner().specs;
     let restored = restored.into_iter().map(ServiceSpec::try_from).collect::<Result<Vec<_>, _>>()?;
 
     let request = ListServicesRequest { stack: Some(rollback.stack.clone()), ..Default::default() };
     let current = client.control.services(request).await?;
+    Ok((restored, current))
+}
+
+/// Returns an image to which the rollback would return, and which neither a node nor a registry provides.
+pub(crate) async fn lost_image(client: &Connection, rollback: &RollbackStackRequest) -> Result<Option<String>, Status> {
+    let mut client = client.clone();
+    let (restored, current) = restored_and_current(&mut client, rollback).await?;
     let current = Vec::from_iter(current.into_iter().map(|service| service.spec));
 
     for image in images_to_check(&rollback.stack, &restored, &current) {

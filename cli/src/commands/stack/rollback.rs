@@ -6,7 +6,7 @@ use model::Service;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::service;
 use crate::error::Result;
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca stack rollback`.
 #[derive(Debug, clap::Args)]
@@ -24,6 +24,15 @@ pub struct RollbackArgs {
 pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
+
+    // A lookup that fails must not prevent a rollback.
+    for name in client::releases::pending_secrets(&client, &request).await.unwrap_or_default() {
+        options::warn(&format!(
+            "a rollback keeps the newest value of secret {name}, so services that still use an earlier value restart \
+             with the newest; to return to the earlier value, deploy it again"
+        ));
+    }
+
     let reply = client::services::rollback_stack(&client, request).await.map_err(service::change_failed)?;
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing && !service.retiring;
