@@ -301,8 +301,14 @@ fn woken_service_gets_room_from_a_service_that_it_avoids() {
 
     let world = &mut fixture.world;
     world.apply([Command::RegisterNode { node: node(2), description: description() }]);
-    world.up(stack([ServiceSpec { mode: replicas(2), ..rolling("worker", |_| ()) }])).unwrap();
-    world.finish();
+
+    // Only a limit per node makes the workers take the idle service's last node.
+    let mut worker = ServiceSpec { mode: replicas(2), ..rolling("worker", |_| ()) };
+    for limit in [1, 0] {
+        worker.placement.max_replicas = limit;
+        world.up(stack([worker.clone()])).unwrap();
+        world.finish();
+    }
     assert_ne!(world.live("worker")[0].node, world.live("worker")[1].node);
 
     fixture.requests.waiting = 1;

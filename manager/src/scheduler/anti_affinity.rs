@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{AntiAffinity, Attribute, NodeId, Service, SlotKey, SlotVolume, Task, TopologyDomain};
 
-use super::{Nodes, ServiceScheduler, explain, volume_affinity};
+use super::{IdleNeighbour, Nodes, ServiceScheduler, explain, volume_affinity};
 use crate::state::State;
 
 /// One rule, and the slots of the avoided service in each domain.
@@ -89,6 +89,13 @@ impl<'a> Neighbours<'a> {
         self.avoided.iter().map(|it| it.count(self.state, task, node)).sum()
     }
 
+    /// Records the assignments of the current pass.
+    pub(super) fn add_assigned(&mut self, nodes: &Nodes<'_>) {
+        for (node, resources) in &nodes.resources {
+            resources.assigned.iter().for_each(|other| self.add(other, *node));
+        }
+    }
+
     /// Records an assignment that is not in the state yet.
     pub(super) fn add(&mut self, task: &Task, node: NodeId) {
         for avoided in self.avoided.iter_mut().filter(|it| it.service.id == task.service) {
@@ -134,11 +141,17 @@ impl ServiceScheduler<'_, '_> {
         }
 
         self.refusal = None;
+        self.idle_neighbours.clear();
         self.neighbours = Some(Neighbours::of(self.nodes.state, task)).filter(|it| !it.avoided.is_empty());
         let Some(neighbours) = &mut self.neighbours else { return };
-        for (node, resources) in &self.nodes.resources {
-            resources.assigned.iter().for_each(|other| neighbours.add(other, *node));
-        }
+        neighbours.add_assigned(self.nodes);
+        self.idle_neighbours = IdleNeighbour::all_of(self.nodes, task);
+    }
+
+    /// Counts the idle services that could no longer wake if a task ran on `node`.
+    pub(super) fn blocked_idle_services(&self, node: NodeId) -> usize {
+        let nodes = &self.nodes.state.nodes;
+        self.idle_neighbours.iter().filter(|idle| nodes.get(&node).is_some_and(|it| idle.needs(it))).count()
     }
 
     pub(super) fn anti_affinity_conflict(&self, task: &Task, node: NodeId) -> Option<String> {

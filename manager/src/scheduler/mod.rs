@@ -2,6 +2,7 @@
 
 pub mod anti_affinity;
 mod filter;
+mod idle;
 mod image_locality;
 mod incremental;
 pub mod mobility;
@@ -25,6 +26,7 @@ use crate::allocator::{exhausted_pools, network_missing_vip};
 use crate::state::{Command, State, Volumes};
 use anti_affinity::Neighbours;
 use filter::{rejection_reason, unallocated_network};
+use idle::IdleNeighbour;
 use image_locality::ImageLocality;
 use node_info::AvailableResources;
 use spread::SpreadTree;
@@ -281,6 +283,7 @@ struct ServiceScheduler<'a, 'b> {
     /// What the tasks of the revision `neighbours_version` stay away from, if any anti-affinity rule applies.
     neighbours: Option<Neighbours<'a>>,
     neighbours_version: Option<u64>,
+    idle_neighbours: Vec<IdleNeighbour<'a>>,
     /// Why no node is left for a further replica of that revision.
     refusal: Option<String>,
     /// The nodes that the service is leaving to a pending task. They rank last.
@@ -332,6 +335,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             trees: BTreeMap::new(),
             neighbours: None,
             neighbours_version: None,
+            idle_neighbours: Vec::new(),
             refusal: None,
             vacated: BTreeSet::new(),
         };
@@ -432,7 +436,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             let rank = self.rank_after_replacement(task, self.rank(*node));
             // A replica that is down because it has failed elsewhere may come back.
             let is_vacated = self.vacated.contains(node) && (task.failed_attempts == 0 || current.is_some());
-            (is_vacated, failure, self.nodes.has_conditions(*node), self.penalty(task, *node), loads, rank)
+            let blocked = self.blocked_idle_services(*node);
+            (is_vacated, failure, blocked, self.nodes.has_conditions(*node), self.penalty(task, *node), loads, rank)
         })
     }
 
@@ -482,6 +487,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         let state = self.nodes.state;
         if let Some(known) = state.nodes.get(&node) {
             self.nodes.resources.entry(node).or_insert_with(|| AvailableResources::new(state, known)).reserve(task);
+            self.idle_neighbours.iter_mut().for_each(|idle| idle.exclude(known));
         }
 
         if let (Some(service), Some(node)) = (state.services.get(&task.service), state.nodes.get(&node)) {

@@ -54,7 +54,10 @@ impl ServiceScheduler<'_, '_> {
     /// Returns a move for the task if another node ranks better than its current one.
     fn find_better_node(&mut self, task: &Task, branches: &BTreeMap<Vec<String>, usize>) -> Option<Move> {
         let from = task.node?;
-        let to = self.find(task).ok().filter(|to| !self.nodes.has_conditions(*to))?;
+        let to = self
+            .find(task)
+            .ok()
+            .filter(|to| !self.nodes.has_conditions(*to) && self.blocked_idle_services(*to) == 0)?;
         // The load on a node, not counting this task.
         let load = |node: NodeId| {
             let Rank { service_tasks, load, .. } = self.rank_after_replacement(task, self.rank(node));

@@ -63,6 +63,38 @@ fn larger_service_leaves_a_node_to_the_smaller_one() {
 }
 
 #[test]
+fn idle_service_keeps_its_last_node_or_zone_unless_there_is_no_other() {
+    for (count, rule, expected) in [
+        (1, "web", [1, 1, 1]),
+        (3, "web", [1, 2, 1]),
+        (3, "web,topology=node.labels.zone", [1, 1, 1]),
+        (3, "web,required=false", [1, 2, 3]),
+    ] {
+        let mut world = TestCluster::new(count);
+        for number in 2..=count {
+            super::global::update_node(&mut world, number, |spec| spec.labels = [("zone".into(), "a".into())].into());
+        }
+        deploy(&mut world, web(3, UpdateOrder::StopFirst));
+        deploy(&mut world, avoiding(ServiceSpec { mode: replicas(0), ..rolling("app", |_| ()) }, rule));
+
+        let mut state = world.state.clone();
+        state.services.get_mut(&world.service("app").id).unwrap().spec.autoscale =
+            Some(model::Autoscale { min: 0, max: 2, ..Default::default() });
+        for mut task in world.live("web") {
+            task.node = None;
+            task.status.state = TaskState::Pending;
+            state.put_task(task);
+        }
+
+        let chosen = schedule(&state).commands.into_iter().filter_map(|command| match command {
+            Command::AssignTask { node, .. } => Some(node),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(chosen), expected.map(node), "{count} nodes, {rule}");
+    }
+}
+
+#[test]
 fn preferred_rule_only_ranks() {
     let mut world = running(2, rolling("db", |_| ()));
     deploy(&mut world, avoiding(web(2, UpdateOrder::StopFirst), "db,required=false"));

@@ -1,0 +1,76 @@
+//! Leaves a node to each service that has scaled to zero. A task with data could not make room when that service wakes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{AntiAffinity, Node, Service, ServiceId, Task, TaskSpec, TopologyDomain};
+
+use super::Nodes;
+use super::anti_affinity::Neighbours;
+use super::filter::rejection_reason;
+
+/// An idle service that the tasks being placed must stay apart from.
+pub struct IdleNeighbour<'a> {
+    rules: Vec<&'a AntiAffinity>,
+    /// Where it could wake. Each site lists a node's domain under each rule.
+    sites: BTreeSet<Vec<TopologyDomain>>,
+}
+
+impl<'a> IdleNeighbour<'a> {
+    /// Finds the idle neighbours of the revision that `task` belongs to.
+    pub(super) fn all_of(nodes: &Nodes<'a>, task: &Task) -> Vec<Self> {
+        let state = nodes.state;
+        let Some(own) = state.services.get(&task.service) else { return Vec::new() };
+        let mut idle: BTreeMap<ServiceId, (&Service, Vec<&AntiAffinity>)> = BTreeMap::new();
+        for (rule, other) in state.avoided_by(own, task.spec_version) {
+            if rule.is_required && other.id != own.id && other.is_idle() {
+                idle.entry(other.id).or_insert_with(|| (other, Vec::new())).1.push(rule);
+            }
+        }
+
+        idle.into_values().map(|(service, rules)| Self::new(nodes, &first_replica(service, task), rules)).collect()
+    }
+
+    fn new(nodes: &Nodes<'a>, replica: &Task, rules: Vec<&'a AntiAffinity>) -> Self {
+        let state = nodes.state;
+        let mut neighbours = Neighbours::among(state, replica, Task::is_live);
+        neighbours.add_assigned(nodes);
+
+        let suits = |node: &&Node| {
+            let free = nodes.resources(node.id);
+            rejection_reason(state, replica, node.id, free.as_deref(), 0, &nodes.placed).is_none()
+                && neighbours.conflict(replica, node.id).is_none()
+        };
+        let site = |node: &Node| Vec::from_iter(rules.iter().map(|rule| rule.domain(node)));
+        let sites = state.nodes.values().filter(suits).map(site).collect();
+        Self { rules, sites }
+    }
+
+    /// Returns whether a task on `node` would take the last site.
+    pub fn needs(&self, node: &Node) -> bool {
+        !self.sites.is_empty() && self.sites.iter().all(|site| is_close(&self.rules, site, node))
+    }
+
+    /// Records that a task has been assigned to `node`.
+    pub fn exclude(&mut self, node: &Node) {
+        self.sites.retain(|site| !is_close(&self.rules, site, node));
+    }
+}
+
+fn is_close(rules: &[&AntiAffinity], site: &[TopologyDomain], node: &Node) -> bool {
+    rules.iter().zip(site).any(|(rule, domain)| rule.domain(node) == *domain)
+}
+
+/// Returns the task that `service` would wake with. The fields that do not affect placement come from `template`.
+fn first_replica(service: &Service, template: &Task) -> Task {
+    Task {
+        service: service.id,
+        slot: 1,
+        spec: TaskSpec::from(service.serving_spec()).into(),
+        spec_version: service.serving_version(),
+        node: None,
+        pinned_node: None,
+        run: None,
+        volumes: Default::default(),
+        ..template.clone()
+    }
+}
