@@ -87,12 +87,12 @@ impl Draft<'_> {
         }
 
         let runs = |task: &Task| task.is_live() && !task.intent.stopped && task.status.is_serving();
-        let is_idle = if is_one_off(backup, service) {
+        let is_stopped = if is_one_off(backup, service) {
             service.is_scheduled() && service.runs.paused
         } else {
-            !backup.tasks_of(service.id).any(runs)
+            !service.is_idle() && !backup.tasks_of(service.id).any(runs)
         };
-        if is_idle && !service.removing {
+        if is_stopped && !service.removing {
             self.note(service, "was not running in the backup; if it should run and does not start, deploy it again");
         }
 

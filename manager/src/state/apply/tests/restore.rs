@@ -7,7 +7,7 @@ use model::{RaftMember, RestartCondition, ServiceMode, ServiceSpec, TaskId, Task
 
 use crate::assignment::assignments;
 use crate::state::{Command, Entry, ForceNewCluster, State, codec};
-use crate::test_fixture::{TestCluster, hourly, node, rolling, stack};
+use crate::test_fixture::{TestCluster, hourly, node, replicas, rolling, stack};
 
 /// Returns a cluster that runs `spec` on its first node, without restarts.
 fn running(mut spec: ServiceSpec) -> TestCluster {
@@ -208,6 +208,20 @@ fn service_that_was_stopped_in_the_backup_is_listed() {
 
     restore(&mut world, &backup);
     assert!(world.state.restore_differences().concat().contains("was not running in the backup"));
+}
+
+#[test]
+fn service_that_was_idle_in_the_backup_is_not_listed() {
+    for is_stopped in [false, true] {
+        let mut world = running(ServiceSpec { mode: replicas(0), ..web() });
+        let mut backup = world.state.clone();
+        let service = backup.services.get_mut(&world.service("web").id).unwrap();
+        service.spec.autoscale = Some(model::Autoscale { min: 0, max: 2, ..Default::default() });
+        service.scaling.is_stopped = is_stopped;
+
+        restore(&mut world, &backup);
+        assert_eq!(world.state.restore_differences().concat().contains("was not running"), is_stopped);
+    }
 }
 
 #[test]
