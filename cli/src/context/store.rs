@@ -186,7 +186,11 @@ pub fn validate_name(name: &str) -> Result<()> {
         && name.len() <= 128
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'+' | b'-'));
-    if is_valid { Ok(()) } else { invalid("expected a letter or digit, then letters, digits, _ . + -") }
+    if is_valid {
+        Ok(())
+    } else {
+        invalid("expected 2 to 128 characters: a letter or digit, then letters, digits, _ . + -")
+    }
 }
 
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
@@ -247,5 +251,6 @@ mod tests {
         for bad in ["", "a", "../x", "a/b", ".hidden", "default", &"a".repeat(200)] {
             assert!(validate_name(bad).is_err(), "{bad}");
         }
+        assert!(validate_name("a").unwrap_err().to_string().contains("2 to 128 characters"));
     }
 }
