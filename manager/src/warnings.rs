@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
 use model::{
-    Availability, Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby, UpdateOrder, has_shared_label,
+    Availability, Mount, MountSource, NetworkMode, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby, UpdateOrder,
+    has_shared_label,
 };
 
 use crate::scheduler::anti_affinity::Neighbours;
@@ -327,9 +328,18 @@ fn overlap(spec: &ServiceSpec) -> Option<String> {
     }
 
     let files = spec.mounts().filter(|mount| !mount.read_only).find_map(unprotected_files)?;
+    let probes = spec.containers().flat_map(|container| container.probes.values());
+    let host_probes = Vec::from_iter(probes.filter(|_| spec.network == NetworkMode::Host));
+
+    // On the host's network, a command probe forces stop-first, and a network probe keeps tasks on separate nodes.
+    if host_probes.iter().any(|probe| probe.test.port().is_none()) {
+        return None;
+    }
+    let condition = if host_probes.is_empty() { "" } else { " if they run on two nodes that share it" };
+
     Some(format!(
-        "service {name} uses start-first, so its old and new containers both write to {files}; use stop-first, or if \
-         that overlap is safe, give the service the label {SHARED_VOLUME_LABEL}=true"
+        "service {name} uses start-first, so its old and new containers both write to {files}{condition}; use \
+         stop-first, or if that overlap is safe, give the service the label {SHARED_VOLUME_LABEL}=true"
     ))
 }
 
@@ -391,7 +401,7 @@ fn scale_down(state: &State, old: &Service, new: &Service) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use model::{TaskState, VolumeSpec};
+    use model::{ProbeKind, ProbeSpec, ProbeTest, TaskState, VolumeSpec};
 
     use super::*;
     use crate::test_fixture::{TestCluster, replicas, rolling, stack};
@@ -420,6 +430,22 @@ mod tests {
                 None => assert_eq!(overlap(&db), None),
             }
         }
+    }
+
+    #[test]
+    fn probed_tasks_on_the_host_network_overlap_only_across_nodes() {
+        let spec = VolumeSpec { driver_opts: [("type".into(), "nfs".into())].into(), ..VolumeSpec::default() };
+        let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+        let mut db = rolling("db", |update| update.order = UpdateOrder::StartFirst);
+        db.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+        db.container.probes.insert(ProbeKind::Liveness, ProbeSpec::parse(ProbeKind::Liveness, "tcp=80").unwrap());
+        assert!(!overlap(&db).unwrap().contains("two nodes"));
+
+        db.network = NetworkMode::Host;
+        assert!(overlap(&db).unwrap().contains("two nodes"));
+
+        db.container.probes.get_mut(&ProbeKind::Liveness).unwrap().test = ProbeTest::Command(vec!["curl".into()]);
+        assert_eq!(overlap(&db), None);
     }
 
     #[test]
