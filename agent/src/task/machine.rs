@@ -504,8 +504,11 @@ impl StateMachine {
             self.advance_to_running();
         }
         if post_start_failed && !self.rerun {
-            // After the hooks, only a sidecar fails a run like this. The managers replace an unhealthy task.
-            self.stopped_unhealthy |= post_start_done && self.leads_group();
+            // After the hooks, only a sidecar fails a run like this. The managers replace the task only if it has an
+            // error, which a daemon restart during the stop has cleared.
+            if post_start_done && self.leads_group() && self.error.is_none() {
+                self.error = Some("a sidecar failed".into());
+            }
             self.advance(TaskState::Failed);
         }
 

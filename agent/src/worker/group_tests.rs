@@ -273,3 +273,21 @@ fn interrupted_completing_sidecar_has_not_succeeded() {
     group.exit("proxy", 0);
     assert_eq!(group.status.state, TaskState::Failed);
 }
+
+#[test]
+fn failed_sidecar_is_reported_as_an_error_and_not_as_bad_health() {
+    for restarts_daemon in [false, true] {
+        let mut group = Harness::serving(RestartCondition::Always);
+        group.send("main", Event::Main(MainEvent::MemberFailed("sidecar proxy failed".into())));
+        if restarts_daemon {
+            group.restart_daemon(false);
+        }
+        for name in ["logs", "main", "proxy"] {
+            group.exit(name, 0);
+        }
+
+        assert_eq!(group.status.state, TaskState::Failed);
+        assert!(group.status.error.as_deref().unwrap().contains("sidecar"));
+        assert_eq!(group.machine("main").unwrap().health(), model::Health::None);
+    }
+}

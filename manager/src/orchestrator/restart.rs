@@ -58,7 +58,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         }
 
         // What a start lacks, such as a disk, may come later. As in Compose, a failed hook of a project is final.
-        (Ready | Running, Failed) if !is_swarm && !task.status.failed_to_start() && has_failed_hook(task) => None,
+        (Ready | Running, Failed) if !is_swarm && has_only_failed_hook(task) => None,
         (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
             may_retry.then_some(backoff.max(policy.delay.unwrap_or_default()))
         }
@@ -127,8 +127,17 @@ fn has_exhausted_step(task: &Task) -> bool {
 fn has_exhausted_probe(task: &Task) -> bool {
     let restarts = u64::from(super::task::restart_count(task));
     let is_last = task.spec.container.restart.max_attempts.is_some_and(|limit| restarts >= limit);
-    let has_failed_start = |member: &ContainerStatus| member.exit_code.is_some() && !member.started_at.is_set();
-    is_last && was_unhealthy(task) && !task.status.members.values().any(has_failed_start)
+    is_last && was_unhealthy(task) && !has_member_failed_to_start(task)
+}
+
+fn has_member_failed_to_start(task: &Task) -> bool {
+    task.status.members.values().any(|member| member.exit_code.is_some() && !member.started_at.is_set())
+}
+
+/// Returns whether the task ended in a `post_start` hook, although its containers could start.
+fn has_only_failed_hook(task: &Task) -> bool {
+    let has_failed_start = task.status.failed_to_start() || has_member_failed_to_start(task);
+    !task.spec.container.post_start.is_empty() && has_failed_hook(task) && !has_failed_start
 }
 
 /// Returns how long probes can take to end a run that never works.
