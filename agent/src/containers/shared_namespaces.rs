@@ -157,8 +157,11 @@ impl State {
 
     /// Returns whether a task's container needs the namespace of a container that is not running.
     fn lacks_owner(&self, id: ContainerId) -> bool {
-        // Stop waiting if the container itself should no longer run.
-        let waits = |entry: &&Entry| entry.record.task.is_some() && entry.machine.should_run();
+        // Stop waiting if the container itself should no longer run. A start that only opens a group joins nothing,
+        // and the members that own the namespaces start after it.
+        let waits = |entry: &&Entry| {
+            entry.record.task.is_some() && entry.machine.should_run() && !entry.machine.needs_admission()
+        };
         let Some(record) = self.entries.get(&id).filter(waits).map(|entry| &entry.record) else {
             return false;
         };

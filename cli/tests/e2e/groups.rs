@@ -124,3 +124,18 @@ services:
     assert!(error.contains("init step step exited with code 1"), "{error}");
     expect_log(&node, "stop-web step");
 }
+
+#[test]
+fn main_container_joins_the_processes_of_an_earlier_sidecar() {
+    let stack = "
+services:
+  web: {image: busybox, command: sleep 999, pid: 'service:proxy', depends_on: [proxy]}
+  proxy: {image: busybox, command: sleep 999, init: true, network_mode: 'service:web'}
+";
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    node.ok(&["stack", "deploy", "--detach", "-c", node.file("shop.yml", stack).to_str().unwrap(), "shop"]);
+
+    let namespace = |member| node.ok(&["exec", &running(&node, member), "readlink", "/proc/self/ns/pid"]);
+    assert_eq!(namespace(""), namespace("proxy"));
+}
