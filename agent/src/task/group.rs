@@ -31,6 +31,8 @@ pub struct MemberSummary {
     pub awaited: Option<String>,
     /// The first completing sidecar that has not succeeded.
     pub unfinished: Option<String>,
+    /// The first completing sidecar that has begun and has not ended.
+    pub working: Option<String>,
 }
 
 /// The additional state of a main container.
@@ -142,6 +144,18 @@ impl StateMachine {
         self.members()?.unfinished.as_deref().filter(|_| self.task_state == TaskState::Complete)
     }
 
+    /// Describes a completing sidecar that may finish its work, if the main container has exited with a failure.
+    pub fn working_member(&self) -> Option<&str> {
+        // An ordinary exit carries no error.
+        let has_failed = self.task_state == TaskState::Failed && self.error.is_none();
+        self.members()?.working.as_deref().filter(|_| has_failed && !self.starts_suspended)
+    }
+
+    /// Returns whether the main container has ended before a completing sidecar.
+    pub(super) fn awaits_completion(&self) -> bool {
+        self.unfinished_member().is_some() || self.working_member().is_some()
+    }
+
     /// Returns whether the sidecars must run, because the main container runs, is about to run, or waits for them.
     pub fn needs_members(&self) -> bool {
         match self.state {
@@ -151,7 +165,7 @@ impl StateMachine {
                 !(is_withdrawn || self.post_start_failed)
             }
             ContainerState::Starting | ContainerState::Waiting { .. } => self.should_run() && !self.starts_suspended,
-            ContainerState::Exited => self.unfinished_member().is_some() && self.should_run() && self.round().is_some(),
+            ContainerState::Exited => self.awaits_completion() && self.should_run() && self.round().is_some(),
             _ => false,
         }
     }

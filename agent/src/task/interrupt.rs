@@ -41,7 +41,7 @@ impl StateMachine {
     }
 
     pub(super) fn interrupt(&mut self) {
-        if self.has_process() || self.unfinished_member().is_some() {
+        if self.has_process() || self.awaits_completion() {
             self.interruption.get_or_insert(Interruption::Unsaved);
         }
     }

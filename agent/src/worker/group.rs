@@ -186,6 +186,7 @@ impl<'a> Group<'a> {
         };
         let unprepared = self.needed().find(|(index, _)| !self.member(*index).is_some_and(Member::is_prepared));
         let unready = self.needed().find(|(index, spec)| spec.is_sidecar() && !self.is_sidecar_up(*index, true));
+        let working = self.members.iter().find(|it| it.spec.is_completing() && it.has_begun() && !it.has_ended());
 
         let awaited = match self.main.state() {
             ContainerState::Prepared => unprepared,
@@ -201,6 +202,7 @@ impl<'a> Group<'a> {
             has_later_sidecar: self.members.iter().any(|member| self.is_later(member.index) && member.is_busy()),
             awaited: awaited.map(|(_, spec)| spec.describe()),
             unfinished: self.unfinished().map(GroupMember::describe),
+            working: working.map(|member| member.spec.describe()),
         }
     }
 
@@ -342,7 +344,7 @@ pub fn group_status(main: &StateMachine, mut status: TaskStatus, reported: &Task
     }
 
     // The managers may start a successor as soon as they see a terminal state.
-    if let Some(member) = main.unfinished_member() {
+    if let Some(member) = main.unfinished_member().or_else(|| main.working_member()) {
         status.state = reported.state.max(TaskState::Running);
         status.message = format!("waiting for {member}");
     } else if status.state.is_terminal() && main.round().is_some() {

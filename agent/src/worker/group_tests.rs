@@ -291,3 +291,26 @@ fn failed_sidecar_is_reported_as_an_error_and_not_as_bad_health() {
         assert_eq!(group.machine("main").unwrap().health(), model::Health::None);
     }
 }
+
+#[test]
+fn completing_sidecar_finishes_after_the_main_container_has_failed() {
+    for code in [0, 4] {
+        let mut group = Harness::completing(RestartCondition::No);
+        assert_eq!(group.exit("main", 3), "");
+        assert_eq!(group.restart_daemon(false), "");
+        assert_eq!(group.status.state, TaskState::Running);
+
+        assert_eq!(group.exit("proxy", code), "stop logs");
+        group.exit("logs", 0);
+        assert_eq!(group.status.state, TaskState::Failed);
+        assert_eq!(group.status.container.unwrap().exit_code, Some(3));
+    }
+}
+
+#[test]
+fn failed_task_can_be_stopped_while_its_completing_sidecar_works() {
+    let mut group = Harness::completing(RestartCondition::No);
+    group.exit("main", 3);
+    assert_eq!(group.send("main", Event::SetDesiredState(DesiredState::Shutdown)), "stop logs");
+    assert_eq!(group.exit("logs", 0), "stop proxy");
+}
