@@ -84,10 +84,10 @@ fn selected_slot(service: &Object, workload: &Workload) -> Option<u32> {
     slots.first().copied()
 }
 
-/// Returns whether the Service selects every replica. Published ports and routes cannot select fewer.
+/// Returns whether the Service selects every replica, also after scaling. Published ports and routes cannot select
+/// fewer.
 pub fn selects_all(service: &Object, workload: &Workload) -> bool {
-    selected_slot(service, workload)
-        .is_none_or(|slot| slot == 1 && workload.replicas() <= 1 && workload.autoscaler.is_none())
+    selected_slot(service, workload).is_none()
 }
 
 fn is_external(service: &Object) -> bool {
@@ -191,7 +191,8 @@ fn publish<'a>(port: &Field, backends: &[&'a Workload<'a>], taken: &mut Ports, d
 
     let Some((workload, target)) = single_backend(port, backends) else { return };
     if !selects_all(port.object, workload) {
-        return port.warn("the port is not published, because it would lead to all replicas: use a hostPort");
+        return port
+            .warn("the port is not published, because it would lead to all replicas: select all, or use a hostPort");
     }
 
     for number in numbers {

@@ -125,6 +125,17 @@ fn a_service_for_one_replica_never_reaches_the_others() {
     }
 }
 
+#[test]
+fn a_service_for_the_only_replica_is_safe_to_scale() {
+    let narrow = |text: String| {
+        text.replace("Deployment", "StatefulSet")
+            .replace("selector: {", "selector: {apps.kubernetes.io/pod-index: '0', ")
+    };
+
+    assert!(first_spec(&narrow(served("web", "type: NodePort"))).ports.is_empty());
+    assert_rejected(&narrow(routed("", "/", "")), "selects one replica");
+}
+
 fn first_spec(text: &str) -> model::ServiceSpec {
     load(&converted(text)).services.remove(0)
 }
