@@ -12,7 +12,9 @@ use crate::document::Document;
 use crate::manifests::Manifests;
 use crate::options::{Input, Options, Release};
 use crate::origin::{self, Origins};
-use crate::{api_access, hooks, ingress, network_policy, placement, pod, rollout, scaling, services, unread, workload};
+use crate::{
+    api_access, data, hooks, ingress, network_policy, placement, pod, rollout, scaling, services, unread, workload,
+};
 
 /// The directory in which the loader finds the document. It exists only in memory.
 const DIRECTORY: &str = "/converted";
@@ -59,6 +61,8 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Errors
 /// Returns the conversion and the keys of its hooks.
 fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, Vec<String>), Errors> {
     let manifests = Manifests::read(inputs, options)?;
+    data::check(&manifests);
+
     let workloads = workload::find(&manifests, options.release);
     let mut document = Document::new(workloads.iter().map(|workload| workload.key.as_str()));
 

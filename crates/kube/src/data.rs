@@ -89,6 +89,14 @@ impl<'a> Source<'a> {
     }
 }
 
+/// Reports invalid data, also in objects that nothing uses. Call it before any other step reads them.
+pub fn check(manifests: &Manifests) {
+    for object in manifests.of_kind("Secret").chain(manifests.of_kind("ConfigMap")) {
+        entries(object);
+        object.reset_usage();
+    }
+}
+
 fn is_key(key: &str) -> bool {
     !matches!(key, "" | "." | "..") && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
 }

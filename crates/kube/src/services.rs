@@ -100,7 +100,11 @@ fn is_headless(service: &Object) -> bool {
 
 /// Returns the container port to which a Service's port leads.
 pub fn target(port: &Field, workload: &Workload) -> Option<u16> {
-    let number = port.get("port").port().or_else(|| port.get("port").fail("a port is required"));
+    let number = port.get("port").port();
+    if port.get("port").scalar().is_none_or(|text| text == "0") {
+        port.get("port").error("a port is required");
+    }
+
     let target = port.get("targetPort");
     resolve_port(&target, &workload.ports()).or(number.filter(|_| target.text().is_none()))
 }

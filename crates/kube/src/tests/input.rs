@@ -73,3 +73,8 @@ fn only_a_pod_with_a_token_and_a_role_needs_the_api_server() {
     assert_rejected(&text, "--ignore-api-access");
     assert_eq!(attempt(&text, &Options { ignore_api_access: true, ..Options::default() }).unwrap().warnings.len(), 1);
 }
+
+#[test]
+fn an_unused_secret_must_be_valid() {
+    assert_rejected(&(web("", "") + &object("v1", "Secret", "db", "data: {a: 'hunter2!'}")), "base64");
+}

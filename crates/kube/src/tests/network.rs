@@ -136,6 +136,15 @@ fn a_service_for_the_only_replica_is_safe_to_scale() {
     assert_rejected(&narrow(routed("", "/", "")), "selects one replica");
 }
 
+#[test]
+fn an_invalid_port_gets_one_error() {
+    for (port, expected) in [("70000", "from 1 to 65535"), ("-1", "negative"), ("0", "a port is required")] {
+        let text = served("web", "").replace("{port: 80,", &format!("{{port: {port},"));
+        assert_rejected(&text, expected);
+        assert_eq!(attempt(&text, &Options::default()).unwrap_err().0.len(), 1, "{port}");
+    }
+}
+
 fn first_spec(text: &str) -> model::ServiceSpec {
     load(&converted(text)).services.remove(0)
 }
