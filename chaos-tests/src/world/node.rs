@@ -440,7 +440,8 @@ impl World {
     pub(super) fn tick(&mut self, node: usize) {
         let now = self.time(node).monotonic;
         let daemon = &mut self.nodes[node].daemon;
-        daemon.tick_at = None;
+        // A future tick is already in the queue.
+        daemon.tick_at = daemon.tick_at.filter(|at| *at > self.queue.now());
         let is_due = |machine: &StateMachine| machine.deadline().is_some_and(|at| at <= now);
         let due: Vec<ContainerId> =
             daemon.machines.iter().filter(|(_, machine)| is_due(machine)).map(|(id, _)| *id).collect();
