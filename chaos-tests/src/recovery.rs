@@ -197,7 +197,10 @@ fn random_release(stack: &Stack, number: u16, random: &mut Random) -> Stack {
             3 if !service.routes.is_empty() => service.mode = ServiceMode::Replicated { replicas: 0 },
             4 if !service.group.is_empty() && !service.mode.is_job() => {
                 let member = usize::from(random.chance(50));
-                service.group.before[member].container.command = Some(Behaviour::Fails.command());
+                let container = &mut service.group.before[member].container;
+                container.command = Some(Behaviour::Fails.command());
+                // Without a check, a run that outlasts the monitoring period would prove the release.
+                container.healthcheck = Some(healthcheck());
             }
             _ => {}
         }
