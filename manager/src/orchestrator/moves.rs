@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    MoveId, MoveOutcome, MovePhase, Node, NodeId, NodeState, StandbyPromotion, Task, TaskState, Timestamp, VolumeMove,
+    MoveId, MoveOutcome, MovePhase, Node, NodeId, NodeState, StandbyPromotion, Task, TaskState, Timestamp,
+    VolumeClaims, VolumeMove,
 };
 
 use super::budget::Budget;
@@ -92,6 +93,9 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     let outcome = report.map(|it| it.outcome);
     let error = report.map_or("", |it| &it.error);
     let is_down = source.into_iter().chain(target).any(|node| node.state == NodeState::Down);
+    let is_silent = |node: Option<&Node>| node.is_some_and(|node| may_be_ahead(state, node.id));
+    let returned = later_identities(state, current, source);
+
     Some(match (current.phase, outcome) {
         (Stopping, _) if current.promotion.is_some() => match target {
             Some(target) if target.state != NodeState::Down => continue_promotion(state, current)?,
@@ -131,11 +135,19 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
             VolumeMove { volumes, ..current.next(Verifying) }
         }
         (Verifying, Some(Done)) => VolumeMove { error: error.to_owned(), ..current.next(Releasing) },
+        // A restored move may have ended on either node since the backup. Their identities show on which.
+        (Activating, _) if !returned.is_empty() => current.next(Returning),
+        (Activating, Some(Done)) if current.promotion.is_none() && is_silent(source) => return None,
+        (Returning, _) if is_silent(source) || is_silent(target) => return None,
+        (Returning, _) if source.is_some() && has_taken_over(state, current, target, &returned) => {
+            take_over(state, current)?
+        }
+        // The source cannot repeat the step once its fence is gone.
+        (Returning, _) if !returned.is_empty() && (outcome == Some(Retrying) || is_lost(source)) => {
+            finish_return(current, returned)
+        }
         (Activating, _) if is_lost(target) && can_return(state, current) => current.next(Returning),
-        (Returning, Some(Done)) => VolumeMove {
-            volumes: current.next_identities(),
-            ..current.failed("the target was lost after the verification".into())
-        },
+        (Returning, Some(Done)) => finish_return(current, returned),
         (Returning, _) if source.is_none() || outcome == Some(Retrying) && !is_lost(target) => activate(current),
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
         (Releasing, _) if source.is_none() || outcome == Some(Done) => activate(current),
@@ -165,6 +177,33 @@ fn can_return(state: &State, current: &VolumeMove) -> bool {
 /// so it may be running the tasks on the only current copy.
 fn may_be_ahead(state: &State, node: NodeId) -> bool {
     state.restore.unreported.contains(&node)
+}
+
+/// Returns the identities on `node` that supersede those of a move that may come from a backup. A promotion has none,
+/// because it never returns.
+fn later_identities(state: &State, current: &VolumeMove, node: Option<&Node>) -> VolumeClaims {
+    let node = node.filter(|_| state.restore.at.is_set() && current.promotion.is_none());
+    let later = current.volumes.iter().filter_map(|(name, id)| {
+        let own = *node?.description.volume_ids.get(name)?;
+        own.supersedes((*id)?).then(|| (name.clone(), Some(own)))
+    });
+    later.collect()
+}
+
+/// Returns whether the target was activated after this `Returning` step, and `returned` has nothing newer.
+fn has_taken_over(state: &State, current: &VolumeMove, target: Option<&Node>, returned: &VolumeClaims) -> bool {
+    let activated = activate(current).volumes;
+    let taken_back = current.next_identities();
+
+    later_identities(state, current, target).iter().any(|(name, id)| activated.get(name) == Some(id))
+        && returned.iter().all(|(name, id)| taken_back.get(name) == Some(id))
+}
+
+/// Ends a move on its source. The identities in `returned` take precedence over those that `Returning` gives.
+fn finish_return(current: &VolumeMove, returned: VolumeClaims) -> VolumeMove {
+    let mut volumes = current.next_identities();
+    volumes.extend(returned);
+    VolumeMove { volumes, ..current.failed("the target was lost after the verification".into()) }
 }
 
 /// Builds the move that makes a lost target set its copy aside whenever it comes back.

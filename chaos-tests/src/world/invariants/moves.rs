@@ -14,6 +14,14 @@ pub struct Moves {
     writes: BTreeMap<(String, VolumeId), u64>,
 }
 
+impl Moves {
+    /// Requires `writes` of the copy `id`. A step that restored managers repeat does not excuse it from later ones.
+    fn inherit(&mut self, name: String, id: VolumeId, writes: u64) {
+        let known = self.writes.entry((name, id)).or_default();
+        *known = writes.max(*known);
+    }
+}
+
 impl Invariant for Moves {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
@@ -35,7 +43,7 @@ impl Invariant for Moves {
                     for ((name, old), writes) in self.writes.clone() {
                         let new = old.successor(moving.id.bits());
                         if moving.volumes.get(&name) == Some(&Some(new)) {
-                            self.writes.insert((name, new), writes);
+                            self.inherit(name, new, writes);
                         }
                     }
                 }
@@ -44,7 +52,7 @@ impl Invariant for Moves {
                 for moving in moves().filter(|it| it.phase == MovePhase::Returning) {
                     for ((name, old), writes) in self.writes.clone() {
                         if moving.volumes.get(&name) == Some(&Some(old)) {
-                            self.writes.insert((name, old.successor(moving.id.bits())), writes);
+                            self.inherit(name, old.successor(moving.id.bits()), writes);
                         }
                     }
                 }

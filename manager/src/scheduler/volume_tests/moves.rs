@@ -1,6 +1,6 @@
 //! Tests the managers' part of volume moves.
 
-use model::{MoveId, MoveOutcome, MovePhase, MoveReport, ServiceMode, VolumeMove};
+use model::{MoveId, MoveOutcome, MovePhase, MoveReport, ServiceMode, VolumeId, VolumeMove};
 
 use super::*;
 use crate::scheduler::volume_move::prepare;
@@ -157,6 +157,80 @@ fn restored_move_waits_for_a_node_that_has_not_reported() {
         assert_eq!(current(&world).phase, phase);
         assert_eq!(nodes(&world, "db"), [None]);
     }
+}
+
+/// Returns managers that were restored with a move in `phase`. Both of its nodes are down and have not reported.
+fn restored_in(phase: MovePhase) -> TestCluster {
+    let mut world = database_in(MovePhase::Activating);
+    if phase == MovePhase::Returning {
+        set_state(&mut world, 2, NodeState::Down);
+    }
+
+    world.state.restore.at = world.now;
+    world.state.restore.unreported = [node(1), node(2)].into_iter().collect();
+    world.apply([1, 2].map(|number| Command::SetNodeState { node: node(number), state: NodeState::Down }));
+    world
+}
+
+/// Sends a node's first report after a restore, in which `data` has the identity `id`.
+fn reconnect(world: &mut TestCluster, number: u128, id: Option<VolumeId>) {
+    let mut description = world.state.nodes[&node(number)].description.clone();
+    description.volumes.insert("data".into());
+    description.volume_ids.extend(id.map(|id| ("data".to_owned(), id)));
+
+    world.apply([Command::RegisterNode { node: node(number), description }]);
+    run(world, Command::RebuildTasks { node: node(number), tasks: Vec::new() });
+}
+
+#[test]
+fn restored_move_stays_on_the_source_that_it_has_returned_to() {
+    for phase in [MovePhase::Activating, MovePhase::Returning] {
+        for first in [0, 1] {
+            let mut world = restored_in(phase);
+            let returned = current(&world).next_identities();
+            let mut copies = [(1, returned["data"]), (2, current(&world).volumes["data"])];
+            copies.rotate_left(first);
+            for (number, id) in copies {
+                reconnect(&mut world, number, id);
+            }
+
+            // Tasks have run on the source, so its fence is gone.
+            assert_eq!(report(&mut world, MoveOutcome::Retrying), MovePhase::Failed);
+            assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+            assert_eq!(world.live("db")[0].volumes, returned);
+            assert_eq!(world.state.move_of("data", node(2)).unwrap().phase, MovePhase::Cleaning);
+        }
+    }
+}
+
+#[test]
+fn restored_move_uses_its_target_once_the_source_has_reported_or_is_removed() {
+    for is_removed in [false, true] {
+        let mut world = restored_in(MovePhase::Activating);
+        reconnect(&mut world, 2, None);
+        assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Activating);
+        assert_eq!(nodes(&world, "db"), [None]);
+
+        if is_removed {
+            run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Keep });
+        } else {
+            reconnect(&mut world, 1, None);
+        }
+        assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+    }
+}
+
+#[test]
+fn restored_return_yields_to_a_target_that_has_taken_over() {
+    let mut world = restored_in(MovePhase::Returning);
+    let activated = current(&world).next_identities()["data"].map(|id| id.successor(ID.bits()));
+    reconnect(&mut world, 1, None);
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Returning);
+
+    reconnect(&mut world, 2, activated);
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Cleaning);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+    assert_eq!(world.live("db")[0].volumes["data"], activated);
 }
 
 #[test]
