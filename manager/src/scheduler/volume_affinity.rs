@@ -46,7 +46,7 @@ pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task
 
 /// Asks for a choice if a removed service or revision has left a copy behind, and an operator has prepared another one.
 fn contested(state: &State, volumes: &Volumes, placement: &Placement, name: &str) -> Option<VolumeAffinity> {
-    let released = |copy: &ClusterVolume| copy.released_id.map(|_| copy.hostname.clone());
+    let released = |copy: &ClusterVolume| copy.released_id.map(|_| host_of(copy));
     let left: Vec<String> = volumes.named(name).map(released).collect::<Option<_>>()?;
     if left.is_empty() {
         return None;
@@ -62,7 +62,7 @@ fn contested(state: &State, volumes: &Volumes, placement: &Placement, name: &str
 /// Restricts a slot to the copy that it is bound to.
 fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &SlotVolume<'_>) -> VolumeAffinity {
     if let Some(newer) = state.nodes.values().find(|node| volumes.has_newer_copy(node, volume)) {
-        let mut choice = undecided(&volume.name, &[volume.hostname.clone(), newer.name()]);
+        let mut choice = undecided(&volume.name, &[host_of(volume), newer.name()]);
         choice.location += &format!(", of which the one on {} is newer", newer.name());
         return choice;
     }
@@ -178,6 +178,11 @@ fn spare_copies<'a>(state: &'a State, volumes: &Volumes, name: &str) -> Vec<&'a 
         state.has_left(node) && state.nodes.values().any(|other| !state.has_left(other) && other.name() == node.name())
     };
     state.nodes.values().filter(|node| volumes.is_spare(name, node) && !has_rejoined(node)).collect()
+}
+
+/// Returns the value of `--node` that selects a copy, whose node may have been removed.
+fn host_of(copy: &ClusterVolume) -> String {
+    if copy.hostname.is_empty() { copy.node.to_string() } else { copy.hostname.clone() }
 }
 
 /// Allows no node until an operator has chosen among the copies on `hosts`.

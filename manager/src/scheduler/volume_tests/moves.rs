@@ -297,6 +297,21 @@ fn old_records_follow_a_moved_volume_unless_the_old_files_are_back() {
 }
 
 #[test]
+fn choice_after_an_unrecorded_move_names_a_node_without_a_hostname() {
+    let mut world = with_database();
+    let old = world.state.volumes.get("data", node(1)).unwrap().clone();
+    let moved = old.id.map(|id| id.successor(ID.bits()));
+    world.state.volumes.insert(model::ClusterVolume { hostname: String::new(), ..old });
+
+    reconnect(&mut world, 2, moved);
+    assert_eq!(nodes(&world, "db"), [None]);
+    assert!(reason(&world).contains(&format!("--node {} data`", node(1))), "{}", reason(&world));
+
+    abandon(&mut world, 1);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
 fn serving_revision_follows_a_volume_that_moves_for_its_candidate() {
     let mut world = with_database();
     for host in ["n1", "n2"] {
