@@ -3,6 +3,7 @@
 import contextlib
 import json
 import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,8 @@ REPLICAS = 4
 CLIENTS = 16
 # Longer than the autoscaler waits before it removes replicas.
 SCALING_TIMEOUT = 600
-SLOW_PAGE = "#!/bin/sh\nsleep 0.2\nprintf 'Content-Length: 2\\r\\n\\r\\nok'\n"
+# httpd closes each connection. Unless the response says so, a POST may be sent on it and fail, even without scaling.
+SLOW_PAGE = "#!/bin/sh\nsleep 0.2\nprintf 'Connection: close\\r\\nContent-Length: 2\\r\\n\\r\\nok'\n"
 
 
 class Site:
@@ -48,10 +50,13 @@ class Site:
     def request(self, path, *options):
         """Returns the milliseconds from connecting to the end of the response, or None if the request fails."""
         enter = ["nsenter", f"--net=/proc/{self.orca.daemon.pid}/ns/net"]
-        curl = ["curl", "-fsm90", "--noproxy", "*", "-o/dev/null", "-w%{time_total}", f"-HHost: {HOST}", *options]
+        curl = ["curl", "-fsSm90", "--noproxy", "*", "-o/dev/null", "-w%{time_total}", f"-HHost: {HOST}", *options]
         process = subprocess.run([*enter, *curl, f"http://127.0.0.1{path}"], capture_output=True, text=True)
         self.outcomes.append(process.returncode == 0)
-        return float(process.stdout) * 1000 if process.returncode == 0 else None
+        if process.returncode != 0:
+            print(f"request {len(self.outcomes)}, after {process.stdout} s: {process.stderr.strip()}", file=sys.stderr)
+            return None
+        return float(process.stdout) * 1000
 
     def post(self):
         """Sends a slow request that the proxy may not repeat."""
