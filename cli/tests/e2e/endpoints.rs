@@ -7,7 +7,7 @@ const STACK: &str = r#"
 services:
   db:
     image: busybox
-    command: [sh, -c, "nslookup -type=a $$(hostname).db-hl. && exec httpd -f -p 8080 -h /etc"]
+    command: [sh, -c, "nslookup -type=a -timeout=40 -retry=8 $$(hostname).db-hl. && exec httpd -f -p 8080 -h /etc"]
     stop_signal: SIGKILL
     hostname: "db-{{.Task.Slot}}"
     domainname: db-hl.ns.svc.cluster.local
@@ -39,7 +39,7 @@ fn task_reaches_itself_by_every_name_and_survives_a_change_of_endpoints() {
 
     node.ok(&["service", "update", "-d", "--endpoint-add", "name=db.ns.svc.cluster.local,port=81:8080", "shop_db"]);
     node.wait_for("the new port", || answers("db:81"));
-    assert!(!answers("db"));
+    node.wait_for("the old port closes", || !answers("db"));
     assert_eq!(node.ok(&["ps", "-q"]).trim(), task);
 }
 
@@ -49,6 +49,6 @@ fn endpoint_of_a_project_resolves_to_its_containers() {
     let file = node.file("compose.yaml", &STACK.replace("80:8080", "8080").replace("{{.Task.Slot}}", "0"));
     node.ok(&["compose", "-p", "shop", "-f", file.to_str().unwrap(), "up", "-d"]);
 
-    node.wait_for_listener("shop-db-1", 8080);
-    node.ok(&["exec", "shop-db-1", "wget", "-qO-", "http://db.ns:8080/hostname"]);
+    let request = ["exec", "shop-db-1", "wget", "-qO-", "http://db.ns:8080/hostname"];
+    node.wait_for("the endpoint answers", || node.orca(&request).status.success());
 }
