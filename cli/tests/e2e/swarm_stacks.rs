@@ -75,7 +75,7 @@ services:
     <<: *sleep
     container_name: taken
     depends_on: [app]
-    network_mode: "service:app"
+    network_mode: "container:app"
   nowhere:
     <<: *sleep
     hostname: "{{.Task.Slot}}"
