@@ -90,7 +90,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(unready::Unready),
         Box::new(removal::Removal::default()),
         Box::new(reservations::Reservations),
-        Box::new(restarts::Restarts),
+        Box::new(restarts::Restarts::default()),
         Box::new(retries_move::RetriesMove),
         Box::new(paused_drain::PausedDrain),
         Box::new(start_first::StartFirst),
