@@ -12,7 +12,23 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub struct Volumes {
     /// The data that each slot last started on. The key also says whether the service was a job at the time.
-    written: BTreeMap<(ServiceId, bool, u32, String), VolumeId>,
+    written: BTreeMap<(ServiceId, bool, u32, String), Data>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Data {
+    /// The identity at the slot's last start.
+    started: VolumeId,
+    /// The identity after the moves since then.
+    current: VolumeId,
+}
+
+impl Data {
+    /// Returns whether the copy `id` has this data. After a failed move, that is also the copy that the slot last used.
+    fn is_in(self, id: VolumeId, name: &str, state: &State) -> bool {
+        let mut failed = state.moves.iter().filter(|it| it.phase == MovePhase::Failed);
+        id == self.current || id == self.started && failed.any(|it| it.volumes.get(name) == Some(&Some(self.current)))
+    }
 }
 
 impl Invariant for Volumes {
@@ -22,11 +38,11 @@ impl Invariant for Volumes {
             world.state().moves.iter().filter(|it| matches!(it.phase, MovePhase::Activating | MovePhase::Failed))
         {
             for ((.., name), data) in &mut self.written {
-                let next = data.successor(moving.id.bits());
+                let next = data.current.successor(moving.id.bits());
                 // An activation after `Returning` skips the generation of the source.
                 let allowed = [next, next.successor(moving.id.bits())];
                 if let Some(id) = moving.volumes.get(name).copied().flatten().filter(|id| allowed.contains(id)) {
-                    *data = id;
+                    data.current = id;
                 }
             }
         }
@@ -42,7 +58,8 @@ impl Invariant for Volumes {
         for name in named_volumes(&record.spec, record.slot) {
             let data = node.volume_ids[&name];
             let key = (record.service, record.is_job, record.slot, name.clone());
-            if self.written.insert(key, data).is_some_and(|before| before != data) {
+            let before = self.written.insert(key, Data { started: data, current: data });
+            if before.is_some_and(|before| !before.is_in(data, &name, world.state())) {
                 return Err(format!("{} started without the data that it wrote to volume {name}", record.name));
             }
         }
