@@ -131,6 +131,17 @@ test("no line is lost or repeated by a pause, a reconnect or a restart", async (
   await expect(button(page, "Follow")).toBeVisible();
 });
 
+test("a paused log shows its first lines after a jump to the top", async ({ page, cluster, unique }) => {
+  const container = await runContainer(cluster, unique("jump"));
+  await container.log("seq 1 100");
+  await page.goto(`${container.path}/logs`);
+  await expect(lines(page).last()).toHaveText("100");
+  await button(page, "Pause").click();
+
+  await page.getByRole("log").evaluate((log) => log.scrollTo(0, 0));
+  await expect(lines(page).first()).toHaveText("1");
+});
+
 test("a log driver that cannot be read is explained", async ({ page, cluster, unique }) => {
   const container = await runContainer(cluster, unique("silent"), "--log-driver=none");
   await page.goto(`${container.path}/logs`);

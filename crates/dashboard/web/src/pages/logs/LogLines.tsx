@@ -25,7 +25,8 @@ interface Props {
 export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOpen }: Props) {
   const viewport = useRef<HTMLDivElement>(null);
   const followedTop = useRef(0);
-  const [top, setTop] = useState(0);
+  // A stored position would go stale while following, and a jump back to it would render nothing.
+  const [, setScrolls] = useState(0);
   const [height, setHeight] = useState(0);
   const [selected, setSelected] = useState<Line>();
 
@@ -49,11 +50,11 @@ export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOp
   const onScroll = (element: HTMLElement) => {
     if (following && isScrolledUp(element)) onPause();
     else if (following) return;
-    setTop(element.scrollTop);
+    setScrolls((count) => count + 1);
   };
 
   const visible = Math.ceil(height / ROW);
-  const firstVisible = following ? lines.length - visible : Math.floor((viewport.current?.scrollTop ?? top) / ROW);
+  const firstVisible = following ? lines.length - visible : Math.floor((viewport.current?.scrollTop ?? 0) / ROW);
   const first = Math.max(0, firstVisible - OVERSCAN);
   const rows = lines.slice(first, first + visible + 2 * OVERSCAN);
 
