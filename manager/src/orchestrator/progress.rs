@@ -49,7 +49,9 @@ pub fn check(
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
     let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
     let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && task.status.restart_count() == 0);
-    let mut last_progress = first_attempts.map(progressed_at).fold(status.started_at, Timestamp::max);
+    // A time from an earlier leader whose clock was ahead would hide the progress of the other tasks.
+    let times = first_attempts.map(progressed_at).filter(|at| *at <= now.plus(super::MAX_CLOCK_SKEW));
+    let mut last_progress = times.fold(status.started_at, Timestamp::max);
 
     let mut deadline = config.progress_deadline;
     if config.tolerate_restarts {
