@@ -81,7 +81,7 @@ impl ImagePeers {
             let config = Arc::new(config.ok()?);
             Some(Peer { address, config, is_upstream: *node < own, is_manager: self.is_manager_address(address) })
         };
-        rotate_from(&known.peers, own).filter_map(peer).collect()
+        with_managers(rotate_from(&known.peers, own).filter_map(peer).collect(), self.managers())
     }
 
     /// Returns whether this node has yet to advertise its endpoint, or is a worker that knows no other node. Tasks can
@@ -114,6 +114,14 @@ impl ImagePeers {
         let is_listed = endpoint.images.is_some_and(|address| self.is_manager_address(address));
         Ok(if peer.role == NodeRole::Manager && is_listed { CallerRole::Manager } else { CallerRole::Worker })
     }
+}
+
+/// Appends the `managers` that are not among the nodes of the `mesh`. A new manager resolves names before it has joined
+/// the mesh, and may be the only node that has the resulting image.
+fn with_managers(mut mesh: Vec<Peer>, mut managers: Vec<Peer>) -> Vec<Peer> {
+    managers.retain(|manager| mesh.iter().all(|node| node.address != manager.address));
+    mesh.append(&mut managers);
+    mesh
 }
 
 /// Iterates over `map` from `key` on and wraps around, so that different nodes start with different peers.
@@ -246,7 +254,25 @@ impl PeerImageServer {
 
 #[cfg(test)]
 mod tests {
+    use tokio_rustls::rustls;
+
     use super::*;
+
+    #[test]
+    fn manager_is_a_source_before_it_has_joined_the_mesh() {
+        let builder = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap();
+        let config = Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth());
+        let peer = |port| Peer {
+            address: SocketAddr::from(([10, 0, 0, 1], port)),
+            config: Arc::clone(&config),
+            is_upstream: false,
+            is_manager: false,
+        };
+
+        let sources = with_managers(vec![peer(1), peer(2)], vec![peer(2), peer(3)]);
+        assert_eq!(Vec::from_iter(sources.iter().map(|source| source.address.port())), [1, 2, 3]);
+    }
 
     #[test]
     fn peer_order_starts_after_own_id() {
