@@ -11,8 +11,8 @@ pub struct Budget<'a> {
     limit: usize,
     /// The slots without an available task.
     down: Vec<SlotKey>,
-    /// When one of them last got closer to serving. Restarts and retries do not count, so that waiting always ends.
-    pub last_progress: Timestamp,
+    /// When each of them last got closer to serving. Restarts and retries do not count, so that waiting always ends.
+    progress: Vec<Timestamp>,
 }
 
 impl<'a> Budget<'a> {
@@ -28,7 +28,7 @@ impl<'a> Budget<'a> {
             service,
             limit: service.max_unavailable(slots.len()),
             down: down().map(|slot| slot.key).collect(),
-            last_progress: starting.map(progressed_at).max().unwrap_or_default(),
+            progress: starting.map(progressed_at).collect(),
         }
     }
 
@@ -46,7 +46,12 @@ impl<'a> Budget<'a> {
     /// Records that the available task of `slot` is being stopped.
     pub fn spend(&mut self, slot: SlotKey, now: Timestamp) {
         self.down.push(slot);
-        self.last_progress = now;
+        self.progress.push(now);
+    }
+
+    /// Returns when an unavailable replica last got closer to serving, or `None` if none is starting.
+    pub fn last_progress(&self, now: Timestamp) -> Option<Timestamp> {
+        (!self.progress.is_empty()).then(|| super::latest(self.progress.iter().copied(), now))
     }
 
     /// Explains why no other replica may stop and how to override that, or returns `None` if one may.

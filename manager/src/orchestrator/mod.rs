@@ -246,6 +246,12 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
 /// The maximum expected clock skew between managers.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
+/// Returns the latest of `times`, or the unset time. A time from an earlier leader whose clock was ahead is skipped,
+/// because it would hide all others.
+fn latest(times: impl Iterator<Item = Timestamp>, now: Timestamp) -> Timestamp {
+    times.filter(|at| *at <= now.plus(MAX_CLOCK_SKEW)).max().unwrap_or_default()
+}
+
 /// Returns the deadline that is `wait` after `then`. If `then` is before the last clock jump or too far in the future,
 /// it is unreliable. The wait then starts at `stable_since`, the time since which the clock has not jumped.
 fn time_after(then: Timestamp, wait: Duration, now: Timestamp, stable_since: Timestamp) -> Timestamp {

@@ -57,8 +57,8 @@ fn within_budget(state: &State, current: &VolumeMove, now: Timestamp, plan: &mut
         let budget = Budget::new(service, &slots::replicas(state, service, &mut scratch));
         let Some(reason) = budget.refusal() else { continue };
 
-        let is_starting = budget.last_progress.is_set();
-        if !is_starting || scratch.has_elapsed(budget.last_progress, service.active_config().progress_deadline, now) {
+        let deadline = service.active_config().progress_deadline;
+        if budget.last_progress(now).is_none_or(|since| scratch.has_elapsed(since, deadline, now)) {
             return Some(current.failed(reason));
         }
         plan.other_wake = plan.other_wake.into_iter().chain(scratch.wake_at).min();

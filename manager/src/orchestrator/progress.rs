@@ -6,7 +6,7 @@ use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::slots::{self, Slot};
 use super::task::{is_running_migration, may_run, progressed_at};
-use super::{Plan, update};
+use super::{Plan, latest, update};
 use crate::scheduler;
 use crate::state::State;
 
@@ -49,15 +49,13 @@ pub fn check(
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
     let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
     let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && task.status.restart_count() == 0);
-    // A time from an earlier leader whose clock was ahead would hide the progress of the other tasks.
-    let times = first_attempts.map(progressed_at).filter(|at| *at <= now.plus(super::MAX_CLOCK_SKEW));
-    let mut last_progress = times.fold(status.started_at, Timestamp::max);
+    let mut last_progress = latest(first_attempts.map(progressed_at).chain([status.started_at]), now);
 
     let mut deadline = config.progress_deadline;
     if config.tolerate_restarts {
         deadline = deadline.saturating_add(config.monitor);
         if stalled.iter().any(|slot| update::has_failed(service, slot)) {
-            last_progress = last_progress.max(last_turn(service, slots));
+            last_progress = last_progress.max(last_turn(service, slots, now));
         }
     }
     if stalled.iter().any(|slot| slot.has_stopping_task) {
@@ -70,10 +68,10 @@ pub fn check(
 }
 
 /// Returns when the update last began to replace a replica.
-fn last_turn(service: &Service, slots: &[Slot<'_>]) -> Timestamp {
+fn last_turn(service: &Service, slots: &[Slot<'_>], now: Timestamp) -> Timestamp {
     let tasks = slots.iter().flat_map(|slot| &slot.tasks);
     let first_attempts = tasks.filter(|task| task.spec_version == service.spec_version && task.failed_attempts == 0);
-    first_attempts.map(|task| task.meta.created_at).max().unwrap_or_default()
+    latest(first_attempts.map(|task| task.meta.created_at), now)
 }
 
 /// Words the failure of an update that `blocker` has held until its deadline.

@@ -138,8 +138,8 @@ impl Replacer<'_> {
         let left = target.active_config().progress_deadline.saturating_sub(earlier_attempts);
 
         // A deployer controls the progress of its replicas, so they share one deadline.
-        let created = replacement.meta.created_at;
-        let since = if target.confined_to().is_some() { created } else { created.max(self.budget.last_progress) };
+        let progress = self.budget.last_progress(self.now).filter(|_| target.confined_to().is_none());
+        let since = super::latest(progress.into_iter().chain([replacement.meta.created_at]), self.now);
         self.plan.has_elapsed(since, left, self.now)
     }
 }
