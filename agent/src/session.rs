@@ -334,6 +334,7 @@ impl Session {
         let volumes = self.volumes.node_local_names();
         // A standalone node omits these lists, because they only matter when there are several nodes.
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
+        let handovers = if is_standalone { BTreeMap::new() } else { self.volumes.handovers() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(oci::Digest::short).collect();
         let volume_ids = self.volumes.ids();
@@ -352,6 +353,7 @@ impl Session {
             authority,
             volumes,
             volume_ids,
+            handovers,
             move_reports,
             attached,
             images,

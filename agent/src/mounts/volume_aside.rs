@@ -5,7 +5,7 @@ use std::path::Path;
 
 use model::{MAX_ASIDE, VolumeSpec, aside_name};
 
-use super::volume_moves::ARRIVED;
+use super::volume_moves::{ARRIVED, HANDOVER};
 use super::volumes::sync_dir;
 use super::{VolumeRecord, Volumes};
 use crate::{Error, Result, clock};
@@ -46,7 +46,7 @@ impl Volumes {
 
     /// Makes `dir`, which has a copy of the volume `name`, a volume without an identity. Returns its name.
     pub(super) fn install_aside(&self, name: &str, spec: VolumeSpec, dir: &Path, mut reason: u128) -> Result<String> {
-        for path in ["id", "device-id", "disk", ARRIVED].map(|file| dir.join(file)) {
+        for path in ["id", "device-id", "disk", ARRIVED, HANDOVER].map(|file| dir.join(file)) {
             sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
         }
         write_marker(dir, ASIDE, name)?;

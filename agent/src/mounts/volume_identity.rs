@@ -55,6 +55,7 @@ impl Volumes {
     }
 
     pub(super) fn set_id(&self, name: &str, id: VolumeId) -> Result<()> {
+        self.clear_handover(name)?;
         write_id_file(&self.id_path(name), id)?;
         sync_dir(&self.root)?;
         self.ids.lock().insert(name.to_owned(), id);

@@ -2,6 +2,7 @@
 //!
 //! - On the source, `<NAME>/fence` is a symlink to the ID of the move, and keeps containers from mounting the volume.
 //!   A symlink needs no data block, so a volume can be moved off a full disk.
+//! - `<NAME>/handover` is a symlink to the ID of the target, from the release until the copy is used again.
 //! - On the target, `.incoming-<MOVE>/<NAME>` is the copy, and `.incoming-<MOVE>/.verified` has the volumes' labels.
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 use model::{MoveId, MovePhase, NodeId, VolumeMove, VolumeSpec};
 use sys::fs::{Durability, write_atomic};
 
+use super::volume_aside::write_marker;
 use super::volume_identity::{id_file, read_id, write_id};
 use super::volume_snapshots::SNAPSHOTS;
 use super::volumes::{DATA, make_dir, remove_tree, sync_dir};
@@ -23,6 +25,8 @@ const VERIFIED: &str = ".verified";
 const COMMITTED: &str = ".committed";
 /// Marks a volume on which no task has started since it moved here.
 pub(super) const ARRIVED: &str = "arrived";
+/// Marks a released copy. It outlasts the fence, which goes as soon as restored managers do not know the move.
+pub(super) const HANDOVER: &str = "handover";
 
 /// The labels of each volume, by name.
 type Labels = BTreeMap<String, BTreeMap<String, String>>;
@@ -53,6 +57,26 @@ impl Volumes {
     /// Returns [`Error::VolumeMoving`].
     pub fn check_not_fenced(&self, name: &str) -> Result<()> {
         self.fenced_by(name).map_or(Ok(()), |_| Err(Error::VolumeMoving(name.into())))
+    }
+
+    /// Returns the volumes that this node has released and not used since, each with the target of its move.
+    pub fn handovers(&self) -> BTreeMap<String, NodeId> {
+        let ids = self.ids();
+        let with_target = |name: String| {
+            let target: NodeId = fs::read_link(self.home(&name).join(HANDOVER)).ok()?.to_str()?.parse().ok()?;
+            Some((name, target))
+        };
+        self.node_local_names().into_iter().filter(|name| !ids.contains_key(name)).filter_map(with_target).collect()
+    }
+
+    /// Stops reporting that another node has all of a volume's data. Call it before the copy can change.
+    pub(super) fn clear_handover(&self, name: &str) -> Result<()> {
+        let path = self.home(name).join(HANDOVER);
+        // On a read-only filesystem, even the removal of a missing file fails.
+        if fs::symlink_metadata(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            return Ok(());
+        }
+        sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))
     }
 
     /// Returns whether a service's volume has moved here, and no container of the service protects it yet.
@@ -118,6 +142,13 @@ impl Volumes {
             fs::remove_file(&path).map_err(Error::io("remove", &path))?;
         }
 
+        for name in &names {
+            // The move itself does not depend on the marker.
+            if let Err(error) = write_marker(&self.home(name), HANDOVER, &moving.target.to_string()) {
+                tracing::warn!(volume = %name, %error, "failed to record where a volume has moved");
+            }
+        }
+
         drop(not_updated);
         self.ids.lock().retain(|name, _| !moving.volumes.contains_key(name));
         names.iter().try_for_each(|name| sync_dir(&self.home(name)))
@@ -139,6 +170,7 @@ impl Volumes {
             return Err(Error::Volume { name: name.clone(), reason });
         }
 
+        claims.keys().try_for_each(|name| self.clear_handover(name))?;
         for (name, id) in claims.iter().filter_map(|(name, id)| Some((name, (*id)?))) {
             write_id(&self.mountpoint(name), id)?;
         }
@@ -156,6 +188,7 @@ impl Volumes {
         let path = id_file(&self.mountpoint(name));
         sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
         self.ids.lock().remove(name);
+        self.clear_handover(name)?;
 
         let spec = VolumeSpec::default();
         let record =
@@ -363,6 +396,38 @@ mod tests {
 
         remove_tree(&volumes.mountpoint("data")).unwrap();
         assert!(volumes.take_back(&moving).is_err());
+    }
+
+    /// Returns the volumes of a source that has released `data`.
+    fn released(dir: &tempfile::TempDir) -> Volumes {
+        let volumes = restart(dir);
+        volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+        fs::write(volumes.local_data("data").unwrap().join("file"), "").unwrap();
+        volumes.fence("data", moving().id, || true).unwrap();
+        assert!(volumes.handovers().is_empty());
+
+        volumes.release(&moving()).unwrap();
+        volumes
+    }
+
+    #[test]
+    fn source_reports_a_handover_until_its_copy_is_used() {
+        let dir = tempfile::tempdir().unwrap();
+        released(&dir).set_moves(moving().source, &[]);
+        assert_eq!(restart(&dir).handovers()["data"], moving().target);
+
+        restart(&dir).source("data", "container").unwrap();
+        assert!(restart(&dir).handovers().is_empty());
+    }
+
+    #[test]
+    fn handover_ends_for_good_when_the_copy_is_taken_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = released(&dir);
+        volumes.take_back(&moving()).unwrap();
+
+        volumes.remove_id("data", volumes.ids()["data"]).unwrap();
+        assert!(volumes.handovers().is_empty());
     }
 
     #[test]

@@ -235,6 +235,7 @@ impl Volumes {
         let _alone = lock.lock();
         self.check_not_fenced(volume)?;
         self.check_mounted(volume)?;
+        self.clear_handover(volume)?;
 
         let data = self.mountpoint(volume);
         let marker = self.incomplete_marker(volume);

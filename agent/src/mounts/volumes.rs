@@ -316,6 +316,7 @@ impl Volumes {
             }
             Driver::Directory => {
                 self.check_not_fenced(name)?;
+                self.clear_handover(name)?;
                 self.create_data_dir(name)?;
                 self.record_separate_disk(name, &data)?;
                 work(&data, Some(&self.root.join(name).join(STAGING_DIR)))

@@ -18,6 +18,8 @@ pub struct MoveFiles {
     fences: BTreeMap<String, MoveId>,
     /// The former IDs of released copies. An ID stands for the contents here, so a copy that is used again keeps it.
     pub released: BTreeMap<String, model::VolumeId>,
+    /// The targets of the released copies that have not been used since.
+    pub handovers: BTreeMap<String, model::NodeId>,
     /// The number of writes that each incoming copy contains.
     copies: BTreeMap<(MoveId, String), u64>,
 }
@@ -99,6 +101,7 @@ impl World {
                 (MovePhase::Releasing, false) => return MoveOutcome::Failed,
                 (MovePhase::Releasing, true) if self.mutant != Some(Mutant::KeepsMovedIdentity) => {
                     agent.move_files.released.extend(agent.volume_ids.remove_entry(name));
+                    agent.move_files.handovers.insert(name.clone(), step.target);
                 }
                 (MovePhase::Activating, _) => {
                     let Some(writes) = agent.move_files.copies.get(&(step.id, name.clone())) else {
@@ -111,6 +114,7 @@ impl World {
                 (MovePhase::Returning, false) => return MoveOutcome::Retrying,
                 (MovePhase::Returning, true) => {
                     agent.move_files.released.remove(name);
+                    agent.move_files.handovers.remove(name);
                     agent.volume_ids.extend(step.next_identities()[name].map(|id| (name.clone(), id)));
                 }
                 (MovePhase::Cleaning, true) => {
@@ -118,6 +122,7 @@ impl World {
                     agent.volume_ids.remove(name);
                     agent.volume_writes.remove(name);
                     agent.move_files.released.remove(name);
+                    agent.move_files.handovers.remove(name);
                 }
                 _ => {}
             }

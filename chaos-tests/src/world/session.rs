@@ -131,6 +131,7 @@ impl World {
             generic,
             volumes,
             volume_ids,
+            handovers: self.nodes[node].move_files.handovers.clone(),
             move_reports: self.nodes[node].daemon.move_reports.values().cloned().collect(),
             ..NodeDescription::default()
         }

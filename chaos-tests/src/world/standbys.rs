@@ -110,12 +110,14 @@ impl World {
                     return MoveOutcome::Failed;
                 };
                 agent.volumes.insert(name.clone());
+                agent.move_files.handovers.remove(name);
                 agent.volume_ids.extend(id.map(|id| (name.clone(), id)));
                 agent.volume_writes.insert(name.clone(), writes);
             } else if agent.has_writer(name) {
                 return MoveOutcome::Retrying;
             } else if self.mutant != Some(Mutant::KeepsReplacedCopy) {
                 agent.volumes.remove(name);
+                agent.move_files.handovers.remove(name);
                 agent.volume_ids.remove(name);
                 agent.volume_writes.remove(name);
             }

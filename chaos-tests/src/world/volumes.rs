@@ -37,6 +37,7 @@ impl World {
         for name in named_volumes(&record.spec, record.slot) {
             agent.volumes.insert(name.clone());
             agent.volume_ids.extend(agent.move_files.released.remove_entry(&name));
+            agent.move_files.handovers.remove(&name);
             agent.volume_ids.entry(name).or_insert_with(|| VolumeId::from_random(self.random.next_u128()));
         }
 
@@ -63,6 +64,7 @@ impl World {
         let claims: Vec<_> = tasks.filter_map(|task| task.volumes.get(&volume.name)).collect();
         if !claims.is_empty() && claims.iter().all(|id| **id == volume.id) {
             self.trace.record(self.queue.now(), format!("volume {} on node {node} is wiped", volume.name));
+            agent.move_files.handovers.remove(&volume.name);
             agent.volume_ids.insert(volume.name.clone(), VolumeId::from_random(self.random.next_u128()));
             self.schedule_description(node);
         }

@@ -319,6 +319,8 @@ pub struct NodeDescription {
     pub volumes: BTreeSet<String>,
     /// The IDs of those volumes that a service task has started on.
     pub volume_ids: BTreeMap<String, crate::VolumeId>,
+    /// The volumes that the node has given up in a move and has not used since, each with the target of that move.
+    pub handovers: BTreeMap<String, NodeId>,
     /// The backup policies of a swarm member's Compose projects, which the swarm's managers do not store.
     pub project_backups: Vec<crate::ProjectBackup>,
     /// The services that cannot publish a port on the node, each with the reason.

@@ -26,6 +26,7 @@ const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
 const VOLUME_IDS_MAX: usize = 256 << 10;
+const HANDOVERS_MAX: usize = 16 << 10;
 const PROJECT_BACKUPS_MAX: usize = 64 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
@@ -83,6 +84,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("volume names", kept.volumes.len() < sent.volumes.len()),
         ("backup policies of projects", kept.project_backups.len() < sent.project_backups.len()),
         ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
+        ("moved volumes", kept.handovers.len() < sent.handovers.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
         ("local subnets", kept.subnets.len() < sent.subnets.len()),
         ("containers on attachable networks", kept.attached.len() < sent.attached.len()),
@@ -119,6 +121,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes,
         project_backups,
         volume_ids,
+        handovers,
         port_conflicts,
         proxy,
         move_reports,
@@ -138,6 +141,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         _ => 64 + claim.container.len(),
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
+    let handovers = handovers.into_iter().filter(|(name, _)| is_name(name));
     let project_backups = project_backups.into_iter().filter(|it| {
         [&it.volume, &it.service, &it.policy.target].into_iter().chain(&it.project).all(|name| is_name(name))
             && it.policy.to_schedule().check_limits().is_ok()
@@ -169,6 +173,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .collect(),
         project_backups: take_bytes(project_backups, PROJECT_BACKUPS_MAX / divisor, project_backup_size).collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
+            .collect(),
+        handovers: take_bytes(handovers, HANDOVERS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
         port_conflicts: port_conflicts
             .iter()

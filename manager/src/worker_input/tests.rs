@@ -211,6 +211,16 @@ fn every_node_description_field_is_size_limited_and_printable() {
 }
 
 #[test]
+fn handovers_are_bounded() {
+    let names = (0..5_000).map(|number| format!("{number:0200}")).chain(["\x1b".to_owned()]);
+    let sent = NodeDescription { handovers: names.map(|name| (name, node(2))).collect(), ..description() };
+
+    let stored = validate_description(&cluster(vec![on(NET)]).state, worker(1), sent).unwrap();
+    assert!((1..100).contains(&stored.handovers.len()));
+    assert!(!stored.handovers.contains_key("\x1b"));
+}
+
+#[test]
 fn backup_policies_of_projects_are_bounded() {
     let mut policy = model::BackupPolicy::new("offsite");
     policy.hooks.before = "x".repeat(16 << 10);

@@ -93,6 +93,7 @@ messages! {
         volumes: List<Same>,
         project_backups: List<Message>,
         volume_ids: Map<Same, Text>,
+        handovers: Map<Same, Text>,
         proxy as proxy_error: ProxyError,
         port_conflicts: Map<Text, Same>,
         move_reports: List<Message>,

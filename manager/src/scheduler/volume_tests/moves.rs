@@ -296,6 +296,86 @@ fn old_records_follow_a_moved_volume_unless_the_old_files_are_back() {
     }
 }
 
+/// Treats the state as a backup that was just restored. Returns the identity that a move has given `data` since.
+fn restore_before_release(world: &mut TestCluster) -> Option<VolumeId> {
+    world.state.restore.at = world.now;
+    world.state.restore.unreported = [node(1), node(2)].into_iter().collect();
+    world.state.volumes.get("data", node(1)).unwrap().id.map(|id| id.successor(ID.bits()))
+}
+
+/// Returns a node's registration with a copy of `data` that has the identity `id`, or was handed to `target`.
+fn with_copy(world: &TestCluster, number: u128, id: Option<VolumeId>, target: Option<u128>) -> Command {
+    let description = NodeDescription {
+        volumes: ["data".to_owned()].into(),
+        volume_ids: id.into_iter().map(|id| ("data".to_owned(), id)).collect(),
+        handovers: target.into_iter().map(|target| ("data".to_owned(), node(target))).collect(),
+        ..world.state.nodes[&node(number)].description.clone()
+    };
+    Command::RegisterNode { node: node(number), description }
+}
+
+fn report_copy(world: &mut TestCluster, number: u128, id: Option<VolumeId>, target: Option<u128>) {
+    let register = with_copy(world, number, id, target);
+    world.apply([register, Command::RebuildTasks { node: node(number), tasks: Vec::new() }]);
+}
+
+fn homes(world: &TestCluster) -> Vec<NodeId> {
+    world.state.volumes.named("data").map(|copy| copy.node).collect()
+}
+
+#[test]
+fn restored_records_follow_a_handover() {
+    let mut copying = with_database();
+    start(&mut copying, "data").unwrap();
+
+    for backup in [with_database(), copying, database_in(MovePhase::Verifying)] {
+        for first in [0, 1] {
+            let mut world = backup.clone();
+            let moved = restore_before_release(&mut world);
+            let mut reports = [(1, None, Some(2)), (2, moved, None)];
+            reports.rotate_left(first);
+            for (number, id, target) in reports {
+                assert_eq!(homes(&world), [node(1)]);
+                report_copy(&mut world, number, id, target);
+            }
+
+            world.finish();
+            assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+            assert_eq!(world.live("db")[0].volumes["data"], moved);
+        }
+    }
+}
+
+#[test]
+fn handover_counts_only_if_it_leads_to_the_newer_copy() {
+    for (first, second, home) in [(None, Some(3), 1), (Some(2), None, 1), (Some(2), Some(1), 1), (Some(2), Some(3), 3)]
+    {
+        let mut world = with_database();
+        let moved = restore_before_release(&mut world);
+        report_copy(&mut world, 3, moved, None);
+        report_copy(&mut world, 1, None, first);
+        report_copy(&mut world, 2, None, second);
+        assert_eq!(homes(&world), [node(home)], "{first:?} {second:?}");
+    }
+
+    let mut world = with_database();
+    restore_before_release(&mut world);
+    report_copy(&mut world, 1, None, Some(2));
+    report_copy(&mut world, 2, Some(VolumeId::from_random(u128::MAX)), None);
+    assert_eq!(homes(&world), [node(1)], "the target has other data");
+}
+
+#[test]
+fn handover_in_the_backup_does_not_count() {
+    let mut world = with_database();
+    let register = with_copy(&world, 1, None, Some(2));
+    world.apply([register]);
+
+    let moved = restore_before_release(&mut world);
+    report_copy(&mut world, 2, moved, None);
+    assert_eq!(homes(&world), [node(1)]);
+}
+
 #[test]
 fn choice_after_an_unrecorded_move_names_a_node_without_a_hostname() {
     let mut world = with_database();

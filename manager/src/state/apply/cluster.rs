@@ -75,6 +75,7 @@ impl Draft<'_> {
         self.put_node(node);
         self.update_claims(id, &description.claims);
         self.observe_node_volumes(id);
+        self.follow_handovers(id)?;
         if has_booted {
             self.start_with_node(id);
         }

@@ -1,12 +1,34 @@
 //! Records the steps of volume moves (ADR 61).
 
+use std::collections::BTreeSet;
+
 use model::{ClusterVolume, MovePhase, NodeId, VolumeId, VolumeMove};
 
 use super::{ApplyError, Draft};
-use crate::state::Event;
+use crate::state::{Event, State};
 
 /// The number of finished moves that are kept, so that clients can read their results.
 const HISTORY: usize = 32;
+
+/// Returns the node and the identity that a move after the restored backup has given `volume`.
+///
+/// The recorded holder must name that node, directly or through later holders, so no node can claim a volume by itself.
+/// A description from the backup proves nothing, because its node may have used the copy since.
+fn handed_to(state: &State, volume: &ClusterVolume) -> Option<(NodeId, VolumeId)> {
+    let reported = |id: &NodeId| {
+        state.nodes.get(id).filter(|node| !state.has_left(node) && !state.restore.unreported.contains(&node.id))
+    };
+
+    let mut holder = reported(&volume.node)?;
+    let mut seen = BTreeSet::new();
+    while seen.insert(holder.id) {
+        if let Some(&id) = holder.description.volume_ids.get(&volume.name) {
+            return state.volumes.has_newer_copy(holder, volume).then_some((holder.id, id));
+        }
+        holder = reported(holder.description.handovers.get(&volume.name)?)?;
+    }
+    None
+}
 
 impl Draft<'_> {
     /// Starts a move or takes its next step. Rejects a step that was decided before the previous one was applied.
@@ -82,6 +104,26 @@ impl Draft<'_> {
         let released_id = volume.released_id.map(|old| id.unwrap_or(old));
         self.state.volumes.remove(name, from);
         self.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
+    }
+
+    /// Updates restored records from the moves that `node` has taken part in since the backup.
+    pub(super) fn follow_handovers(&mut self, node: NodeId) -> Result<(), ApplyError> {
+        let before = self.state.clone();
+        let Some(node) = before.nodes.get(&node).filter(|_| before.restore.at.is_set()) else { return Ok(()) };
+        let names = node.description.volume_ids.keys().chain(node.description.handovers.keys());
+
+        for volume in names.flat_map(|name| before.volumes.named(name)) {
+            let Some((target, id)) = handed_to(&self.state, volume) else { continue };
+            if let Some(restored) = self.state.move_of(&volume.name, volume.node).cloned() {
+                // From this phase on, the move itself decides between the copies.
+                if restored.phase >= MovePhase::Releasing {
+                    continue;
+                }
+                self.put_move(&restored.failed(format!("volume {} has already moved", volume.name)))?;
+            }
+            self.rebind(&volume.name, volume.node, target, Some(id));
+        }
+        Ok(())
     }
 
     /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have

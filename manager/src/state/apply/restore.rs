@@ -168,7 +168,7 @@ impl Draft<'_> {
             }
         }
 
-        Ok(())
+        self.follow_handovers(node)
     }
 
     /// Makes `held` the record of `task`, so that its container keeps running.

@@ -177,7 +177,7 @@ impl Draft<'_> {
             return;
         }
 
-        // Records from a backup miss later moves. If older files remain, the operator must choose instead.
+        // Records from a backup miss later moves. If older files remain, a handover or the operator must decide.
         let remains = |node: &&Node| !state.has_left(node) && node.description.volumes.contains(&volume.name);
         let older_files = state.nodes.get(&volume.node).filter(remains).map(|node| node.id);
         let id_on = |node: &Node| {

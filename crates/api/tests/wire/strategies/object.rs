@@ -210,6 +210,7 @@ prop_compose! {
     ) -> NodeDescription {
         NodeDescription {
             standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
+            handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
