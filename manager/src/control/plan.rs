@@ -1,6 +1,6 @@
 //! Runs a dry run of a change and converts the result to protobuf.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::{
     FieldDiff as WireDifference, MoveVolumeRequest, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep,
@@ -10,7 +10,7 @@ use model::{FieldDiff, NodeSpec};
 use tonic::Status;
 
 use super::{ControlApi, intent_command, parse, releases, saved_plan, services, stacks, to_status, volumes};
-use crate::deployer::Refusal;
+use crate::deployer::{Refusal, Scope};
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run};
 use crate::scheduler::volume_move;
 use crate::state::{Command, State};
@@ -79,7 +79,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
     };
 
     api.admit(&state, std::slice::from_mut(&mut command))?;
-    let mut reply = dry_run_reply(&state, &stack, command)?;
+    let mut reply = dry_run_reply(&state, api.scope.as_ref(), &stack, command)?;
     if let Some(request) = saved {
         reply.saved = saved_plan::encrypt(&api.store, request, &reply)?;
     }
@@ -120,12 +120,27 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
     })
 }
 
-/// Returns the effects that `command` would have on `state`.
-pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<PlanResponse, Status> {
+/// Returns the effects that `command` would have on `state`, without the services outside a deployer's `scope`.
+pub fn dry_run_reply(
+    state: &State,
+    scope: Option<&Scope>,
+    stack: &str,
+    command: Command,
+) -> Result<PlanResponse, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let result = dry_run(state, stack, command, now(), &mut ids);
-    let DryRunResult { steps, services, restored, interrupted, warnings } =
+    let DryRunResult { steps, mut services, restored, mut interrupted, warnings } =
         result.map_err(|refusal| to_status(&refusal.into()))?;
+
+    // A change of routes can affect another stack's service, and the digest of its image gives access (ADR 96).
+    if let Some(Scope(stacks)) = scope {
+        let specs = state.services.values().map(|service| &service.spec);
+        let foreign = specs.filter(|spec| spec.owning_stack().is_none_or(|owner| !stacks.contains(owner)));
+        let hidden = BTreeSet::from_iter(foreign.map(|spec| spec.name.as_str()));
+        services.retain(|service| !hidden.contains(service.name.as_str()));
+        interrupted.retain(|name| !hidden.contains(name.as_str()));
+    }
+
     Ok(PlanResponse {
         steps: steps.into_iter().map(step_to_proto).collect(),
         version: state.version,
@@ -189,4 +204,39 @@ fn action_to_proto(action: Action) -> i32 {
         Action::Removed => PlanAction::Removed,
     };
     action.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{NetworkMode, ServiceSpec, Stack, StackMember};
+
+    use super::*;
+    use crate::test_fixture::{STACK, TestCluster, rolling, stack};
+
+    #[test]
+    fn plan_of_a_deployer_omits_the_services_of_other_stacks() {
+        let mut admin = ServiceSpec { routes: vec!["a.test/admin:80".parse().unwrap()], ..rolling("admin", |_| ()) };
+        admin.routes[0].allow.push("10.0.0.0/8".parse().unwrap());
+        let own = admin.name.clone();
+        let web = ServiceSpec {
+            name: "blog_web".into(),
+            stack: Some(StackMember { stack: "blog".into(), key: "web".into() }),
+            network: NetworkMode::default(),
+            routes: vec!["a.test:80".parse().unwrap()],
+            ..rolling("web", |_| ())
+        };
+
+        let mut world = TestCluster::new(1);
+        world.up(stack([admin])).unwrap();
+        world.up(Stack { name: "blog".into(), services: vec![web], ..Stack::default() }).unwrap();
+
+        // The removal closes the protected path in the service that would get its requests.
+        let listed = |scope: Option<&Scope>| {
+            let command = Command::RemoveStack { stack: STACK.into(), services: Vec::new() };
+            let reply = dry_run_reply(&world.state, scope, STACK, command).unwrap();
+            Vec::from_iter(reply.services.into_iter().map(|service| service.name))
+        };
+        assert_eq!(listed(None), ["blog_web", own.as_str()]);
+        assert_eq!(listed(Some(&Scope([STACK.into()].into()))), [own.as_str()]);
+    }
 }

@@ -99,7 +99,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
             let mut command = command.clone();
             let dry_run = move |api: &ControlApi| {
                 api.admit(&state, std::slice::from_mut(&mut command))?;
-                plan::dry_run_reply(&state, &stack, command)
+                plan::dry_run_reply(&state, api.scope.as_ref(), &stack, command)
             };
             plan::simulate(api.clone(), dry_run).await?
         };
@@ -206,7 +206,7 @@ mod tests {
 
         web.container.image = "next".into();
         let command = world.apply_command(stack([web]), |_| ());
-        let planned = |state: &State| plan::dry_run_reply(state, STACK, command.clone()).unwrap();
+        let planned = |state: &State| plan::dry_run_reply(state, None, STACK, command.clone()).unwrap();
         let PlanResponse { services, steps, .. } = planned(&world.state);
         let saved = SavedPlan { services, objects: non_container_steps(&steps), ..SavedPlan::default() };
 
