@@ -5,6 +5,7 @@
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Stdio;
 
 use api::client::{CONNECTION_WINDOW, Connection, STREAM_WINDOW};
@@ -40,6 +41,7 @@ pub struct Ssh {
     _master: Script,
     /// Holds the socket through which scripts share the connection.
     directory: TempDir,
+    _cleaner: Option<Child>,
 }
 
 impl Ssh {
@@ -50,13 +52,14 @@ impl Ssh {
         // `$TMPDIR` can be too long for the path of a socket.
         let private = Permissions::from_mode(0o700);
         let directory = tempfile::Builder::new().prefix("orca-ssh-").permissions(private).tempdir_in("/tmp")?;
+        let cleaner = remove_after_exit(directory.path()).ok();
 
         let mut master = Script::spawn(shell(&directory, "ControlMaster=yes", &destination).kill_on_drop(true))?;
         master
             .begin("", "cat >/dev/null", "")
             .await
             .map_err(|error| io::Error::other(format!("{error}; check that `ssh ssh://{target}` gives you a shell")))?;
-        Ok(Self { destination, sudo: Sudo::Unused, _master: master, directory })
+        Ok(Self { destination, sudo: Sudo::Unused, _master: master, directory, _cleaner: cleaner })
     }
 
     /// Runs all later scripts through `sudo`. Calls `ask` if that needs a password.
@@ -129,6 +132,20 @@ impl Ssh {
         let output = Command::new("ssh").args(options).args(&self.destination).stdin(Stdio::null()).output().await;
         String::from_utf8(output.ok()?.stdout).ok()
     }
+}
+
+/// Starts a process that removes `directory` if this one ends without running destructors, as it does on a signal.
+fn remove_after_exit(directory: &Path) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", r#"read -r line; command -p rm -rf -- "$1""#, "sh"])
+        .arg(directory)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        // Ctrl-C signals the whole foreground process group.
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
 }
 
 fn shell(directory: &TempDir, role: &str, destination: &[String]) -> Command {
@@ -233,6 +250,18 @@ mod tests {
         let mut script = Script::spawn(&mut command).unwrap();
         script.begin("", text, "a password that sudo did not read").await.unwrap();
         script
+    }
+
+    #[tokio::test]
+    async fn directory_is_removed_without_its_destructor() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut cleaner = remove_after_exit(directory.path()).unwrap();
+        std::fs::write(directory.path().join("socket"), "").unwrap();
+
+        // The kernel does the same when this process is killed.
+        drop(cleaner.stdin.take());
+        cleaner.wait().await.unwrap();
+        assert!(!directory.path().exists());
     }
 
     #[tokio::test]
