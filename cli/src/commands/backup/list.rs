@@ -50,7 +50,8 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     for repository in &repositories {
         let target = targets.iter().find(|target| target.name == repository.target && !target.location.is_empty());
         let location = target.map(|target| target.location_of(repository)).unwrap_or_default();
-        all.extend(rows(repository, &location, clock::now()).iter().map(|row| Value::row(row, Default::default())));
+        let listed = rows(repository, &repositories, &location, clock::now());
+        all.extend(listed.iter().map(|row| Value::row(row, Default::default())));
     }
     LISTING.print(&format, &all)?;
 
@@ -85,8 +86,19 @@ fn describe(repository: &BackupRepository, failure: &BackupFailure) -> String {
     )
 }
 
-/// Returns at least one row, so that a volume without any backup is noticed.
-fn rows(repository: &BackupRepository, location: &str, now: Timestamp) -> Vec<Json> {
+/// Returns whether the copy of `repository` has backups in its target. After a rebuild or an adoption, it has several
+/// repositories there.
+fn is_backed_up(repository: &BackupRepository, all: &[BackupRepository]) -> bool {
+    all.iter().any(|other| {
+        !other.backups.is_empty()
+            && other.volume == repository.volume
+            && other.target == repository.target
+            && other.copy_name() == repository.copy_name()
+    })
+}
+
+/// Returns the rows of one of `all` repositories. A volume without any backup gets one too, so that it is noticed.
+fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str, now: Timestamp) -> Vec<Json> {
     let row = |status: &str, at: Option<Timestamp>, backup: Option<&Backup>, error: &str| {
         json!({
             "Added": backup.map(|it| human::total_size(it.added_bytes)).unwrap_or_default(),
@@ -129,8 +141,65 @@ fn rows(repository: &BackupRepository, location: &str, now: Timestamp) -> Vec<Js
         rows.push(row(status, Some(backup.at), Some(backup), ""));
     }
 
-    if rows.is_empty() {
+    if rows.is_empty() && !is_backed_up(repository, all) {
         rows.push(row("no backups", None, None, ""));
     }
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use model::{BackupId, BackupKind, NodeId, RepositoryId, RepositoryUpkeep};
+
+    use super::*;
+
+    fn empty(volume: &str, owner: &str, target: &str) -> BackupRepository {
+        BackupRepository {
+            id: RepositoryId::from_random(1),
+            version: 0,
+            target: target.into(),
+            path: String::new(),
+            volume: volume.into(),
+            owner: owner.parse().unwrap(),
+            stack: None,
+            node: NodeId::from_random(1),
+            hostname: String::new(),
+            services: BTreeSet::new(),
+            backups: Vec::new(),
+            failures: Vec::new(),
+            due_at: Timestamp::NEVER,
+            verified_at: Timestamp::NEVER,
+            restored_at: Timestamp::NEVER,
+            upkeep: RepositoryUpkeep::default(),
+        }
+    }
+
+    #[test]
+    fn only_a_copy_without_any_backup_in_its_target_has_an_empty_row() {
+        let now = Timestamp(1);
+        let mut inherited = empty("data", "db.1", "offsite");
+        inherited.backups.push(Backup {
+            id: BackupId::from_random(1),
+            at: now,
+            snapshot: String::new(),
+            kind: BackupKind::Scheduled,
+            files: 0,
+            bytes: 0,
+            added_bytes: 0,
+            is_incomplete: false,
+            is_damaged: false,
+            grace: Duration::ZERO,
+        });
+
+        let all = [
+            inherited,
+            empty("data", "db.1", "offsite"),
+            empty("wal", "db.1", "offsite"),
+            empty("data", "db.2", "offsite"),
+            empty("data", "db.1", "local"),
+        ];
+        assert_eq!(all.each_ref().map(|it| rows(it, &all, "", now).len()), [1, 0, 1, 1, 1]);
+    }
 }
