@@ -8,6 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use image::fs_archive::exact::{Fingerprint, listing_digest};
 use model::{MoveId, StandbyId, Timestamp, VolumeClaims, VolumeSpec};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
@@ -44,6 +45,8 @@ pub struct StandbyVolume {
     pub labels: BTreeMap<String, String>,
     /// What the transfer has left out.
     pub omissions: Option<String>,
+    /// The [`listing_digest`] of the tree as the transfer left it.
+    pub listing: Option<Fingerprint>,
 }
 
 /// One standby copy on disk. The caller must ensure that it has one user at a time.
@@ -127,6 +130,15 @@ impl StandbyFiles<'_> {
     /// Returns the volumes that have a complete tree.
     pub fn names(&self) -> BTreeSet<String> {
         self.state.volumes.keys().filter(|name| self.complete(name).is_some()).cloned().collect()
+    }
+
+    /// Describes the first complete tree that is no longer as its transfer left it. Reads the metadata of every file.
+    pub fn damage(&self) -> Option<String> {
+        let (name, _) = self.state.volumes.iter().find(|(name, volume)| {
+            let recorded = self.complete(name).zip(volume.listing);
+            recorded.is_some_and(|(tree, listing)| listing_digest(&tree.join(DATA)) != Some(listing))
+        })?;
+        Some(format!("the standby copy of {name} is damaged: files have changed on its node, or are unreadable"))
     }
 
     fn is_spare_second(&self, name: &str) -> bool {

@@ -114,7 +114,11 @@ pub fn requested_promotion(
         prepare(state, id, &name, source, Some(copy.holder)).map_err(refused)?
     };
 
-    let loss = describe_loss(state, standby, copy.report.as_of).unwrap_or_default();
+    let mut loss = describe_loss(state, standby, copy.report.as_of).unwrap_or_default();
+    if is_lost && !copy.report.obstacle.is_empty() {
+        loss = format!("{loss}. In addition, {}", copy.report.obstacle);
+    }
+
     let is_unfenced = state.is_unfenced(standby);
     if !dry_run {
         if is_lost && !accept_data_loss {

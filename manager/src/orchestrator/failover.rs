@@ -57,7 +57,7 @@ fn objection(
     } else if standby.lost_at.since(copy.report.as_of) > standby.settings.max_loss {
         Some("the standby copy was older than max_loss by then")
     } else if !copy.report.obstacle.is_empty() {
-        Some("the standby node lacks an image, a bind source or a port")
+        Some("the standby node lacks an image, a bind source, a port or an intact copy")
     } else if source.lost_in_outage && !timers.has_elapsed(standby.lost_at, OUTAGE_GRACE, now)
         || copy.returned_at > copy.report.as_of && !timers.has_elapsed(copy.returned_at, grace, now)
     {

@@ -114,7 +114,11 @@ impl VolumeMover {
             self.until(move |now| now.kept_ready(id).is_some()).await;
             let Some(standby) = self.assigned.borrow().kept_ready(id).cloned() else { continue };
             let check = async {
-                let found = self.unmet_need(&standby.needs).await.unwrap_or_default();
+                // While the copy is refreshed, each transfer repairs it.
+                let damage =
+                    if standby.mode == StandbyMode::Keep { self.damage(id).await.unwrap_or_default() } else { None };
+                let unmet = self.unmet_need(&standby.needs).await;
+                let found = damage.or(unmet).unwrap_or_default();
                 self.report_standby(id, |report| report.obstacle = shorten(&found));
 
                 let mode = standby.mode;

@@ -122,6 +122,11 @@ impl VolumeMover {
         async move { drop(changes.wait_for(condition).await) }
     }
 
+    /// Describes how a copy differs from what its last transfer left, if it does.
+    async fn damage(&self, id: StandbyId) -> Result<Option<String>> {
+        self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.damage())).await
+    }
+
     /// Runs blocking work as the only user of a copy's files.
     async fn with_copy<T: Send + 'static>(
         &self,

@@ -79,6 +79,14 @@ impl VolumeMover {
             return Err(Setback::Permanent(NO_COPY.into()));
         }
 
+        // The managers may have decided before the damage was reported. An operator may prefer this copy to none.
+        if !has_begun
+            && step.promotion.is_some_and(|it| it.is_automatic)
+            && let Some(damage) = self.damage(id).await?
+        {
+            return Err(Setback::Permanent(damage));
+        }
+
         for name in &pending {
             self.node.containers.set_volume_aside(name, step.id).await?;
         }

@@ -190,6 +190,50 @@ fn copy_of_an_idle_volume_is_repaired_after_a_write_on_the_holder() {
 }
 
 #[test]
+fn damage_is_noticed_until_a_transfer_repairs_it() {
+    let faults: [fn(&Path); 4] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::File::create(file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap(),
+        |file| fs::write(file, "bad").unwrap(),
+        |file| fs::write(file.with_file_name("extra"), "").unwrap(),
+    ];
+
+    for fault in faults {
+        let mut pair = Pair::new();
+        let original = pair.source("wal").join("sub/file");
+        fs::create_dir(original.parent().unwrap()).unwrap();
+        fs::write(&original, "old").unwrap();
+        fs::File::open(&original).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        pair.fingerprint = Some([1; 32]);
+        pair.transfer(2).unwrap();
+        pair.transfer(3).unwrap();
+
+        fault(&pair.holder().standby(ID).unwrap().complete("wal").unwrap().join("_data/sub/file"));
+        assert!(pair.holder().standby(ID).unwrap().damage().unwrap().contains("wal"));
+
+        for time in [4, 5] {
+            pair.transfer(time).unwrap();
+            assert_eq!(pair.holder().standby(ID).unwrap().damage(), None);
+            assert_eq!(pair.copied("wal", "sub/file"), b"old");
+            // The damaged tree is now the spare, which only a changed source brings into use.
+            pair.fingerprint = None;
+        }
+    }
+}
+
+#[test]
+fn copy_with_new_inodes_is_not_damaged() {
+    let pair = Pair::new();
+    let data = pair.holder().standby(ID).unwrap().complete("data").unwrap().join("_data");
+    let former = pair.dir.path().join("former");
+    sys::fs::rename(&data, &former).unwrap();
+    fs::create_dir(&data).unwrap();
+    image::fs_archive::exact::copy(&former, &data).unwrap();
+
+    assert_eq!(pair.holder().standby(ID).unwrap().damage(), None);
+}
+
+#[test]
 fn revoked_capture_and_emptied_source_do_not_replace_the_copy() {
     let mut pair = Pair::new();
     pair.write("new");

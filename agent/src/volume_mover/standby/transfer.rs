@@ -183,7 +183,12 @@ impl Pull<'_> {
 
         let received = exact::fingerprint_of_copy(&self.files.data(name, is_second));
         self.cache.received.insert((name.to_owned(), is_second), received);
-        Ok(StandbyVolume { is_second, omissions: receiver.omissions().warning(), ..StandbyVolume::default() })
+        Ok(StandbyVolume {
+            is_second,
+            omissions: receiver.omissions().warning(),
+            listing: exact::listing_digest(&self.files.data(name, is_second)),
+            ..StandbyVolume::default()
+        })
     }
 
     fn flush(&mut self, next: &StandbyState) -> Result<()> {

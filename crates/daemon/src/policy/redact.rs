@@ -241,7 +241,7 @@ impl Redact for types::StandbyReport {
             self.error = explain::causes::of_standby(&self.error).text.into();
         }
         if !self.obstacle.is_empty() {
-            self.obstacle = "the standby node lacks an image, a bind source or a port".into();
+            self.obstacle = "the standby node lacks an image, a bind source, a port or an intact copy".into();
         }
     }
 }

@@ -170,6 +170,28 @@ fn failed_activation_keeps_the_slots_bound_to_the_source() {
 }
 
 #[test]
+fn operator_is_warned_and_can_promote_a_copy_that_its_holder_has_refused() {
+    let mut world = protected(Failover::Auto);
+    set_state(&mut world, 1, NodeState::Down);
+    activate(&mut world, MoveOutcome::Failed);
+    assert!(standby(&world).waiting.contains("an intact copy"), "{}", standby(&world).waiting);
+
+    let request = PromoteVolumeRequest {
+        name: "data".into(),
+        source: node(1).to_string(),
+        dry_run: false,
+        accept_data_loss: true,
+        is_source_off: false,
+    };
+    let (response, mut commands) = requested_promotion(&world.state, request).unwrap();
+    assert!(response.loss.contains("was refused"), "{}", response.loss);
+
+    run(&mut world, commands.remove(0));
+    activate(&mut world, MoveOutcome::Done);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
 fn lost_holder_is_retired_only_when_its_successor_has_a_copy() {
     let mut world = protected(Failover::Manual);
     set_state(&mut world, 2, NodeState::Down);

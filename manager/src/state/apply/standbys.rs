@@ -193,7 +193,12 @@ impl Draft<'_> {
         }
 
         for copy in standby.copies.iter_mut().filter(|copy| copy.holder == failed.target) {
-            copy.report = StandbyReport { error: failed.error.clone(), ..StandbyReport::new(copy.report.id) };
+            if failed.promotion.is_some_and(|it| it.is_automatic) {
+                // The holder may have a damaged copy, which an operator can still promote.
+                copy.report.obstacle = format!("the automatic failover was refused: {}", failed.error);
+            } else {
+                copy.report = StandbyReport { error: failed.error.clone(), ..StandbyReport::new(copy.report.id) };
+            }
         }
         self.store_standby(standby);
     }

@@ -31,7 +31,7 @@ pub use backup::{export, import};
 pub use mirror::{Mirror, copy};
 pub use omissions::Omissions;
 pub use receive::{MAX_PASSES, Pass, Receiver};
-pub use send::{Fingerprint, Writers, fingerprint, fingerprint_of_copy, send};
+pub use send::{Fingerprint, Writers, fingerprint, fingerprint_of_copy, listing_digest, send};
 pub use shadow::Shadow;
 pub use walk::{Inode, Walk};
 pub use wire::Connection;

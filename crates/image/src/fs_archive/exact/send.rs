@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
-use rustix::fs::{OFlags, Stat};
+use rustix::fs::{FileType, OFlags, Stat};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::chunks::{CHUNK, Content};
@@ -15,6 +15,7 @@ use super::walk::{Walk, walk};
 use super::wire::{BATCH, Connection, Stamp};
 use crate::archive::Kind;
 use crate::error::Result;
+use crate::fs_archive::cursor::Cursor;
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
 /// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
@@ -84,6 +85,35 @@ pub fn fingerprint(root: &Path) -> Result<Option<Fingerprint>> {
 /// replaces. Returns `None` if the tree cannot be read.
 pub fn fingerprint_of_copy(root: &Path) -> Option<Fingerprint> {
     fingerprint_until(root, i64::MAX).ok().flatten()
+}
+
+/// Hashes the paths, modes, owners, sizes and mtimes below `root`, without reading any file. Returns `None` if the tree
+/// cannot be read.
+///
+/// Unlike a [`fingerprint`], it ignores inode numbers and ctimes, so it stays the same if the tree gets new security
+/// labels or is copied to another disk.
+pub fn listing_digest(root: &Path) -> Option<Fingerprint> {
+    let mut hash = Context::new(&SHA256);
+    let mut cursor = Cursor::new();
+    cursor.enter(open_root(root).ok()?);
+
+    while let Some((name, node)) = cursor.next_file().ok()? {
+        hash.update(cursor.path());
+        hash.update(b"/");
+        hash.update(name.as_bytes_with_nul());
+        for number in [node.stat.st_mode, node.stat.st_uid, node.stat.st_gid] {
+            hash.update(&number.to_be_bytes());
+        }
+
+        if node.kind() == FileType::Directory {
+            cursor.enter(node);
+        } else {
+            for number in [node.stat.st_size, node.stat.st_mtime, node.stat.st_mtime_nsec as i64] {
+                hash.update(&number.to_be_bytes());
+            }
+        }
+    }
+    hash.finish().as_ref().first_chunk().copied()
 }
 
 fn fingerprint_until(root: &Path, latest_ctime: i64) -> Result<Option<Fingerprint>> {
