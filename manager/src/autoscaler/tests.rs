@@ -229,6 +229,22 @@ fn bad_release_of_an_idle_service_is_rolled_back_while_the_old_one_serves() {
 }
 
 #[test]
+fn ended_replica_is_replaced_despite_its_policy_only_if_the_service_scales_to_zero() {
+    for (settings, is_replaced) in [(TO_ZERO, true), (BY_CPU, false)] {
+        for (end, code) in [(TaskState::Complete, 0), (TaskState::Failed, 1), (TaskState::Shutdown, 137)] {
+            let mut spec = web(settings, "v1");
+            spec.container.restart.condition = model::RestartCondition::No;
+            let mut fixture = Fixture::new(spec);
+
+            fixture.world.exit(&fixture.world.task("web"), end, code);
+            fixture.world.finish();
+            assert_eq!(fixture.world.live("web")[0].status.is_serving(), is_replaced, "{settings}: {end}");
+            assert_eq!(fixture.run(10), u32::from(!is_replaced), "{settings}: {end}");
+        }
+    }
+}
+
+#[test]
 fn stopped_project_is_not_scaled() {
     let ServiceSpec { autoscale, routes, .. } = web(TO_ZERO, "v1");
     let mut fixture = Fixture::new(ServiceSpec { autoscale, routes, ..service("web") });

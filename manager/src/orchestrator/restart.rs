@@ -29,6 +29,26 @@ pub fn retry_delay(tries: u32) -> Duration {
 
 /// Returns the delay before a new task takes the place of `task`, or `None` if the task is not replaced.
 pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Option<Duration> {
+    delay_by_policy(state, service, task).or_else(|| delay_despite_policy(state, service, task))
+}
+
+/// Replaces any ended replica of a swarm service that scales to zero. It would keep its slot, so that the service could
+/// neither become idle nor wake.
+fn delay_despite_policy(state: &State, service: &Service, task: &Task) -> Option<Duration> {
+    let has_ended = task.is_live() && task.status.state.is_terminal();
+    if !has_ended || !service.wakes_on_request() || !service.spec.is_swarm() || state.is_one_off(service) {
+        return None;
+    }
+
+    let backoff = if task.status.failed_to_start() { retry_delay(task.failed_attempts) } else { Duration::ZERO };
+    Some(delay_after_exit(task).max(backoff))
+}
+
+fn delay_after_exit(task: &Task) -> Duration {
+    task.spec.container.restart.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY)
+}
+
+fn delay_by_policy(state: &State, service: &Service, task: &Task) -> Option<Duration> {
     use TaskState::{
         Accepted, Assigned, Complete, Failed, New, Orphaned, Pending, Preparing, Ready, Rejected, Remove, Running,
         Shutdown, Starting,
@@ -39,7 +59,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
     let restarts = policy.condition != RestartCondition::No;
     let limit = policy.max_attempts.filter(|_| is_swarm || service.is_scheduled());
     let may_retry = restarts && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
-    let after_exit = policy.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY);
+    let after_exit = delay_after_exit(task);
     let backoff = retry_delay(task.failed_attempts);
 
     match (task.desired, task.status.state) {
