@@ -309,6 +309,22 @@ fn growth_avoids_the_slot_of_a_replica_that_is_finishing_its_requests() {
 }
 
 #[test]
+fn growth_to_the_maximum_reuses_a_busy_slot_only_if_its_replica_may_be_in_the_way() {
+    for (max_per_node, expected) in [(0, [1, 3]), (2, [1, 2])] {
+        let mut spec = ServiceSpec { mode: replicas(2), ..web("max=2,cpu=1", "v1") };
+        spec.placement.max_replicas = max_per_node;
+        let mut world = Fixture::new(spec).world;
+        for to in [1, 2] {
+            let change = change(world.service("web"), to, String::new());
+            world.apply([Command::ScaleService(change)]);
+            world.reconcile();
+        }
+
+        assert_eq!(Vec::from_iter(world.service("web").slots.numbers(2)), expected);
+    }
+}
+
+#[test]
 fn woken_service_gets_room_from_a_service_that_it_avoids() {
     let mut spec = web(TO_ZERO, "v1");
     spec.placement.anti_affinity.push("worker".parse().unwrap());

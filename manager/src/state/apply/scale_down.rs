@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     ContainerSpec, MountSource, NodeId, NodeState, Service, ServiceMode, ServiceSpec, SlotHistory, SlotKey, Task,
+    UpdateOrder,
 };
 
 use crate::state::State;
@@ -24,7 +25,8 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
         // A removed replica may still be finishing its requests, and would have to stop for the next one in its slot.
         let is_busy =
             |slot| state.tasks_in_slot(service.id, SlotKey::Slot(slot)).any(|task| !task.status.state.is_terminal());
-        let unused = || (1..=autoscale.max).filter(|slot| !service.has_slot(*slot));
+        let highest = if may_exceed_max(service, after) { autoscale.max.saturating_mul(2) } else { autoscale.max };
+        let unused = || (1..=highest).filter(|slot| !service.has_slot(*slot));
         let added = unused().filter(|slot| !is_busy(*slot)).chain(unused().filter(|slot| is_busy(*slot)));
         return history_of(service.slots.numbers(old).chain(added).take(new as usize));
     }
@@ -40,6 +42,17 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
     }
 
     history_of(slots.into_iter().take(new as usize))
+}
+
+/// Returns whether `max` replicas may run next to removed ones that finish their requests. Those must hold nothing that
+/// a new replica could have to wait for, and a deployer's quota does not cover them.
+fn may_exceed_max(service: &Service, spec: &ServiceSpec) -> bool {
+    let may_overlap = !spec.is_swarm() || spec.default_order() == UpdateOrder::StartFirst;
+    let takes_room = spec.reservations() != Default::default()
+        || spec.placement.max_replicas > 0
+        || spec.placement.anti_affinity.iter().any(|rule| rule.is_required);
+
+    !spec.routes.is_empty() && may_overlap && !takes_room && service.confined_to().is_none()
 }
 
 fn history_of(slots: impl Iterator<Item = u32>) -> SlotHistory {
