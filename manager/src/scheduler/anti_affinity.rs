@@ -148,7 +148,7 @@ impl ServiceScheduler<'_, '_> {
         self.idle_neighbours = IdleNeighbour::all_of(self.nodes, task);
     }
 
-    /// Counts the idle services that could no longer wake if a task ran on `node`.
+    /// Counts the idle or waiting services that could no longer start if a task ran on `node`.
     pub(super) fn blocked_idle_services(&self, node: NodeId) -> usize {
         let nodes = &self.nodes.state.nodes;
         self.idle_neighbours.iter().filter(|idle| nodes.get(&node).is_some_and(|it| idle.needs(it))).count()

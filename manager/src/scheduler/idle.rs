@@ -1,4 +1,5 @@
-//! Leaves a node to each service that has scaled to zero. A task with data could not make room when that service wakes.
+//! Leaves a node to each service that has scaled to zero, or still waits for its turn to be placed. A task with data
+//! could not make room for it later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +8,9 @@ use model::{AntiAffinity, Node, Service, ServiceId, Task, TaskSpec, TopologyDoma
 use super::Nodes;
 use super::anti_affinity::Neighbours;
 use super::filter::rejection_reason;
+use super::vacancy::oldest_pending;
 
-/// An idle service that the tasks being placed must stay apart from.
+/// An idle or waiting service that the tasks being placed must stay apart from.
 pub struct IdleNeighbour<'a> {
     rules: Vec<&'a AntiAffinity>,
     /// Where it could wake. Each site lists a node's domain under each rule.
@@ -20,14 +22,17 @@ impl<'a> IdleNeighbour<'a> {
     pub(super) fn all_of(nodes: &Nodes<'a>, task: &Task) -> Vec<Self> {
         let state = nodes.state;
         let Some(own) = state.services.get(&task.service) else { return Vec::new() };
-        let mut idle: BTreeMap<ServiceId, (&Service, Vec<&AntiAffinity>)> = BTreeMap::new();
+        let mut avoided: BTreeMap<ServiceId, (&Service, Vec<&AntiAffinity>)> = BTreeMap::new();
         for (rule, other) in state.avoided_by(own, task.spec_version) {
-            if rule.is_required && other.id != own.id && other.is_idle() {
-                idle.entry(other.id).or_insert_with(|| (other, Vec::new())).1.push(rule);
+            if rule.is_required && other.id != own.id {
+                avoided.entry(other.id).or_insert_with(|| (other, Vec::new())).1.push(rule);
             }
         }
 
-        idle.into_values().map(|(service, rules)| Self::new(nodes, &first_replica(service, task), rules)).collect()
+        avoided
+            .into_values()
+            .filter_map(|(service, rules)| Some(Self::new(nodes, &next_replica(nodes, service, task)?, rules)))
+            .collect()
     }
 
     fn new(nodes: &Nodes<'a>, replica: &Task, rules: Vec<&'a AntiAffinity>) -> Self {
@@ -58,6 +63,16 @@ impl<'a> IdleNeighbour<'a> {
 
 fn is_close(rules: &[&AntiAffinity], site: &[TopologyDomain], node: &Node) -> bool {
     rules.iter().zip(site).any(|(rule, domain)| rule.domain(node) == *domain)
+}
+
+/// Returns the task for which `service` needs a node, unless this pass has given it one. A pinned task always starts.
+fn next_replica(nodes: &Nodes<'_>, service: &Service, template: &Task) -> Option<Task> {
+    if service.is_idle() {
+        return Some(first_replica(service, template));
+    }
+
+    let pending = oldest_pending(nodes.state, service).filter(|task| task.pinned_node.is_none())?;
+    nodes.placed.iter().all(|task| task.service != service.id).then(|| pending.clone())
 }
 
 /// Returns the task that `service` would wake with. The fields that do not affect placement come from `template`.

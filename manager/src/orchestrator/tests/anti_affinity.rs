@@ -63,6 +63,20 @@ fn larger_service_leaves_a_node_to_the_smaller_one() {
 }
 
 #[test]
+fn replicas_with_data_leave_a_node_to_a_service_that_is_placed_after_them() {
+    let mut db = ServiceSpec { mode: replicas(2), ..database() };
+    if let MountSource::Volume { name, .. } = &mut db.container.mounts[0].source {
+        *name = Some("data-{{.Task.Slot}}".into());
+    }
+
+    let mut world = TestCluster::new(2);
+    world.up(stack([db, avoiding(web(3, UpdateOrder::StopFirst), "db")])).unwrap();
+    world.finish();
+    assert_eq!(nodes(&world, "db"), [Some(node(1)); 2]);
+    assert_eq!(nodes(&world, "web"), [Some(node(2)); 3]);
+}
+
+#[test]
 fn idle_service_keeps_its_last_node_or_zone_unless_there_is_no_other() {
     for (count, rule, expected) in [
         (1, "web", [1, 1, 1]),
