@@ -1,4 +1,5 @@
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -8,6 +9,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use model::{ProbeKind, ProbeSpec};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use super::*;
 
@@ -26,7 +30,7 @@ async fn listen() -> (TcpListener, u16) {
 }
 
 /// Sends the status that the path asks for, and a body without an end.
-async fn respond(stream: TcpStream) {
+async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin) {
     let mut stream = BufReader::new(stream);
     let mut request = String::new();
     while stream.read_line(&mut request).await.unwrap() > 2 {}
@@ -63,6 +67,45 @@ async fn http_probe_stays_with_its_server_and_reads_a_bounded_response() {
     ] {
         assert_eq!(probe_in(None, &format!("http={port},{setting}")).await, (code, output.to_owned()), "{setting}");
     }
+}
+
+#[tokio::test]
+async fn https_probe_accepts_any_certificate_and_checks_the_status() {
+    let issued = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
+    let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
+    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![issued.cert.der().clone()], key);
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+
+    let (listener, port) = listen().await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(respond(acceptor.accept(stream).await.unwrap()));
+        }
+    });
+
+    for (setting, code, output) in [
+        ("header=Token:hunter2", 0, "HTTP status 200"),
+        ("host=example.com", 1, "HTTP status 503"),
+        ("path=/near,header=Token:hunter2", 0, "HTTP status 200"),
+        ("path=/far", 0, "HTTP status 302"),
+    ] {
+        let result = probe_in(None, &format!("http={port},scheme=https,{setting}")).await;
+        assert_eq!(result, (code, output.to_owned()), "{setting}");
+    }
+}
+
+#[tokio::test]
+async fn https_probe_fails_if_the_server_has_no_tls() {
+    let (listener, port) = listen().await;
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await.ok();
+    });
+
+    let (code, output) = probe_in(None, &format!("http={port},scheme=https")).await;
+    assert_eq!(code, 1);
+    assert!(output.starts_with("TLS handshake"), "{output}");
 }
 
 #[tokio::test]
