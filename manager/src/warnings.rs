@@ -319,6 +319,11 @@ fn overlap(spec: &ServiceSpec) -> Option<String> {
         return None;
     }
 
+    // Such a service always stops first, whatever its mounts and labels are.
+    if spec.at_max_scale().has_exclusive_container() {
+        return None;
+    }
+
     let name = &spec.name;
     if let Some(volume) = spec.mounts().find_map(Mount::exclusive_volume) {
         return Some(format!(
@@ -430,6 +435,18 @@ mod tests {
                 None => assert_eq!(overlap(&db), None),
             }
         }
+    }
+
+    #[test]
+    fn singleton_never_overlaps() {
+        let spec = VolumeSpec { driver_opts: [("type".into(), "nfs".into())].into(), ..VolumeSpec::default() };
+        let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+        let mut db = rolling("db", |update| update.order = UpdateOrder::StartFirst);
+        db.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+        assert!(overlap(&db).is_some());
+
+        db.singleton = true;
+        assert_eq!(overlap(&db), None);
     }
 
     #[test]
