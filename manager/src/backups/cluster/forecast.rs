@@ -62,8 +62,11 @@ fn next_task(state: &State, user: &VolumeUser, ids: &mut IdSource) -> Option<Tas
         task.is_live() && (has_node || task.status.state == TaskState::Complete)
     });
 
+    // An idle service wakes in its first slot, on the node of that slot's volumes.
+    let is_wanted = service.has_slot(user.slot) || service.is_idle() && user.slot == 1;
+
     // Slot 0 stands for a job, which needs no lasting room.
-    if is_settled || user.slot == 0 || service.removing || !service.has_slot(user.slot) {
+    if is_settled || user.slot == 0 || service.removing || !is_wanted {
         return None;
     }
 

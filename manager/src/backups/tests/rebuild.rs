@@ -1,11 +1,11 @@
-use model::{ClusterId, NodeDescription, NodeId, TaskState, Timestamp};
+use model::{ClusterId, NodeDescription, NodeId, RouteSpec, RouteTls, TaskState, Timestamp};
 
 use super::*;
 use crate::backups::cluster::choice;
 use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
 use crate::backups::sources::Source;
 use crate::state::rebuild::Rebuild;
-use crate::state::{self, NewCluster, NodeVolumes};
+use crate::state::{self, NewCluster, NodeVolumes, ScaleService};
 use crate::test_fixture::description;
 
 /// Returns the first plan for the cluster that changes no record.
@@ -196,6 +196,36 @@ fn restore_counts_the_tasks_of_planned_running_and_finished_restores() {
     join(&mut world, 12);
     assert_eq!(restore_all(&mut world), ["data-2"]);
     assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11), node(12)]));
+}
+
+#[test]
+fn volume_of_an_idle_service_goes_to_a_node_on_which_it_can_wake() {
+    let mut spec = database(&["data"]);
+    spec.container.resources.reservations.memory = 1 << 30;
+    let mut world = deployed(spec);
+    back_up_all(&mut world);
+
+    world.update("db", |spec| {
+        spec.autoscale = Some("min=0,max=1".parse().unwrap());
+        spec.routes = vec![RouteSpec { target: 80, tls: RouteTls::Off, ..RouteSpec::named("a.test") }];
+    });
+    world.finish();
+    let db = world.service("db");
+    let change =
+        ScaleService { service: db.id, expected_version: db.meta.version, from: 1, to: 0, reason: String::new() };
+    world.apply([Command::ScaleService(change)]);
+    world.finish();
+    lose_all_nodes(&mut world, 0);
+    assert!(world.service("db").is_idle());
+
+    let small = NodeDescription { hostname: "small".into(), memory: 1 << 29, ..description() };
+    world.apply([Command::RegisterNode { node: node(11), description: small }]);
+    world.reconcile();
+    assert!(restore_all(&mut world).is_empty());
+
+    join(&mut world, 12);
+    assert_eq!(restore_all(&mut world), ["data"]);
+    assert!(world.state.volumes.get("data", node(12)).is_some());
 }
 
 #[test]
