@@ -12,6 +12,9 @@ ROOTLESS_PACKAGES := passt uidmap
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
 	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES)
+# tools/scripts/rootfs would install these while other tests run. Adding their users replaces /etc/passwd, which detaches
+# the mounts that the rootless tests have on it.
+IMAGE_PACKAGES := nginx-light postgresql-15 redis-server redis-tools
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light passt uidmap wireguard-tools wrk
@@ -70,11 +73,11 @@ check-cross: ## Type-check the client for macOS and the whole binary for ARM Lin
 	@tools/scripts/check-cross
 
 test: web-check ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
-	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(IMAGE_PACKAGES)
 	@$(CLIPPY) tools/scripts/test test $(ARGS)
 
 test-release: build ## Run the end-to-end tests on the release binary (needs root): make test-release [ARGS=filter]
-	@tools/scripts/need $(TEST_PACKAGES)
+	@tools/scripts/need $(TEST_PACKAGES) $(IMAGE_PACKAGES)
 	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" $(CLIPPY) tools/scripts/test test -E 'binary(e2e) - test(/^quarantine::/)' $(ARGS)
 
 # The tests then put the full binary back in its place, for the daemon.
