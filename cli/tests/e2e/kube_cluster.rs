@@ -10,12 +10,12 @@ use crate::support::cached_rootfs;
 const DB: &str = include_str!("../../../examples/kubernetes/db.yaml");
 const WEB: &str = include_str!("../../../examples/kubernetes/web.yaml");
 
-/// An install hook on the node that will be lost.
+/// An install hook on one node. Each node gets one, because the placement decides which is lost.
 const HOOK: &str = "---
 apiVersion: v1
 kind: Pod
-metadata: {name: setup, annotations: {helm.sh/hook: pre-install}}
-spec: {nodeName: host3, restartPolicy: Never, containers: [{name: setup, image: busybox, command: [echo]}]}
+metadata: {name: setupNUMBER, annotations: {helm.sh/hook: pre-install}}
+spec: {nodeName: hostNUMBER, restartPolicy: Never, containers: [{name: setup, image: busybox, command: [echo]}]}
 ";
 
 /// Starts three managers, so that any node may be lost.
@@ -42,6 +42,12 @@ fn deploy(host: &Host, manifests: &str) {
 /// Returns the output of a command that may fail.
 fn stdout(host: &Host, args: &[&str]) -> String {
     String::from_utf8_lossy(&host.orca(args).stdout).trim().to_owned()
+}
+
+/// Returns the number of the last host that runs a container whose name contains `name`.
+fn host_running(cluster: &Cluster, name: &str) -> usize {
+    let runs = |host: &Host| host.ok(&["ps", "--format", "{{.Names}}"]).contains(name);
+    cluster.hosts.iter().rposition(runs).unwrap() + 1
 }
 
 /// Runs `query` on `server`, from the pod `db-INDEX`.
@@ -75,8 +81,7 @@ fn postgres_replicates_through_an_update_and_the_loss_of_its_primary() {
         cluster.wait_for("the update applies", || sql(cluster.host(1), index, "127.0.0.1", "show work_mem") == "8MB");
     }
 
-    let has_primary = |host: &Host| host.ok(&["ps", "--format", "{{.Names}}"]).contains("shop_db.1.");
-    let lost = cluster.hosts.iter().position(has_primary).unwrap() + 1;
+    let lost = host_running(&cluster, "shop_db.1.");
     cluster.cut_power(lost);
     let survivor = cluster.host(lost % 3 + 1);
     cluster.wait_for("the node is down", || node_ls(survivor).iter().any(|line| line.contains("Down")));
@@ -107,14 +112,17 @@ fn wait_for_pages(cluster: &Cluster, greeting: &str) -> BTreeSet<String> {
 #[test]
 fn web_application_serves_through_the_loss_of_a_node_and_an_update() {
     let mut cluster = start(&["busybox", "nginx"]);
-    let manifests = WEB.replace("0 3 * * *", "*/3 * * * * *") + HOOK;
+    let hooks = ["1", "2", "3"].map(|number| HOOK.replace("NUMBER", number)).concat();
+    let manifests = WEB.replace("0 3 * * *", "*/3 * * * * *") + &hooks;
     deploy(cluster.host(1), &manifests);
     let before = wait_for_pages(&cluster, "Hello");
-    let hook_tasks = |host: &Host| host.ok(&["service", "ps", "-q", "shop_setup"]);
+
+    let lost = host_running(&cluster, "shop_web.");
+    let hook_tasks = |host: &Host| host.ok(&["service", "ps", "-q", &format!("shop_setup{lost}")]);
     let hook = hook_tasks(cluster.host(1));
 
-    cluster.cut_power(3);
-    let manager = cluster.host(1);
+    cluster.cut_power(lost);
+    let manager = cluster.host(lost % 3 + 1);
     assert_ne!(wait_for_pages(&cluster, "Hello"), before);
     assert_eq!(hook_tasks(manager), hook);
 
