@@ -89,6 +89,7 @@ fn namespaces_outlive_the_daemon_and_the_keeper() {
 
     node.kill_daemon();
     kill_process(keepers(&node)[0], Signal::KILL).unwrap();
+    node.wait_for("the keeper has exited", || keepers(&node).is_empty());
     node.start_daemon();
     node.ok(&["daemon", "upgrade"]);
     assert_eq!(namespaces(&node), before);
