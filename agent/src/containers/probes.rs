@@ -37,8 +37,10 @@ impl ContainerManagerInner {
 
         let is_same_run = self.state.lock().entries.get(&id).is_some_and(|it| it.machine.generation() == generation);
         if is_same_run {
+            // The result may stop the container, and its sharers can die before the dispatch returns.
+            let sharers = if exit_code == 0 { Vec::new() } else { self.pid_sharers(id) };
             self.dispatch(id, Event::Probed(Probe { kind: check.kind, start, end: clock::wall(), exit_code, output }));
-            self.restart_pid_sharers(id);
+            self.restart_pid_sharers(id, sharers);
         }
     }
 

@@ -60,14 +60,9 @@ impl ContainerManagerInner {
         self.wait_while(OWNER_TIMEOUT, |state| state.lacks_owner(id)).await;
     }
 
-    /// Restarts the containers in the PID namespace of `owner`, if it has failed a probe. They would be killed with it,
-    /// and only the owner returns without a restart policy. A group restarts its own members.
-    pub(super) fn restart_pid_sharers(self: &Arc<Self>, owner: ContainerId) {
+    /// Returns the containers that should keep running in the PID namespace of `owner`, except the members of a group.
+    pub(super) fn pid_sharers(&self, owner: ContainerId) -> Vec<ContainerId> {
         let state = self.state.lock();
-        if !state.get(owner).is_ok_and(|entry| entry.machine.is_recovering_from_probe()) {
-            return;
-        }
-
         let is_sharer = |entry: &&Entry| {
             let name = bundle::pid_namespace_owner(&entry.record.spec.pid);
             let stays = current_run(entry).is_some() && entry.machine.should_run() && !entry.machine.is_stopping();
@@ -76,8 +71,15 @@ impl ContainerManagerInner {
                 && !entry.record.is_member()
                 && name.is_some_and(|name| state.resolve(name).is_ok_and(|id| id == owner))
         };
-        let sharers = Vec::from_iter(state.entries.values().filter(is_sharer).map(|entry| entry.record.id));
-        drop(state);
+        state.entries.values().filter(is_sharer).map(|entry| entry.record.id).collect()
+    }
+
+    /// Restarts the `sharers` of the PID namespace of `owner`, if it has failed a probe. They would be killed with it,
+    /// and only the owner returns without a restart policy. A group restarts its own members.
+    pub(super) fn restart_pid_sharers(self: &Arc<Self>, owner: ContainerId, sharers: Vec<ContainerId>) {
+        if !self.state.lock().get(owner).is_ok_and(|entry| entry.machine.is_recovering_from_probe()) {
+            return;
+        }
 
         for id in sharers {
             self.dispatch(id, Event::Restart { count: None, options: StopOptions::default() });
