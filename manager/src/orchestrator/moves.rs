@@ -105,6 +105,7 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
         (Copying | Stopping | Verifying, _) if source.is_none() || target.is_none() => {
             current.failed("one of the two nodes has left the cluster".into())
         }
+        (Releasing, Some(Failed)) if is_silent(target) => return None,
         (Copying | Verifying | Releasing, Some(Failed)) => current.failed(error.to_owned()),
         (Copying, _) if has_lost_target(state, current) => current.failed("the target is down or unreachable".into()),
         (Copying, Some(Done)) => {

@@ -365,6 +365,21 @@ fn handover_counts_only_if_it_leads_to_the_newer_copy() {
     assert_eq!(homes(&world), [node(1)], "the target has other data");
 }
 
+/// An earlier restore has removed the source's fence, so the source cannot repeat the release.
+#[test]
+fn restored_release_that_fails_starts_no_task_on_the_older_copy() {
+    for (handover, expected) in [(Some(2), Some(node(2))), (None, None)] {
+        let mut world = database_in(MovePhase::Releasing);
+        let moved = restore_before_release(&mut world);
+        report_copy(&mut world, 1, None, handover);
+        assert_eq!(report(&mut world, MoveOutcome::Failed), MovePhase::Releasing, "the target is silent");
+
+        report_copy(&mut world, 2, moved, None);
+        world.finish();
+        assert_eq!(nodes(&world, "db"), [expected]);
+    }
+}
+
 #[test]
 fn handover_in_the_backup_does_not_count() {
     let mut world = with_database();

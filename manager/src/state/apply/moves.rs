@@ -45,7 +45,8 @@ impl Draft<'_> {
         }
 
         self.move_standby(next)?;
-        match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
+        let phases = (self.state.volume_move(next.id).map(|current| current.phase), next.phase);
+        match phases {
             (_, MovePhase::Stopping) => self.relax_serving_constraints(next),
             (Some(MovePhase::Returning), MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.target, next.target, *id))
@@ -71,6 +72,10 @@ impl Draft<'_> {
         let finished = moves.iter().enumerate().rev().filter(|(_, it)| it.phase > MovePhase::Cleaning);
         if let Some(oldest) = finished.map(|(index, _)| index).nth(HISTORY) {
             moves.remove(oldest);
+        }
+
+        if phases == (Some(MovePhase::Releasing), MovePhase::Failed) {
+            self.follow_handovers(next.source)?;
         }
         Ok(())
     }
@@ -127,11 +132,17 @@ impl Draft<'_> {
     }
 
     /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have
-    /// lost its identity, and then gets a new one.
+    /// lost its identity, and then gets a new one. A volume stays as it is if the target is ahead of restored records.
     fn return_to_source(&mut self, failed: &VolumeMove) {
         let source = self.state.nodes.get(&failed.source).filter(|node| !self.state.has_left(node));
         let is_there = |name: &&String| source.is_some_and(|node| node.description.volumes.contains(*name));
-        for name in Vec::from_iter(failed.volumes.keys().filter(is_there)) {
+        let is_current = |name: &&String| {
+            let record = self.state.volumes.get(name, failed.source).filter(|_| self.state.restore.at.is_set());
+            let target = self.state.nodes.get(&failed.target);
+            record.zip(target).is_none_or(|(record, target)| !self.state.volumes.has_newer_copy(target, record))
+        };
+
+        for name in Vec::from_iter(failed.volumes.keys().filter(is_there).filter(is_current)) {
             [failed.target, failed.source].into_iter().for_each(|from| self.rebind(name, from, failed.source, None));
         }
     }
