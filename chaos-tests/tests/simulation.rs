@@ -247,8 +247,8 @@ fn groups_start_in_order_and_recover_without_an_operator() {
 
     let run = |seed, mutant| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(12, |seed| run(seed, None)));
-    // This run updates a slot whose old tasks have times from a leader whose clock was ahead.
-    assert_no_failures(Vec::from_iter(run(29, None)));
+    // In these runs, old tasks or the start of an update have times from a leader whose clock was ahead.
+    assert_no_failures([29, 37].into_iter().filter_map(|seed| run(seed, None)).collect());
 
     for (mutant, reason) in [
         (Mutant::IgnoresFailedStep, "before its turn"),
