@@ -269,8 +269,9 @@ pub fn complete(service: &Service, update: &UpdateStatus, now: Timestamp) -> Com
 /// Returns whether the monitoring period has passed. Failed tasks and their replacements are not monitored.
 fn is_monitored(service: &Service, slots: &[Slot<'_>], update: &UpdateStatus, now: Timestamp, plan: &mut Plan) -> bool {
     let new = slots.iter().filter(|slot| !slot.is_failing).filter_map(|slot| new_task(service, slot));
-    match new.filter(|task| task.failed_attempts == 0).map(|task| task.meta.updated_at).max() {
-        Some(last) => plan.has_elapsed(last, service.active_config().monitor, now),
+    let mut times = new.filter(|task| task.failed_attempts == 0).map(|task| task.meta.updated_at).peekable();
+    match times.peek() {
+        Some(_) => plan.has_elapsed(super::latest(times, now), service.active_config().monitor, now),
         None => plan.has_elapsed(update.started_at, Duration::ZERO, now),
     }
 }
