@@ -70,6 +70,19 @@ fn scaling_does_not_forget_that_the_candidate_has_written_a_volume() {
 }
 
 #[test]
+fn node_that_has_forgotten_a_run_does_not_change_which_revision_wrote_last() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    world.update("web", |spec| spec.container.image = "good".into());
+    world.finish();
+    world.update("web", |spec| spec.placement.constraints.push("node.labels.typo==1".parse().unwrap()));
+    world.finish();
+
+    world.report(&world.live("web")[0], TaskState::Shutdown, |status| status.container = None);
+    world.finish();
+    assert_eq!(images(&world), ["good"]);
+}
+
+#[test]
 fn release_cannot_take_every_slot_from_the_serving_revision() {
     let global_on = |number| {
         let mut spec = ServiceSpec { mode: ServiceMode::Global, ..with_volume(rolls_back()) };

@@ -11,11 +11,12 @@ use model::{
 use super::{ApplyError, Draft, check_version};
 use crate::state::{BRIDGE, Event, IdSource, IntentAction};
 
-/// Returns `next`, which still shows an exited container if a swarm task has run and then fails to start. Its node may
-/// have lost the record of that run, but its volumes keep what it wrote.
+/// Returns `next`, which still shows an exited container if a swarm task has run and then ends without starting. Its
+/// node may have lost the record of that run, as after a restore, but its volumes keep what it wrote.
 fn with_earlier_run(task: &Task, next: &TaskStatus) -> TaskStatus {
     let mut next = next.clone();
-    if !next.failed_to_start() || task.is_compose_container() {
+    let ends_unstarted = next.failed_to_start() || next.state.is_terminal() && !next.has_run();
+    if !ends_unstarted || task.is_compose_container() {
         return next;
     }
 
