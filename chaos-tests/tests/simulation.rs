@@ -229,6 +229,8 @@ fn last_good_release_comes_back_without_an_operator() {
 
     let run = |seed, mutant| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(40, |seed| run(seed, None)));
+    // These drain a node after a leader whose clock was ahead, and during an update whose tasks keep failing.
+    assert_no_failures([500, 540].into_iter().filter_map(|seed| run(seed, None)).collect());
 
     for (bug, reason) in [
         (Bug::PausesHealing, "has not healed"),

@@ -137,9 +137,11 @@ impl Replacer<'_> {
         let earlier_attempts = (0..replacement.failed_attempts.min(MAX_ATTEMPTS)).map(retry_delay).sum();
         let left = target.active_config().progress_deadline.saturating_sub(earlier_attempts);
 
+        // Creation times never decrease, so they stay in the future after a leader whose clock was ahead.
+        let created = replacement.meta.created_at.min(replacement.meta.updated_at);
         // A deployer controls the progress of its replicas, so they share one deadline.
         let progress = self.budget.last_progress(self.now).filter(|_| target.confined_to().is_none());
-        let since = super::latest(progress.into_iter().chain([replacement.meta.created_at]), self.now);
+        let since = super::latest(progress.into_iter().chain([created]), self.now);
         self.plan.has_elapsed(since, left, self.now)
     }
 }

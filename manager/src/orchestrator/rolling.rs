@@ -144,8 +144,8 @@ impl Rollout<'_> {
         if slot.is_outdated(self.service) {
             return !slot.is_evicted && (self.turns.take(slot) || slot.tasks.is_empty());
         }
-        let is_stuck = slot.is_evicted && slot.current.is_some_and(|task| task.node.is_none());
-        !is_stuck
+        let is_stuck = |task: &Task| task.node.is_none() || task.failed_attempts > 0 && !task.status.is_serving();
+        !(slot.is_evicted && slot.current.is_some_and(is_stuck))
     }
 
     /// Returns whether the serving revision starts first, so that the requests of an idle service do not depend on a
