@@ -156,6 +156,7 @@ impl State {
         for volume in self.volumes.values() {
             let name = &volume.name;
             let holders = self.nodes.values().filter(|node| node.description.volumes.contains(name));
+            let holders = holders.filter(|node| !node.description.handovers.contains_key(name));
             let others = holders.filter(|node| self.volumes.get(name, node.id).is_none()).map(Node::name);
             let others = Vec::from_iter(others).join(", ");
             let is_present = self.nodes.get(&volume.node).is_some_and(|node| self.holds_volume(node, volume));

@@ -342,6 +342,10 @@ fn restored_records_follow_a_handover() {
             world.finish();
             assert_eq!(nodes(&world, "db"), [Some(node(2))]);
             assert_eq!(world.live("db")[0].volumes["data"], moved);
+
+            let cleanup = world.state.move_of("data", node(1)).unwrap();
+            assert_eq!(cleanup.phase, MovePhase::Cleaning);
+            assert!(cleanup.promotion.is_some(), "the old files are renamed, and not deleted");
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{ClusterVolume, MovePhase, NodeId, VolumeId, VolumeMove};
+use model::{ClusterVolume, MoveId, MovePhase, NodeId, StandbyPromotion, VolumeId, VolumeMove};
 
 use super::{ApplyError, Draft};
-use crate::state::{Event, State};
+use crate::state::{Event, IdSource, State};
 
 /// The number of finished moves that are kept, so that clients can read their results.
 const HISTORY: usize = 32;
@@ -127,8 +127,32 @@ impl Draft<'_> {
                 self.put_move(&restored.failed(format!("volume {} has already moved", volume.name)))?;
             }
             self.rebind(&volume.name, volume.node, target, Some(id));
+            self.set_aside(volume, target, id)?;
         }
         Ok(())
+    }
+
+    /// Makes the node of `old` rename its files, which would keep a standby or a move from using that node. The data is
+    /// on `target` now, with the identity `id`.
+    fn set_aside(&mut self, old: &ClusterVolume, target: NodeId, id: VolumeId) -> Result<(), ApplyError> {
+        let is_taken = |bits| self.state.volume_move(MoveId::from_random(bits)).is_some();
+        let bits = IdSource::new(self.now.0.unsigned_abs().into()).next_unused(is_taken);
+
+        self.put_move(&VolumeMove {
+            id: MoveId::from_random(bits),
+            source: old.node,
+            target,
+            volumes: [(old.name.clone(), Some(id))].into(),
+            images: BTreeSet::new(),
+            confined_stacks: BTreeSet::new(),
+            bind_sources: BTreeSet::new(),
+            host_ports: Vec::new(),
+            standby: None,
+            promotion: Some(StandbyPromotion { is_automatic: true, is_source_off: false }),
+            phase: MovePhase::Cleaning,
+            step: 0,
+            error: String::new(),
+        })
     }
 
     /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have
