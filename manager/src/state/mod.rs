@@ -57,8 +57,8 @@ pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
-pub use routes::VacantRoute;
 pub(crate) use routes::standby_routes;
+pub use routes::{RestrictedPaths, VacantRoute};
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
@@ -99,6 +99,8 @@ pub struct State {
     pub former_services: OrdMap<String, Arc<Service>>,
     /// The routes that ended during maintenance, by `HOST[/PATH]`.
     pub vacant_routes: OrdMap<String, VacantRoute>,
+    /// The routes that have had restricted paths under them, oldest first, by `stack/NAME` or `service/ID`.
+    pub restricted_paths: OrdMap<String, Vec<RestrictedPaths>>,
     pub backups: backups::Backups,
     pub restore: Restore,
     pub users: Users,

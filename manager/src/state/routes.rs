@@ -1,5 +1,7 @@
 //! Queries for HTTP routes.
 
+use std::collections::BTreeSet;
+
 use model::confinement::is_shared_with;
 use model::proxy::ProxyPorts;
 use model::{EdgeSettings, Maintenance, RouteSpec, Service, Timestamp};
@@ -26,6 +28,15 @@ pub struct VacantRoute {
     pub stack: Option<String>,
     pub maintenance: Maintenance,
     pub expires_at: Timestamp,
+}
+
+/// The paths under a route that it must not serve until they are declared public. The record outlasts the route, because
+/// a rollback may restore it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestrictedPaths {
+    pub route: RouteSpec,
+    /// The paths that were closed, or that other services protected, as `HOST[/PATH]`.
+    pub paths: BTreeSet<String>,
 }
 
 impl State {

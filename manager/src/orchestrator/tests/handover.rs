@@ -531,6 +531,55 @@ fn rollback_of_a_host_rename_closes_only_paths_that_were_protected() {
 }
 
 #[test]
+fn path_stays_restricted_whatever_happens_before_its_wider_route_returns() {
+    let web = with("web", &["a.test"]);
+    let renamed = with("web", &["b.test"]);
+    let admin = |name| protect(with("admin", &[]), name);
+    let histories = [
+        // The path is closed before the host is renamed, or it moves afterwards.
+        vec![vec![web.clone()], vec![renamed.clone()]],
+        vec![vec![renamed.clone(), admin("a.test/admin")], vec![renamed.clone(), admin("b.test/admin")], vec![renamed]],
+        // The whole host was protected meanwhile.
+        vec![vec![protect(with("web", &[]), "a.test"), admin("c.test")]],
+        // The service protected the closed path itself for a while.
+        vec![vec![web.clone()], vec![ServiceSpec { force_update: 7, ..protect(web.clone(), "a.test/admin") }]],
+        // The service itself was pruned.
+        vec![vec![with("next", &["b.test"])]],
+    ];
+
+    for (index, releases) in histories.into_iter().enumerate() {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [web.clone(), admin("a.test/admin")]);
+        for release in releases {
+            deploy(&mut world, release);
+        }
+
+        deploy(&mut world, [web.clone()]);
+        assert_eq!(allowed(&world, "a.test").as_deref(), None, "history {index}");
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"), "history {index}");
+
+        // Declaring the path public ends the restriction.
+        deploy(&mut world, [with("web", &["a.test", "a.test/admin"])]);
+        deploy(&mut world, [web.clone()]);
+        deploy(&mut world, [with("web", &["b.test"])]);
+        deploy(&mut world, [web.clone()]);
+        assert_eq!(allowed(&world, "a.test/admin"), None, "history {index}");
+    }
+}
+
+#[test]
+fn changing_the_rule_of_a_protected_host_closes_nothing() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);
+    let mut web = protect(with("web", &[]), "a.test");
+    deploy(&mut world, [web.clone()]);
+
+    web.routes[0].allow.push("192.0.2.0/24".parse().unwrap());
+    deploy(&mut world, [web]);
+    assert!(world.service("web").closed_routes.is_empty());
+}
+
+#[test]
 fn route_of_a_rolled_back_service_stays_protected_until_a_release_succeeds() {
     for force_update in [0, 7] {
         let mut world = running(1, protect(with("web", &[]), "a.test/admin"));

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{RouteSpec, Service, ServiceId, ServiceSpec, UpdateState};
+use model::{RouteSpec, Service, ServiceId, ServiceSpec};
 use prost::Message;
 
 use super::Draft;
 use crate::state::routes::all_routes;
-use crate::state::{Event, State, VacantRoute, codec};
+use crate::state::{Event, RestrictedPaths, State, VacantRoute, codec};
 
-/// The most closed routes of a service, and the most vacant routes of a stack.
+/// The most closed routes of a service, and the most vacant routes and remembered paths of a stack.
 const KEPT_MAX: usize = 256;
 /// How long Docker's CLI may take between two services of one deployment.
 const VACANCY: Duration = Duration::from_secs(300);
@@ -66,11 +66,9 @@ impl Draft<'_> {
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
             self.record_vacant_routes(&old, &new);
-            let claimed = claims(&after);
-            self.close_routes(before, &old, &new, &claimed);
-            for (was, service) in rerouted.iter().filter_map(|id| before.services.get(id).zip(after.services.get(id))) {
-                self.close_restored_routes(was, service, &new, &claimed);
-            }
+            self.close_routes(before, &old, &new, &claims(&after));
+            self.record_restricted_paths(before, &old);
+            self.close_restricted_paths(&new);
             for service in after.routed_services().filter(|it| it.has_candidate()) {
                 self.close_old_hosts(service, &new);
             }
@@ -181,11 +179,9 @@ impl Draft<'_> {
 
             let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
             let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
-            // A deployer must not leave anything closed in another stack.
-            let may_close = holder.confined_to().is_none() || holder.spec.owning_stack() == heir.spec.owning_stack();
 
             let names = closed.entry(heir.id).or_default();
-            if would_open && may_close && names.len() < KEPT_MAX {
+            if would_open && may_close(holder, heir) && names.len() < KEPT_MAX {
                 let version = if holder.id == heir.id { heir.spec_version } else { NEVER };
                 names.insert(name.clone(), heir.closed_routes.get(name).copied().unwrap_or(version));
             }
@@ -196,25 +192,78 @@ impl Draft<'_> {
         }
     }
 
-    /// Closes the paths that other services used to protect under the routes that a rollback restores.
-    fn close_restored_routes(&mut self, was: &Service, service: &Service, new: &Table<'_>, claimed: &Table<'_>) {
-        if service.update.as_ref().is_none_or(|it| it.state != UpdateState::RollbackStarted) {
-            return;
+    /// Remembers, for each route, the paths under it that are closed or that another service protects.
+    fn record_restricted_paths(&mut self, before: &State, old: &Table<'_>) {
+        if !self.state.restricted_paths.is_empty() {
+            let owners = BTreeSet::from_iter(before.services.values().map(owner));
+            let remembered = self.state.restricted_paths.clone().into_iter();
+            self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
         }
 
-        let is_restored = |route: &RouteSpec| !all_routes(was).any(|it| it.has_same_name(route));
-        let is_exposed = |route: &&RouteSpec| {
-            let found = matching_names(&route.name()).iter().find_map(|it| claimed.get(it));
-            let own = found.filter(|(heir, wider)| heir.id == service.id && !wider.has_same_name(route));
-            own.is_some_and(|(_, wider)| loses_protection(route, wider) && is_restored(wider))
-        };
-        let exposed = former_sibling_routes(&self.state, service).into_iter().filter(is_exposed);
-        let names = BTreeSet::from_iter(exposed.map(RouteSpec::name).filter(|name| !new.contains_key(name)));
+        let protected = old.iter().filter(|(_, (_, route))| route.is_protected());
+        let mut restricted = Vec::from_iter(protected.map(|(name, (holder, route))| (name, *holder, Some(route))));
+        for holder in before.routed_services() {
+            let lasting = holder.closed_routes.iter().filter(|(_, opening)| **opening == NEVER);
+            restricted.extend(lasting.map(|(name, _)| (name, holder, None)));
+        }
 
-        self.amend_service(service.id, |it| {
-            let room = KEPT_MAX.saturating_sub(it.closed_routes.len());
-            it.closed_routes.extend(names.into_iter().take(room).map(|name| (name, NEVER)));
-        });
+        let mut by_route: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+        for (name, holder, route) in restricted {
+            let wider_routes = matching_names(name).into_iter().skip(1).filter_map(|it| old.get_key_value(&it));
+            for (wider_name, (service, wider)) in wider_routes {
+                let would_open = route.is_none_or(|it| holder.id != service.id && loses_protection(it, wider));
+                let was_public = |digest: &String| *digest == revision_digest(service, wider);
+                if would_open && may_close(holder, service) && !holder.served_before.get(name).is_some_and(was_public) {
+                    by_route.entry(wider_name).or_default().insert(name.clone());
+                }
+            }
+        }
+
+        for (name, paths) in by_route {
+            let (service, route) = &old[name];
+            remember(self.state.restricted_paths.entry(owner(service)).or_default(), route, paths);
+        }
+    }
+
+    fn forget_restricted_paths(&mut self, is_open: impl Fn(&String) -> bool) {
+        for (key, mut records) in self.state.restricted_paths.clone() {
+            records.iter_mut().for_each(|it| it.paths.retain(|path| !is_open(path)));
+            records.retain(|it| !it.paths.is_empty());
+
+            if records.is_empty() {
+                self.state.restricted_paths.remove(&key);
+            } else {
+                self.state.restricted_paths.insert(key, records);
+            }
+        }
+    }
+
+    /// Closes each remembered path whose requests would go to the route under which it was restricted.
+    fn close_restricted_paths(&mut self, new: &Table<'_>) {
+        let is_public = |(service, route): &(&Service, RouteSpec)| {
+            !route.is_protected() && service.active_routes().any(|it| it.has_same_name(route))
+        };
+        self.forget_restricted_paths(|path| new.get(path).is_some_and(is_public));
+
+        let mut exposed: BTreeMap<ServiceId, Vec<String>> = BTreeMap::new();
+        for (key, records) in &self.state.restricted_paths {
+            for (earlier, path) in records.iter().flat_map(|it| it.paths.iter().map(|path| (&it.route, path))) {
+                let Some((heir, route)) = matching_names(path).iter().find_map(|it| new.get(it)) else { continue };
+                if route.has_same_name(earlier) && !loses_protection(route, earlier) && owner(heir) == *key {
+                    exposed.entry(heir.id).or_default().push(path.clone());
+                }
+            }
+        }
+
+        for (id, paths) in exposed {
+            self.amend_service(id, |it| {
+                for path in paths {
+                    if it.closed_routes.len() < KEPT_MAX || it.closed_routes.contains_key(&path) {
+                        it.closed_routes.insert(path, NEVER);
+                    }
+                }
+            });
+        }
     }
 
     /// Closes the paths that a candidate protects on the hosts that it drops, because those also reach its tasks.
@@ -350,35 +399,37 @@ impl Draft<'_> {
                         it.served_before.remove(name);
                     }
                 });
+                self.forget_restricted_paths(|path| due.contains(path));
             }
         }
     }
 }
 
-/// Returns the routes that the rest of the stack may have had while the service last ran its current spec.
-fn former_sibling_routes<'a>(state: &'a State, service: &Service) -> Vec<&'a RouteSpec> {
-    let spec = &service.spec;
-    let Some(stack) = spec.owning_stack() else { return Vec::new() };
-    let is_same = |it: &ServiceSpec| it.name == spec.name && it.has_same_containers(spec) && it.routes == spec.routes;
-    let releases = || state.releases.get(stack).into_iter().flatten();
-    let is_released = releases().any(|it| it.services.iter().any(is_same));
+/// Returns the key of the service in [`State::restricted_paths`]. That of a stack outlasts a renamed or pruned service.
+fn owner(service: &Service) -> String {
+    service.spec.owning_stack().map_or_else(|| format!("service/{}", service.id), |stack| format!("stack/{stack}"))
+}
 
-    let mut routes = Vec::new();
-    let mut unrelated = BTreeSet::new();
-    for release in releases() {
-        let others = release.services.iter().filter(|it| it.name != spec.name).flat_map(|it| &it.routes);
-        if !is_released || release.services.iter().any(is_same) {
-            routes.extend(others);
-        } else {
-            unrelated.extend(others.map(RouteSpec::name));
-        }
+/// Adds `paths` to the record of `route`, and forgets the oldest records beyond the limit.
+fn remember(records: &mut Vec<RestrictedPaths>, route: &RouteSpec, paths: BTreeSet<String>) {
+    let is_same = |it: &mut RestrictedPaths| {
+        it.route.has_same_name(route) && !loses_protection(route, &it.route) && !loses_protection(&it.route, route)
+    };
+    let earlier =
+        Vec::from_iter(records.extract_if(.., is_same).flat_map(|it| it.paths).filter(|it| !paths.contains(it)));
+    records.push(RestrictedPaths {
+        route: route.clone(),
+        paths: paths.into_iter().chain(earlier).take(KEPT_MAX).collect(),
+    });
+
+    while records.iter().map(|it| it.paths.len()).sum::<usize>() > KEPT_MAX {
+        records.remove(0);
     }
+}
 
-    // Docker's CLI and `service update` record no releases.
-    let siblings = state.services_of_stack(stack).filter(|it| it.id != service.id);
-    let previous = siblings.filter_map(|it| it.previous.as_deref()).flat_map(|it| &it.spec.routes);
-    routes.extend(previous.filter(|it| !unrelated.contains(&it.name())));
-    routes
+/// Returns whether a path of `holder` may stay closed in `heir`. A deployer must close nothing in another stack.
+fn may_close(holder: &Service, heir: &Service) -> bool {
+    holder.confined_to().is_none() || holder.spec.owning_stack() == heir.spec.owning_stack()
 }
 
 /// Returns whether the service has a candidate with protection that the routes of its serving revision lack.

@@ -445,6 +445,7 @@ impl TryFrom<wire::State> for State {
             pull_credentials,
             former_services,
             vacant_routes,
+            restricted_paths,
             restore,
             volumes,
             abandoned_volumes,
@@ -533,6 +534,12 @@ impl TryFrom<wire::State> for State {
             let maintenance = model::Maintenance::try_from(maintenance.unwrap_or_default())?;
             let expires_at = model::Timestamp(expires_at);
             state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
+        }
+
+        for wire::RestrictedPaths { owner, route, paths } in restricted_paths {
+            let route = model::RouteSpec::try_from(route.unwrap_or_default())?;
+            let record = crate::state::RestrictedPaths { route, paths: paths.into_iter().collect() };
+            state.restricted_paths.entry(owner).or_default().push(record);
         }
 
         state.backups.changed_version = changed_version;

@@ -378,6 +378,7 @@ impl From<State> for wire::State {
             pull_credentials,
             former_services,
             vacant_routes,
+            restricted_paths,
             restore,
             volumes,
             moves,
@@ -426,6 +427,16 @@ impl From<State> for wire::State {
                 .map(|(name, it)| {
                     let maintenance = Some(it.maintenance.into());
                     (name, wire::VacantRoute { stack: it.stack, maintenance, expires_at: it.expires_at.0 })
+                })
+                .collect(),
+            restricted_paths: restricted_paths
+                .into_iter()
+                .flat_map(|(owner, routes)| {
+                    routes.into_iter().map(move |it| wire::RestrictedPaths {
+                        owner: owner.clone(),
+                        route: Some(it.route.into()),
+                        paths: it.paths.into_iter().collect(),
+                    })
                 })
                 .collect(),
             former_services: former_services.values().map(|it| model::Service::clone(it).into()).collect(),
