@@ -88,8 +88,20 @@ pub fn advance(
     let started = busy.iter().filter(|slot| !is_staged(slot)).count();
     Some(match service.active_config().parallelism as usize {
         0 => Turns::UNLIMITED,
-        limit => Turns { available: limit.saturating_sub(busy.len()), unavailable: limit.saturating_sub(started) },
+        limit => Turns {
+            available: limit.saturating_sub(busy.len()),
+            unavailable: if repairs_together(service, slots) { usize::MAX } else { limit.saturating_sub(started) },
+        },
     })
+}
+
+/// Returns whether all slots that are down may be updated now. Replicas that need each other, such as a primary and its
+/// followers, never recover one at a time (kubernetes/kubernetes#67250). That applies only until the first new task
+/// starts: a replica that fails later may be a victim of the update, and returns to the serving revision.
+fn repairs_together(service: &Service, slots: &[Slot<'_>]) -> bool {
+    let mut new_tasks = slots.iter().filter_map(|slot| new_task(service, slot));
+    let has_begun = new_tasks.any(|task| may_run(task) || task.failed_attempts > 0);
+    (service.spec.ordered || service.active_config().tolerate_restarts) && !has_begun
 }
 
 /// Returns the reason why the running update has failed, if it has.

@@ -1,6 +1,6 @@
 //! Tests for ordered replicas.
 
-use model::{ServiceSpec, Task, TaskState, UpdateOrder};
+use model::{Health, ServiceSpec, Task, TaskState, UpdateOrder};
 
 use super::placement::{running, web};
 use crate::state::Command;
@@ -65,4 +65,32 @@ fn update_repairs_a_first_replica_that_never_served() {
     world.update("web", |spec| spec.container.resources.reservations.memory = 0);
     world.finish();
     assert_eq!(world.live("web").iter().filter(|task| task.status.is_serving()).count(), 3);
+}
+
+#[test]
+fn update_begins_with_all_replicas_that_are_down() {
+    let mut world = ordered(3);
+    for task in world.live("web").iter().filter(|task| task.slot < 3) {
+        world.run(task, Health::Unready);
+    }
+
+    world.update("web", |spec| spec.force_update += 1);
+    assert_eq!(stages(&mut world, |task| task.spec_version == 2)[0].len(), 2);
+}
+
+#[test]
+fn replica_that_fails_during_an_update_waits_for_its_turn() {
+    let mut world = ordered(3);
+    world.update("web", |spec| spec.force_update += 1);
+    let updated = |world: &TestCluster| Vec::from_iter(world.live("web").into_iter().filter(|it| it.spec_version == 2));
+    while !updated(&world).iter().any(|task| task.desired == TaskState::Running) {
+        world.run_agents();
+        world.reconcile();
+    }
+
+    for task in world.live("web") {
+        world.run(&task, Health::Unready);
+    }
+    world.reconcile();
+    assert_eq!(updated(&world).len(), 1);
 }
