@@ -155,6 +155,32 @@ fn stack_and_project_of_a_lost_worker_are_restored_on_another_node() {
 }
 
 #[test]
+fn restored_managers_find_the_backups_that_were_made_since() {
+    use volume_moves::ok;
+
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let back_up = |content: &str| {
+        host.ok(&["run", "--rm", "-v=notes:/d", "busybox", "sh", "-c", &format!("echo {content} >/d/file")]);
+        ok(host, "backup create --target disk notes");
+    };
+
+    ok(host, &format!("backup target create disk {}", path("disk")));
+    back_up("old");
+    fs::write(path("key"), ok(host, &format!("swarm backup -q {}", path("managers")))).unwrap();
+    back_up("new");
+    let listed = ok(host, "backup ls -q notes");
+
+    ok(host, "swarm leave --force");
+    ok(host, &format!("swarm restore --key-file {} --advertise-addr 10.77.0.1 {}", path("key"), path("managers")));
+    cluster.wait_for("both backups are listed", || ok(host, "backup ls -q notes") == listed);
+}
+
+#[test]
 fn leaving_the_swarm_warns_about_the_lost_targets() {
     let node = Node::start();
     ok(&node, "swarm init --advertise-addr 127.0.0.1");

@@ -28,6 +28,7 @@ pub fn operation_noun(operation: BackupOperation) -> &'static str {
         BackupOperation::Restore => "restore",
         BackupOperation::Verify => "backup verification",
         BackupOperation::Prune => "backup pruning",
+        BackupOperation::List => "search for newer backups",
     }
 }
 

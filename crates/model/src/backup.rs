@@ -135,6 +135,7 @@ impl BackupRepository {
         self.failures.clear();
         self.due_at = Timestamp::NEVER;
         self.upkeep.is_inherited = true;
+        self.upkeep.is_outdated = false;
         self.upkeep.restore = None;
         self.upkeep.prune_at = Timestamp::NEVER;
     }
@@ -185,6 +186,8 @@ pub struct RepositoryUpkeep {
     pub labels: BTreeMap<String, String>,
     /// Whether a rebuild or a new target took it from a saved state. It then gets no further backups.
     pub is_inherited: bool,
+    /// Whether the managers were restored since, so that the target may have other backups than the record.
+    pub is_outdated: bool,
     /// For the repository of the cluster, the state version of the last backup.
     pub saved_version: u64,
     /// The restore that the leader has yet to finish. All its repositories have the same value.
@@ -245,6 +248,8 @@ pub enum BackupOperation {
     Restore,
     Verify,
     Prune,
+    /// Reads which backups the target has, because the record may be outdated.
+    List,
 }
 
 string_enum!(
@@ -253,7 +258,8 @@ string_enum!(
     Backup = "backup",
     Restore = "restore",
     Verify = "verify",
-    Prune = "prune"
+    Prune = "prune",
+    List = "list"
 );
 
 /// The last of a series of failed attempts.

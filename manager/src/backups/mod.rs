@@ -6,6 +6,7 @@
 //! - `claims`: one operation at a time for each repository
 //! - `session`: what every operation has: the term, the actor, progress and access to the records
 //! - `operations`: backup, restore, verification and pruning
+//! - `listing`: finds the backups that restored managers do not know
 //! - [`cluster`]: the backup of the cluster itself, and the rebuild
 //! - `nodes`: the calls to nodes
 //! - `guard`: the checks before each change to a target
@@ -14,6 +15,7 @@
 mod claims;
 pub mod cluster;
 mod guard;
+mod listing;
 mod nodes;
 mod operations;
 pub mod plan;
@@ -135,6 +137,11 @@ impl Runner {
         for (intent, repositories) in plan.restores {
             let Ok(claim) = self.claims.claim(Claimant::Admin, repositories) else { break };
             session.spawn(claim, operations::resume_restore(session.clone(), intent));
+        }
+
+        for (target, repositories) in plan.listings {
+            let Ok(claim) = self.claims.claim(Claimant::Admin, repositories.clone()) else { break };
+            session.spawn(claim, listing::run(session.clone(), target, Vec::from_iter(repositories)));
         }
 
         for set in plan.backups {

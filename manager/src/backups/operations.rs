@@ -21,7 +21,7 @@ use super::restore::{Restore, resume};
 use super::session::{RUN_HOURS_MAX, Session};
 use super::sources::Source;
 use super::upload::{Overflow, Upload};
-use super::{cluster, nodes, repair, requests};
+use super::{cluster, listing, nodes, repair, requests};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -53,6 +53,8 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     let Some(Item { source: first, .. }) = set.first() else { return Ok(None) };
     set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
     let guard = Guard::open(session, &first.policy.target).await?;
+    // Snapshots that are older than the last recorded one are never added.
+    listing::update_outdated(session, &guard, ids).await?;
     for id in ids {
         cluster::announce(session, *id).await?;
         prepare(session, &guard, *id).await?;

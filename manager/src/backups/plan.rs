@@ -90,6 +90,8 @@ pub struct Plan {
     pub backups: Vec<Vec<Item>>,
     /// The interrupted restores to repeat now, each with its repositories.
     pub restores: Vec<(RestoreIntent, BTreeSet<RepositoryId>)>,
+    /// The repositories whose outdated records to compare with their target now, by target.
+    pub listings: BTreeMap<String, BTreeSet<RepositoryId>>,
     /// A verification or pruning to start.
     pub upkeep: Option<(RepositoryId, BackupOperation)>,
     /// Why a volume has no repository, in which a failure could be recorded.
@@ -127,6 +129,7 @@ pub fn plan(state: &State, activity: Activity, now: Timestamp, ids: &mut IdSourc
     for repository in state.backups.all() {
         planner.by_volume.entry(&repository.volume).or_default().push(repository);
         planner.resume_restore(repository);
+        planner.list(repository);
     }
 
     let mut due = Vec::from_iter(sources::sets(state).into_iter().filter_map(|set| planner.due_set(set, ids)));
@@ -180,6 +183,18 @@ impl<'a> Planner<'a> {
         if is_ready && ids.is_disjoint(&self.activity.busy) && self.has_come(at) {
             self.activity.busy.extend(&ids);
             self.plan.restores.push((intent.clone(), ids));
+        }
+    }
+
+    /// Starts to bring an outdated record up to date.
+    fn list(&mut self, repository: &BackupRepository) {
+        let Some(target) = self.state.backups.targets.get(&repository.target) else { return };
+        // A repaired target is tried immediately.
+        let failure = repository.failure(BackupOperation::List).filter(|_| target.version <= repository.version);
+        let at = failure.map_or(self.now, |it| retry_at(it, FIRST_RESTORE_RETRY, HOUR, self.now));
+
+        if repository.upkeep.is_outdated && self.has_come(at) && self.activity.busy.insert(repository.id) {
+            self.plan.listings.entry(repository.target.clone()).or_default().insert(repository.id);
         }
     }
 
@@ -296,6 +311,7 @@ impl<'a> Planner<'a> {
                 BackupOperation::Restore => false,
                 BackupOperation::Verify => is_maintained && !repository.backups.is_empty(),
                 BackupOperation::Prune => true,
+                BackupOperation::List => repository.upkeep.is_outdated,
             };
             if !is_retried && self.has_come(retry_at(failure, DAY, DAY, self.now)) {
                 let mut next = repository.clone();

@@ -106,6 +106,14 @@ fn chosen_set(
         )));
     }
 
+    let is_outdated = |id| state.backups.repositories.get(id).is_some_and(|it| it.upkeep.is_outdated);
+    if selector.backup.is_empty() && found.iter().any(|it| is_outdated(&it.id)) {
+        return Err(Status::failed_precondition(
+            "the managers were restored, and have yet to search the target for newer backups: check the target with \
+             `orca backup ls` and try again, or choose a backup with --backup",
+        ));
+    }
+
     let newest = found.iter().filter_map(BackupRepository::last_good).max_by_key(|backup| backup.at);
     let newest = newest.ok_or_else(|| damaged("the backup"))?;
     let rest = if is_alone { selector } else { Selector::default() };
@@ -246,6 +254,10 @@ impl Restore {
             check_replaceable(state, old, new_name, is_confirmed)?;
             self.notes
                 .push(format!("{user} now uses volume {name} on {host}, and never the copy on {}.", old.hostname));
+            if has_standby_copy(state, old) {
+                self.notes
+                    .push(format!("The standby copy of {name} may be newer. Its node sets it aside as a volume."));
+            }
         }
 
         self.rebinds.push(BackupChange::Rebind { volume: name.clone(), user: user.clone(), node: node.id });
@@ -270,6 +282,11 @@ impl Restore {
     }
 }
 
+fn has_standby_copy(state: &State, volume: &ClusterVolume) -> bool {
+    let standby = state.standby_of(&volume.name, volume.node);
+    standby.is_some_and(|it| it.live_copies().any(|copy| copy.report.as_of.is_set()))
+}
+
 /// Checks that a restored copy may take the place of `old`. The slot would mount it as `new_name`.
 fn check_replaceable(
     state: &State,
@@ -285,8 +302,7 @@ fn check_replaceable(
         )));
     }
 
-    let standby = state.standby_of(name, old.node);
-    if !is_confirmed && standby.is_some_and(|it| it.live_copies().any(|copy| copy.report.as_of.is_set())) {
+    if !is_confirmed && has_standby_copy(state, old) {
         return Err(Status::failed_precondition(format!(
             "volume {name} has a standby copy, which may be newer than the backup: run `orca volume promote {name}`, \
              or use --accept-data-loss"

@@ -419,3 +419,27 @@ fn deployment_must_name_a_known_target() {
     let refusal = requests::check_targets(&world.state, &commands).unwrap_err();
     assert!(refusal.message().contains("no such backup target: offsite"), "{refusal}");
 }
+
+#[test]
+fn outdated_record_is_listed_before_its_newest_backup_is_chosen() {
+    let mut world = deployed(database(&["data"]));
+    back_up(&mut world, FIRST_DELAY, 100);
+    let mut repository = first(&world);
+    repository.upkeep.is_outdated = true;
+    put(&mut world, repository);
+
+    let refusal = restore::prepare(&world.state, None, &restore_data()).unwrap_err();
+    assert!(refusal.message().contains("newer backups"), "{refusal}");
+    let due = after(&mut world, HOUR);
+    assert_eq!(due.listings["offsite"], BTreeSet::from([first(&world).id]));
+    assert!(due.backups.is_empty());
+
+    // A failure delays the next listing, but no backup.
+    let mut repository = first(&world);
+    records::fail(&mut repository, BackupOperation::List, "unreachable", world.now);
+    put(&mut world, repository);
+    let due = after(&mut world, Duration::ZERO);
+    assert!(due.listings.is_empty());
+    assert_eq!(due.backups.len(), 1);
+    assert_eq!(after(&mut world, HOUR).listings.len(), 1);
+}

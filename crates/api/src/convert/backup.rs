@@ -42,6 +42,7 @@ messages! {
         volume_id: Optional<Text>,
         labels,
         is_inherited,
+        is_outdated,
         saved_version,
         restore: Optional<Message>,
     }

@@ -245,7 +245,7 @@ async fn list_history(store: &SharedStore, password: &Password, path: &str) -> R
 }
 
 /// Lists the snapshots of a volume. Also finds the key of a repository that was created after the state was saved.
-async fn list_snapshots(
+pub(in crate::backups) async fn list_snapshots(
     target: &StoredTarget,
     store: &SharedStore,
     repository: &mut BackupRepository,

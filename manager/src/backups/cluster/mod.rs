@@ -39,6 +39,7 @@ use crate::state::codec;
 use crate::store::{id_source, now};
 pub use images::blobs_of;
 pub use load::SavedCluster;
+pub(super) use load::list_snapshots;
 pub use report::{shared_volumes, status};
 pub(super) use save::back_up;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::held_task::{HeldTask, TASKS_MAX, spec_digest, written_by};
-use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use model::{BackupOwner, Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::{ApplyError, Draft, apply, schedules};
 use crate::state::{BRIDGE, Command, Entry, Event, ForceNewCluster, Restore, State};
@@ -70,6 +70,12 @@ impl Draft<'_> {
         let unreported = self.state.nodes.keys().copied().collect();
         self.state.restore = Restore { at: self.now, unreported, ..Restore::default() };
         saved.services.values().for_each(|service| self.resume_from_backup(&saved, service));
+
+        for repository in saved.backups.all().filter(|it| it.owner != BackupOwner::Cluster && !it.upkeep.is_inherited) {
+            let mut outdated = repository.clone();
+            outdated.upkeep.is_outdated = true;
+            self.put_repository(&outdated)?;
+        }
 
         // The sources may run tasks that the backup does not know.
         self.mark_unfenced(|_| true);
