@@ -109,6 +109,24 @@ fn promotion_loses_only_what_it_states_and_a_drain_loses_nothing() {
 }
 
 #[test]
+fn promotion_sets_aside_the_copy_of_a_volume_that_was_given_up() {
+    let (mut cluster, _) = with_database("interval: 1h");
+    write(&cluster, "early");
+    ok(cluster.host(1), "node update --availability active host1");
+    wait_for_copy(&cluster, "host1", Timestamp::NEVER);
+
+    cluster.cut_power(2);
+    wait_for_reason(&cluster, "failover is manual");
+    let host = cluster.host(1);
+    ok(host, "volume rm --cluster --accept-data-loss shop_wal");
+    ok(host, "volume promote --accept-data-loss --node-is-off shop_data");
+
+    let aside = || ok(host, "volume ls -q -f name=shop_wal-aside");
+    cluster.wait_for("the copy is set aside", || !aside().is_empty());
+    assert_eq!(ok(host, &format!("run --rm --network none -v {}:/d busybox cat /d/row", aside().trim())), "early\n");
+}
+
+#[test]
 fn power_cut_causes_a_failover_and_a_daemon_restart_does_not() {
     let (mut cluster, warnings) = with_database("interval: 1s, failover: auto");
     assert!(warnings.contains("cannot reach a leader"), "{warnings}");

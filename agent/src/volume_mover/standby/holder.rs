@@ -136,6 +136,19 @@ impl VolumeMover {
         }
     }
 
+    /// Sets aside the volumes of the copy `id` that are not in `assigned`, because it may have their newest data.
+    pub(super) async fn set_aside_except(&self, id: StandbyId, assigned: &VolumeClaims) -> Result<()> {
+        let mut names = self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.names())).await?;
+        names.retain(|name| !assigned.contains_key(name));
+
+        for name in names {
+            let renamed = name.clone();
+            let aside = self.with_copy(id, move |volumes, _| volumes.standby(id)?.set_aside(&renamed)).await?;
+            self.node.containers.save_aside_volume(&name, &aside).await?;
+        }
+        Ok(())
+    }
+
     async fn unmet_need(&self, needs: &TaskNeeds) -> Option<String> {
         let mut missing = None;
         for image in &needs.images {
@@ -195,7 +208,7 @@ impl Holder {
                 self.mover.report_standby(id, |report| *report = discarded);
             }
             Duty::SetAside => {
-                self.set_aside_except(&VolumeClaims::new()).await?;
+                self.mover.set_aside_except(self.id, &VolumeClaims::new()).await?;
                 self.discard().await?;
             }
         }
@@ -261,24 +274,10 @@ impl Holder {
     async fn set_aside_if_last(&self) -> Result<()> {
         let id = self.id;
         match self.mover.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.state().is_source_emptied)).await {
-            Ok(true) => self.set_aside_except(&VolumeClaims::new()).await,
+            Ok(true) => self.mover.set_aside_except(self.id, &VolumeClaims::new()).await,
             Ok(false) | Err(Error::Damaged { .. }) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-
-    /// Sets aside the volumes that are no longer assigned. The managers may have been restored from an old backup.
-    async fn set_aside_except(&self, assigned: &VolumeClaims) -> Result<()> {
-        let id = self.id;
-        let mut names = self.mover.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.names())).await?;
-        names.retain(|name| !assigned.contains_key(name));
-
-        for name in names {
-            let renamed = name.clone();
-            let aside = self.mover.with_copy(id, move |volumes, _| volumes.standby(id)?.set_aside(&renamed)).await?;
-            self.mover.node.containers.save_aside_volume(&name, &aside).await?;
-        }
-        Ok(())
     }
 
     async fn free_bytes(&self) -> Result<u64> {
@@ -304,7 +303,7 @@ impl Holder {
 
     /// Runs one transfer, and schedules the next.
     async fn refresh(&mut self, standby: &StandbyAssignment, leader: LeaderClock) -> Result<()> {
-        self.set_aside_except(&standby.volumes).await?;
+        self.mover.set_aside_except(self.id, &standby.volumes).await?;
         self.full_disk = None;
 
         let start = clock::now().monotonic;

@@ -87,6 +87,8 @@ impl VolumeMover {
             return Err(Setback::Permanent(damage));
         }
 
+        // The rest of the copy is deleted after the promotion, although a restore may have replaced it with older data.
+        self.set_aside_except(id, &step.volumes).await?;
         for name in &pending {
             self.node.containers.set_volume_aside(name, step.id).await?;
         }
