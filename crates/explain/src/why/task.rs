@@ -116,8 +116,10 @@ impl Explainer<'_> {
             add("its node is down");
             for name in task.volumes.keys().filter(|_| task.is_live()) {
                 let standby = task.node.and_then(|node| self.state.standbys().find(|it| it.covers(name, node)));
+                let has_backup = self.state.repositories().any(|it| it.volume == *name && it.last_good().is_some());
                 let choice = match standby.and_then(|it| it.newest()) {
                     Some(_) => "use the standby copy: `orca volume promote",
+                    None if has_backup => "restore a backup: `orca backup restore --node NODE --accept-data-loss",
                     None => "start without the data: `orca volume rm --cluster --accept-data-loss",
                 };
                 add(&format!("volume {name} is on that node: bring the node back, or {choice} {name}`"));
