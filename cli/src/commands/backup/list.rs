@@ -38,7 +38,10 @@ const LISTING: Listing<'_> = Listing {
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut repositories = client::backups::list(&mut client, args.repository.select(args.volume, None)).await?;
-    repositories.sort_by_cached_key(|it| (it.volume.clone(), it.copy_name(), it.target.clone()));
+    repositories.sort_by_cached_key(|it| {
+        let newest_first = std::cmp::Reverse(it.backups.last().map(|backup| backup.at));
+        (it.volume.clone(), it.copy_name(), it.target.clone(), newest_first)
+    });
 
     let format = args.format.unwrap_or_default();
     if args.quiet && format == Format::Table {
