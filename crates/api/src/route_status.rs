@@ -20,6 +20,7 @@ impl ServiceRoutes {
             maintenance: service.maintenance.clone().map(Into::into),
             missing_auth_services: Vec::new(),
             closed_routes: service.closed_routes.keys().cloned().collect(),
+            is_idle: service.is_idle(),
         }
     }
 }

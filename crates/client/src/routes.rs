@@ -47,6 +47,8 @@ pub struct RouteStatus {
     pub missing_auth_service: Option<String>,
     /// The names in [`model::Service::closed_routes`].
     pub closed_routes: Arc<[String]>,
+    /// Whether the service has no replicas until the next request.
+    pub is_idle: bool,
 }
 
 impl RouteStatus {
@@ -64,8 +66,16 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
         let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
         let mut table = Self { routes: Vec::new(), failures, edge: edge.unwrap_or_default().try_into()? };
-        for ServiceRoutes { name, stack, routes, backends, maintenance, missing_auth_services, closed_routes } in
-            services
+        for ServiceRoutes {
+            name,
+            stack,
+            routes,
+            backends,
+            maintenance,
+            missing_auth_services,
+            closed_routes,
+            is_idle,
+        } in services
         {
             let closed_routes: Arc<[String]> = closed_routes.into();
             let maintenance = maintenance.map(Maintenance::try_from).transpose()?;
@@ -91,6 +101,7 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
                     tls_nodes,
                     maintenance: maintenance.clone(),
                     closed_routes: Arc::clone(&closed_routes),
+                    is_idle,
                     missing_auth_service: auth_service.filter(|name| missing_auth_services.contains(name)),
                 });
             }

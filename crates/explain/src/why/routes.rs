@@ -23,6 +23,7 @@ fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
         _ if route.maintenance.is_some() => "responds with 503 and the maintenance page".to_owned(),
         _ if route.missing_auth_service.is_some() => "responds with 503, because it cannot authenticate".to_owned(),
         (Some(url), ..) => format!("redirects to {url}"),
+        (None, 0, _) if route.is_idle => "holds the next request until a task has started".to_owned(),
         (None, _, 0) => "responds with 503, because the service has no tasks".to_owned(),
         (None, 0, _) => "responds with 503, because no task is running and healthy".to_owned(),
         (None, ready, all) => format!("forwards to port {} of {ready}/{all} tasks", route.spec.target),
