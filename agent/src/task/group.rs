@@ -170,10 +170,10 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether the container runs, and its `post_start` hooks and startup probe have passed.
-    pub fn is_fully_started(&self) -> bool {
+    /// Returns whether the container runs, and its `post_start` hooks have passed.
+    pub fn is_started(&self) -> bool {
         let runs = matches!(self.state, ContainerState::Running { .. }) && !self.is_stopping();
-        runs && self.is_post_start_done() && self.has_started_up()
+        runs && self.is_post_start_done()
     }
 
     /// Returns whether the main container has no more requests to finish.

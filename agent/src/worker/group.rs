@@ -157,7 +157,10 @@ impl<'a> Group<'a> {
         let Some(member) = self.member(index).filter(|it| it.spec.is_sidecar() && it.has_begun()) else { return false };
         // A completing sidecar may fail because it needs a later container.
         let has_run = member.has_succeeded() || !needs_health && member.machine.restart_count() > 0;
-        is_up(member.machine, needs_health) || member.spec.is_completing() && has_run
+        // As in Kubernetes, only these hold back others with a startup probe. The rest may need a later container.
+        let is_prerequisite = !self.is_later(index) && !member.spec.is_completing();
+        let is_starting_up = is_prerequisite && !member.machine.has_started_up();
+        is_up(member.machine, needs_health) && !is_starting_up || member.spec.is_completing() && has_run
     }
 
     /// Returns whether a member that has ended starts again in place.
@@ -314,7 +317,7 @@ fn has_process(machine: &StateMachine) -> bool {
 
 fn is_up(machine: &StateMachine, needs_health: bool) -> bool {
     let is_healthy = matches!(machine.health(), Health::None | Health::Healthy) && !machine.is_paused();
-    machine.is_fully_started() && (is_healthy || !needs_health)
+    machine.is_started() && (is_healthy && machine.has_started_up() || !needs_health)
 }
 
 /// Returns the spec of a member's container. It has no restart policy, because the group restarts it.

@@ -192,3 +192,19 @@ spec:
     assert!(!failed.status.success(), "{failed:?}");
     pipe(&node, &pod.replace("CODE", "0"), DEPLOY, 0);
 }
+
+#[test]
+fn startup_probe_does_not_hold_back_the_other_containers_of_a_pod() {
+    let container = |name: &str, port: u16, before: &str| {
+        let command = format!("command: [sh, -c, '{before} exec httpd -f -p {port}']");
+        let probe = format!("startupProbe: {{tcpSocket: {{port: {port}}}, periodSeconds: 1, failureThreshold: 600}}");
+        format!("{{name: {name}, image: busybox, {command}, {probe}}}")
+    };
+    let await_proxy = "until nc 127.0.0.1 83 </dev/null; do sleep 0.1; done;";
+    let containers =
+        [container("app", 81, await_proxy), container("pool", 82, await_proxy), container("proxy", 83, "")];
+    let spec = format!("{{terminationGracePeriodSeconds: 0, containers: [{}]}}", containers.join(", "));
+
+    let pod = format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}");
+    pipe(&start(), &pod, "kube deploy --timeout 90s -f - shop", 0);
+}

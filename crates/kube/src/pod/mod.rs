@@ -109,11 +109,14 @@ fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
         list.warn("the first container owns the shared process namespace, so its exit kills the others");
     }
 
+    let hooks = list.items().iter().filter(|it| it.get("lifecycle.preStop.exec").exists()).count();
+    if hooks > 1 {
+        list.warn("the preStop hooks run one after another, so a hook that waits for another one may time out");
+    }
+
     let others = if workload.is_job() { Role::CompletingSidecar } else { Role::Sidecar };
     let roles = (0..).map(|index| if index == 0 && !workload.is_job() { Role::Main } else { others });
     let mut regular = Vec::from_iter(list.items().into_iter().zip(roles));
-    // A startup probe holds back later containers, unlike in Kubernetes, and may pass only once they run.
-    regular.sort_by_key(|(container, _)| container.get("startupProbe").exists());
     if let Some((_, role)) = regular.last_mut().filter(|_| workload.is_job()) {
         *role = Role::Main;
     }

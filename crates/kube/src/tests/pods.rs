@@ -149,3 +149,13 @@ fn long_names_stay_valid() {
         }
     }
 }
+
+#[test]
+fn several_stop_hooks_warn_that_they_do_not_overlap() {
+    let hook = "image: a, lifecycle: {preStop: {exec: {command: [b]}}}";
+    for (second, expected) in [(hook, 1), ("image: a", 0)] {
+        let spec = format!("{{containers: [{{name: one, {hook}}}, {{name: two, {second}}}]}}");
+        let pod = format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}");
+        assert_eq!(converted(&pod).warnings.iter().filter(|it| it.message.contains("preStop")).count(), expected);
+    }
+}
