@@ -251,10 +251,12 @@ fn spawn(log: File) -> std::io::Result<Child> {
         command.env_remove(name);
     }
 
-    // SAFETY: setsid(2) is async-signal-safe and does not touch the parent's state.
+    // SAFETY: both calls are async-signal-safe and do not touch the parent's state.
     unsafe {
         command.pre_exec(|| {
             rustix::process::setsid()?;
+            // The daemon would otherwise hold what this command has inherited, such as the lock of flock(1).
+            sys::descriptors::close_others_on_exec();
             Ok(())
         });
     }

@@ -64,8 +64,7 @@ pub fn detach_stdio() -> Result<()> {
         duplicate(&null, fd)?;
     }
     // Descriptors leaked by the daemon would otherwise stay open for as long as the container runs.
-    // SAFETY: close_range(2) only marks descriptors close-on-exec, and Rust code owns none of them at this point.
-    unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+    sys::descriptors::close_others_on_exec();
     Ok(())
 }
 

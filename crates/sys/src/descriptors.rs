@@ -1,4 +1,4 @@
-//! Passes file descriptors over Unix sockets (unix(7), `SCM_RIGHTS`).
+//! Passes file descriptors over Unix sockets (unix(7), `SCM_RIGHTS`), and keeps them from other programs.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -19,6 +19,13 @@ pub struct Received {
     pub descriptors: Vec<OwnedFd>,
     /// Whether the kernel dropped descriptors, because they did not fit or this process has too many open files.
     pub is_truncated: bool,
+}
+
+/// Marks every descriptor above standard error as close-on-exec. This is async-signal-safe, and has no effect before
+/// Linux 5.11.
+pub fn close_others_on_exec() {
+    // SAFETY: with this flag, close_range(2) takes no pointers and closes nothing.
+    unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
 /// Sends `bytes` with `descriptors` attached, and returns the number of bytes sent.

@@ -61,6 +61,12 @@ fn first_command_starts_a_daemon_that_every_session_finds() {
 }
 
 #[test]
+fn started_daemon_does_not_hold_the_lock_of_its_command() {
+    let node = super::prepare(&[]);
+    as_user(&node, 0, "(flock 9; orca volume create one) 9>~/lock; flock --nonblock ~/lock true");
+}
+
+#[test]
 fn any_command_restarts_a_crashed_daemon_but_not_a_stopped_one() {
     let node = super::prepare(&[]);
     as_user(&node, 0, "orca volume create one");
