@@ -23,6 +23,17 @@ pub fn check_owner(uid: u32, gid: u32) -> io::Result<()> {
     check_uid(uid).and_then(|()| check_gid(gid))
 }
 
+/// Replaces the host's IDs of the namespace's creator with root, if they do not exist inside. A user with a high ID, as
+/// from LDAP, could otherwise not copy their own files into a container.
+pub fn creator_as_root(uid: u32, gid: u32) -> (u32, u32) {
+    (as_root(uid, userns::uid_ranges()), as_root(gid, userns::gid_ranges()))
+}
+
+fn as_root(id: u32, ranges: &[Range]) -> u32 {
+    let is_creator = userns::outside(ranges, 0) == Some(id);
+    if is_creator && userns::outside(ranges, id).is_none() { 0 } else { id }
+}
+
 /// Like [`check_owner`], for the users and groups of an xattr that is an ACL.
 pub fn check_acl((name, value): &Attribute) -> io::Result<()> {
     if !name.starts_with(b"system.posix_acl_") {
@@ -95,6 +106,14 @@ mod tests {
 
         let error = check("user", 65_546, &ranges, "/etc/subuid").unwrap_err().to_string();
         assert!(error.contains("of 10 unused IDs"), "{error}");
+    }
+
+    #[test]
+    fn creator_becomes_root_only_if_its_id_is_not_mapped() {
+        let high = userns::parse("0 1234567 1\n1 100000 65536\n");
+        assert_eq!(as_root(1_234_567, &high), 0);
+        assert_eq!(as_root(1_234_568, &high), 1_234_568);
+        assert_eq!(as_root(1000, &userns::parse("0 1000 1\n1 100000 65536\n")), 1000);
     }
 
     #[test]

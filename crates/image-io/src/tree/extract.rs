@@ -14,7 +14,7 @@ use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited,
 use crate::create::{self, open_dir, set_owner_and_mode, stat_at, times};
 use crate::entry_path::{c_string, components};
 use crate::error::{Error, Result};
-use crate::ids::{check_acl, check_owner, is_foreign_capability};
+use crate::ids::{check_acl, check_owner, creator_as_root, is_foreign_capability};
 use crate::remove::remove_at;
 use crate::xattr::{is_on_fuse, is_overlay};
 
@@ -413,6 +413,7 @@ impl<'a> Extraction<'a> {
                 Error::entry(&entry.path, reason)
             })?,
         };
+        let (uid, gid) = creator_as_root(uid, gid);
         check_owner(uid, gid).map_err(|error| Error::entry(&entry.path, error))?;
         Ok(Some((Uid::from_raw(uid), Gid::from_raw(gid))))
     }
