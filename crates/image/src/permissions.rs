@@ -8,7 +8,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-/// Creates the directory `path` if it is missing, and sets its mode to exactly `mode`.
+const DEFAULT_ACL: &str = "system.posix_acl_default";
+
+/// Creates the directory `path` if it is missing, and sets its mode to exactly `mode`. Also removes its default ACL,
+/// which would change the permissions of every file in images and volumes.
 ///
 /// Missing parents get the default mode, because they may also contain unrelated files.
 ///
@@ -19,6 +22,8 @@ pub fn ensure_dir(path: &Path, mode: u32) -> io::Result<()> {
         fs::create_dir_all(parent)?;
     }
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    // This fails if there is no ACL, or if the file system supports none.
+    let _ = rustix::fs::removexattr(path, DEFAULT_ACL);
     set_mode(path, |_| mode)
 }
 
@@ -58,6 +63,18 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o7777
+    }
+
+    #[test]
+    fn default_acl_of_a_parent_is_not_passed_on() {
+        let dir = tempfile::tempdir().unwrap();
+        // The version, and entries for the owner, the group and others (acl(5)).
+        let acl = [2, 0x7_0001, u32::MAX, 0x5_0004, u32::MAX, 0x20, u32::MAX].map(u32::to_le_bytes).concat();
+        rustix::fs::setxattr(dir.path(), DEFAULT_ACL, &acl, rustix::fs::XattrFlags::empty()).unwrap();
+
+        let data = dir.path().join("data");
+        ensure_dir(&data, 0o700).unwrap();
+        assert_eq!(rustix::fs::getxattr(&data, DEFAULT_ACL, &mut [0; 64]), Err(rustix::io::Errno::NODATA));
     }
 
     #[test]
