@@ -55,6 +55,8 @@ pub struct Facts {
     /// What the host lacks for a rootless daemon, if the settings are those of one.
     pub rootless_problems: Vec<Problem>,
     pub is_pasta_outdated: bool,
+    /// Whether mounts below `/` stay out of the namespace of a rootless daemon that is already running.
+    pub is_root_private: bool,
     pub is_clock_synchronized: Fact<bool>,
     /// The name prefix of the node's interfaces. `None` until a daemon has started for the first time.
     pub device_prefix: Option<String>,
@@ -137,12 +139,19 @@ pub fn gather(settings: &Settings) -> Facts {
         damage: find_damage(settings, &stored_id),
         rootless_problems: rootless_problems(settings),
         is_pasta_outdated: settings.rootless.is_some() && net::netd::is_pasta_outdated(),
+        is_root_private: is_root_private(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()),
         is_clock_synchronized: is_clock_synchronized(),
         firewall: id.clone().and_then(|id| firewall(&NodeKey::from_node_id(id), is_nftables_unloaded)),
         ports: ports(settings, &stored_id),
         subnets: id.and_then(|id| subnets(settings, id)),
         device_prefix: stored_id.ok().flatten().map(|id| NodeKey::from_node_id(id).device_prefix()),
     }
+}
+
+/// Returns whether the topmost mount on `/` has no peer group (proc_pid_mountinfo(5)).
+pub(super) fn is_root_private(mountinfo: &str) -> bool {
+    let root = mountinfo.lines().rfind(|line| line.split(' ').nth(4) == Some("/"));
+    root.is_some_and(|line| !line.contains(" shared:"))
 }
 
 fn rootless_problems(settings: &Settings) -> Vec<Problem> {

@@ -191,6 +191,11 @@ fn rootless(facts: &Facts) -> Vec<Check> {
     if all.is_empty() {
         all.push(topic.ok("user namespaces, subordinate IDs and pasta are available"));
     }
+    if facts.is_root_private {
+        let problem =
+            "/ is not a shared mount, so containers do not see disks that are mounted after the daemon started";
+        all.push(topic.problem(Level::Warning, problem, "run `sudo mount --make-rshared /` at boot"));
+    }
     if facts.is_pasta_outdated {
         let problem = "with this old pasta, connections to closed outside ports time out instead of being refused";
         let remedy = "install passt 2025-05 or later: upgrade to Debian 13, or build it from https://passt.top";

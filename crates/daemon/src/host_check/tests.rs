@@ -41,6 +41,7 @@ fn healthy() -> Facts {
         damage: Ok(None),
         rootless_problems: Vec::new(),
         is_pasta_outdated: false,
+        is_root_private: false,
         is_clock_synchronized: Ok(true),
         device_prefix: None,
         firewall: Ok(ForwardPolicy::default()),
@@ -164,4 +165,12 @@ fn overlaps_count_unless_the_daemon_avoids_them() {
     assert_eq!(with(&["10.128.0.0/20"], None), [Warning]);
     assert_eq!(with(&["10.7.1.0/24"], Some("10.7.0.0/16")), [Warning]);
     assert_eq!(with(&["10.7.1.5/32"], Some("10.7.0.0/16")), [Error]);
+}
+
+#[test]
+fn root_mount_without_a_peer_group_is_private() {
+    let table =
+        |tags: &str| format!("22 1 8:1 / / rw {tags}- ext4 /dev/sda1 rw\n23 22 0:5 / /dev rw shared:2 - tmpfs dev rw");
+    assert!(super::facts::is_root_private(&table("")));
+    assert!(!super::facts::is_root_private(&table("shared:1 ")));
 }
