@@ -15,8 +15,6 @@ use crate::error::{Error, Result};
 
 /// The flag of time namespaces, which nix does not define.
 pub const CLONE_NEWTIME: CloneFlags = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
-/// The namespaces in which a process can no longer reach the cgroup that it has to join.
-const AFTER_CGROUP: CloneFlags = CloneFlags::CLONE_NEWNS.union(CloneFlags::CLONE_NEWCGROUP);
 
 /// The namespaces in which a process differs from the caller.
 pub struct Namespaces {
@@ -119,12 +117,14 @@ impl Namespaces {
         self.existing.iter().filter(move |namespace| kinds.contains(namespace.flag))
     }
 
-    /// Joins the existing namespaces, except for those of [`enter_after_cgroup`](Self::enter_after_cgroup).
+    /// Joins the existing namespaces, except for the cgroup namespace. A process that is forked afterwards therefore
+    /// never has the host's root while a container can see it.
     pub fn join(&self) -> Result<()> {
         // Depending on its owner, a namespace can be joined only before or only after the user namespace.
         let mut denied = Vec::new();
         for namespace in &self.existing {
-            if !namespace.flag.intersects(AFTER_CGROUP | CloneFlags::CLONE_NEWUSER) && namespace.join().is_err() {
+            let is_later = namespace.flag.intersects(CloneFlags::CLONE_NEWCGROUP | CloneFlags::CLONE_NEWUSER);
+            if !is_later && namespace.join().is_err() {
                 denied.push(namespace);
             }
         }
@@ -134,12 +134,12 @@ impl Namespaces {
         set_dumpable(false)
     }
 
-    /// Enters the mount and cgroup namespaces. A new cgroup namespace is rooted at the process's current cgroup.
-    pub fn enter_after_cgroup(&self) -> Result<()> {
+    /// Enters the cgroup namespace. A new one is rooted at the process's current cgroup.
+    pub fn enter_cgroup_namespace(&self) -> Result<()> {
         if self.creates(CloneFlags::CLONE_NEWCGROUP) {
             unshare(CloneFlags::CLONE_NEWCGROUP).map_err(Error::system("create a cgroup namespace"))?;
         }
-        self.joined(AFTER_CGROUP).try_for_each(Existing::join)
+        self.joined(CloneFlags::CLONE_NEWCGROUP).try_for_each(Existing::join)
     }
 
     /// Runs `work`, during which an unprivileged caller can write the ID maps and time offsets of this process.

@@ -95,7 +95,7 @@ impl Spawn<'_> {
 
                 rustix::process::setsid().map_err(Error::system("create a session"))?;
                 self.cgroup.join(is_in_cgroup)?;
-                self.namespaces.enter_after_cgroup()?;
+                self.namespaces.enter_cgroup_namespace()?;
                 body(&parent)
             }),
         };
