@@ -30,6 +30,8 @@ show stack ps shop9
 show service inspect -f '{{json .Spec.Labels}}' shop10_web
 show secret ls --format '{{.Name}} {{.Labels}}'
 deploy -c stack.yml --prune shop10
+# Orca removes a pruned service only once the release has succeeded.
+retry eval '[ "$(docker stack services -q shop10 | wc -l)" = 1 ]'
 
 for command in ps services 'services -q' rm; do show stack $command missing; done
 show stack rm ' '
