@@ -70,13 +70,13 @@ pub fn reconcile_slots(
         replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
     };
 
-    let mut queue = Vec::from_iter(slots);
+    // Ordered replicas that are down come back upwards, as they first started, because each may need the previous one.
+    let (mut available, unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
     if service.spec.ordered {
-        queue.reverse();
+        available.reverse();
     }
 
-    let unavailable = queue.iter().filter(|slot| !slot.is_available);
-    for slot in unavailable.chain(queue.iter().filter(|slot| slot.is_available)) {
+    for slot in unavailable.into_iter().chain(available) {
         if rollout.replacer.plan.is_full() {
             return;
         }

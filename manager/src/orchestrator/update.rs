@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use model::{
-    ErrorText, FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp, UpdateState,
-    UpdateStatus,
+    ContainerPhase, ErrorText, FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp,
+    UpdateState, UpdateStatus,
 };
 
 use super::Plan;
@@ -25,11 +25,14 @@ pub struct Turns {
     available: usize,
     /// Slots that are down do not queue behind replacements that may be waiting for them to come back.
     unavailable: usize,
+    /// Whether a slot that keeps crashing needs no turn. The updated replicas may be waiting for it, as followers do for
+    /// their primary (kubernetes/kubernetes#67250).
+    repairs_crashing: bool,
 }
 
 impl Turns {
-    pub const NONE: Self = Self { available: 0, unavailable: 0 };
-    const UNLIMITED: Self = Self { available: usize::MAX, unavailable: usize::MAX };
+    pub const NONE: Self = Self { available: 0, unavailable: 0, repairs_crashing: false };
+    const UNLIMITED: Self = Self { available: usize::MAX, unavailable: usize::MAX, repairs_crashing: true };
 
     /// Gives `slot` a turn. Returns `false` if none is left.
     pub fn take(&mut self, slot: &Slot<'_>) -> bool {
@@ -38,8 +41,14 @@ impl Turns {
             self.available = self.available.saturating_sub(1);
             self.unavailable = self.unavailable.saturating_sub(1);
         }
-        left > 0
+        left > 0 || self.repairs_crashing && is_crashing(slot)
     }
+}
+
+/// Returns whether the slot is down, with a container that waits for yet another restart.
+fn is_crashing(slot: &Slot<'_>) -> bool {
+    let mut containers = slot.live().flat_map(|task| task.status.containers());
+    !slot.is_available && containers.any(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 1)
 }
 
 /// Returns the update or rollback that is replacing the service's replicas now.
@@ -90,18 +99,10 @@ pub fn advance(
         0 => Turns::UNLIMITED,
         limit => Turns {
             available: limit.saturating_sub(busy.len()),
-            unavailable: if repairs_together(service, slots) { usize::MAX } else { limit.saturating_sub(started) },
+            unavailable: limit.saturating_sub(started),
+            repairs_crashing: service.spec.ordered || service.active_config().tolerate_restarts,
         },
     })
-}
-
-/// Returns whether all slots that are down may be updated now. Replicas that need each other, such as a primary and its
-/// followers, never recover one at a time (kubernetes/kubernetes#67250). That applies only until the first new task
-/// starts: a replica that fails later may be a victim of the update, and returns to the serving revision.
-fn repairs_together(service: &Service, slots: &[Slot<'_>]) -> bool {
-    let mut new_tasks = slots.iter().filter_map(|slot| new_task(service, slot));
-    let has_begun = new_tasks.any(|task| may_run(task) || task.failed_attempts > 0);
-    (service.spec.ordered || service.active_config().tolerate_restarts) && !has_begun
 }
 
 /// Returns the reason why the running update has failed, if it has.
@@ -234,7 +235,7 @@ fn member_failure(task: &Task) -> Option<ErrorText> {
     let (member, status) = task.failing_member()?;
     let what = match status.exit_code {
         _ if status.health == Health::Unhealthy => "failed its health check".to_owned(),
-        Some(code) if code != 0 || status.phase == model::ContainerPhase::Restarting => {
+        Some(code) if code != 0 || status.phase == ContainerPhase::Restarting => {
             format!("exited with code {code}")
         }
         _ => "had to be restarted".to_owned(),

@@ -1,10 +1,10 @@
 //! Tests for ordered replicas.
 
-use model::{Health, ServiceSpec, Task, TaskState, UpdateOrder};
+use model::{ContainerPhase, ContainerStatus, Health, ServiceSpec, Task, TaskState, UpdateOrder};
 
 use super::placement::{running, web};
 use crate::state::Command;
-use crate::test_fixture::{STACK, TestCluster, replicas};
+use crate::test_fixture::{STACK, TestCluster, container, replicas};
 
 fn ordered(count: u32) -> TestCluster {
     running(2, ServiceSpec { ordered: true, ..web(count, UpdateOrder::StopFirst) })
@@ -67,30 +67,40 @@ fn update_repairs_a_first_replica_that_never_served() {
     assert_eq!(world.live("web").iter().filter(|task| task.status.is_serving()).count(), 3);
 }
 
-#[test]
-fn update_begins_with_all_replicas_that_are_down() {
-    let mut world = ordered(3);
-    for task in world.live("web").iter().filter(|task| task.slot < 3) {
-        world.run(task, Health::Unready);
-    }
-
-    world.update("web", |spec| spec.force_update += 1);
-    assert_eq!(stages(&mut world, |task| task.spec_version == 2)[0].len(), 2);
+fn updated_slots(world: &TestCluster) -> Vec<u32> {
+    let mut slots = Vec::from_iter(world.live("web").iter().filter(|it| it.spec_version == 2).map(|it| it.slot));
+    slots.sort_unstable();
+    slots
 }
 
 #[test]
-fn replica_that_fails_during_an_update_waits_for_its_turn() {
+fn update_of_unready_replicas_begins_with_only_the_lowest() {
     let mut world = ordered(3);
-    world.update("web", |spec| spec.force_update += 1);
-    let updated = |world: &TestCluster| Vec::from_iter(world.live("web").into_iter().filter(|it| it.spec_version == 2));
-    while !updated(&world).iter().any(|task| task.desired == TaskState::Running) {
-        world.run_agents();
-        world.reconcile();
-    }
-
     for task in world.live("web") {
         world.run(&task, Health::Unready);
     }
+
+    world.update("web", |spec| spec.force_update += 1);
     world.reconcile();
-    assert_eq!(updated(&world).len(), 1);
+    assert_eq!(updated_slots(&world), [1]);
+}
+
+#[test]
+fn only_a_replica_that_keeps_crashing_needs_no_turn() {
+    let mut world = ordered(3);
+    let old = world.live("web");
+    world.update("web", |spec| spec.force_update += 1);
+    while !world.live("web").iter().any(|task| task.spec_version == 2 && task.desired == TaskState::Running) {
+        world.run_agents();
+        world.reconcile();
+    }
+    assert_eq!(updated_slots(&world), [3]);
+
+    for (slot, restart_count) in [(1, 2), (2, 1)] {
+        let task = old.iter().find(|task| task.slot == slot).unwrap();
+        let crashed = ContainerStatus { restart_count, ..container(ContainerPhase::Restarting, Health::None) };
+        world.report(task, TaskState::Running, |status| status.container = Some(crashed));
+    }
+    world.reconcile();
+    assert_eq!(updated_slots(&world), [1, 3]);
 }
