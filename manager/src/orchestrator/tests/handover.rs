@@ -568,6 +568,27 @@ fn path_stays_restricted_whatever_happens_before_its_wider_route_returns() {
 }
 
 #[test]
+fn stack_without_services_remembers_its_restricted_paths_while_it_has_a_network() {
+    for (has_network, expected) in [(true, Some("0.0.0.0/32")), (false, None)] {
+        let mut world = TestCluster::joined();
+        deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);
+        if has_network {
+            let labels = [(model::STACK_LABEL.to_owned(), crate::test_fixture::STACK.to_owned())].into();
+            let spec = Box::new(model::NetworkSpec { stack: None, labels, ..network("shop_front", &[]) });
+            let ids = crate::state::IdSource::new(world.ids.next_id());
+            world.apply([Command::CreateNetwork { spec, ids }]);
+        }
+
+        withdraw(&mut world, "admin");
+        withdraw(&mut world, "web");
+        assert!(world.state.services.is_empty());
+
+        deploy(&mut world, [with("next", &["a.test"])]);
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), expected);
+    }
+}
+
+#[test]
 fn changing_the_rule_of_a_protected_host_closes_nothing() {
     let mut world = TestCluster::new(1);
     deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);

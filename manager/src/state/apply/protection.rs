@@ -76,6 +76,7 @@ impl Draft<'_> {
         }
         self.forget_served_before();
         self.open_routes(before);
+        self.forget_removed_owners();
     }
 
     /// Changes a service but not its version, so that a client's concurrent update stays valid.
@@ -194,12 +195,6 @@ impl Draft<'_> {
 
     /// Remembers, for each route, the paths under it that are closed or that another service protects.
     fn record_restricted_paths(&mut self, before: &State, old: &Table<'_>) {
-        if !self.state.restricted_paths.is_empty() {
-            let owners = BTreeSet::from_iter(before.services.values().map(owner));
-            let remembered = self.state.restricted_paths.clone().into_iter();
-            self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
-        }
-
         let protected = old.iter().filter(|(_, (_, route))| route.is_protected());
         let mut restricted = Vec::from_iter(protected.map(|(name, (holder, route))| (name, *holder, Some(route))));
         for holder in before.routed_services() {
@@ -223,6 +218,25 @@ impl Draft<'_> {
             let (service, route) = &old[name];
             remember(self.state.restricted_paths.entry(owner(service)).or_default(), route, paths);
         }
+    }
+
+    /// Forgets the restricted paths of services and stacks that are gone. Docker's CLI prunes before it creates, so a
+    /// stack may have only its networks for a while.
+    fn forget_removed_owners(&mut self) {
+        let state = &self.state;
+        let is_removal = |event: &Event| match event {
+            Event::Service(id) => !state.services.contains_key(id),
+            Event::Network(id) => !state.networks.contains_key(id),
+            _ => false,
+        };
+        if state.restricted_paths.is_empty() || !self.events.iter().any(is_removal) {
+            return;
+        }
+
+        let stacks = state.networks.values().filter_map(|it| it.spec.owning_stack());
+        let owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
+        let remembered = state.restricted_paths.clone().into_iter();
+        self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
     }
 
     fn forget_restricted_paths(&mut self, is_open: impl Fn(&String) -> bool) {
@@ -407,7 +421,11 @@ impl Draft<'_> {
 
 /// Returns the key of the service in [`State::restricted_paths`]. That of a stack outlasts a renamed or pruned service.
 fn owner(service: &Service) -> String {
-    service.spec.owning_stack().map_or_else(|| format!("service/{}", service.id), |stack| format!("stack/{stack}"))
+    service.spec.owning_stack().map_or_else(|| format!("service/{}", service.id), stack_owner)
+}
+
+fn stack_owner(stack: &str) -> String {
+    format!("stack/{stack}")
 }
 
 /// Adds `paths` to the record of `route`, and forgets the oldest records beyond the limit.
