@@ -25,8 +25,8 @@ pub struct Turns {
     available: usize,
     /// Slots that are down do not queue behind replacements that may be waiting for them to come back.
     unavailable: usize,
-    /// Whether a slot that keeps crashing needs no turn. The updated replicas may be waiting for it, as followers do for
-    /// their primary (kubernetes/kubernetes#67250).
+    /// Whether a slot that keeps crashing needs no turn. The updated replicas may be waiting for it, as followers do
+    /// for their primary (kubernetes/kubernetes#67250).
     repairs_crashing: bool,
 }
 

@@ -30,8 +30,8 @@ pub struct VacantRoute {
     pub expires_at: Timestamp,
 }
 
-/// The paths under a route that it must not serve until they are declared public. The record outlasts the route, because
-/// a rollback may restore it.
+/// The paths under a route that it must not serve until they are declared public. The record outlasts the route,
+/// because a rollback may restore it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestrictedPaths {
     pub route: RouteSpec,
