@@ -12,7 +12,7 @@ const HISTORY: usize = 32;
 
 /// Returns the node and the identity that a move after the restored backup has given `volume`.
 ///
-/// The recorded holder must name that node, directly or through later holders, so no node can claim a volume by itself.
+/// The recorded holder must name that node, directly or through later holders, so no other node can claim the volume.
 /// A description from the backup proves nothing, because its node may have used the copy since.
 fn handed_to(state: &State, volume: &ClusterVolume) -> Option<(NodeId, VolumeId)> {
     let reported = |id: &NodeId| {
