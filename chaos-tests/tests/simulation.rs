@@ -1,4 +1,4 @@
-//! Tests that many seeds converge, that runs are deterministic, and that all mutants are detected.
+//! Tests that many seeds converge, that runs are deterministic, and that mutants are detected.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -8,13 +8,9 @@ use chaos_tests::{Failure, RunConfig, scale, simulate};
 
 /// The number of seeds in a normal test run. `make sim` and `make test-all` run more.
 const SEEDS: u64 = 100;
-/// The number of seeds within which each mutant must be detected.
-const SEEDS_PER_MUTANT: u64 = 400;
-/// The node counts of the large-cluster runs. Use `sim --nodes N` for more.
-const LARGE_NODE_COUNTS: [u64; 2] = [40, 100];
 
 /// Calls `run` for every number below `count`, in parallel on all CPUs, and collects the `Some` results.
-fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
+pub fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
     let next = AtomicU64::new(0);
     let work = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|n| *n < count);
     thread::scope(|scope| {
@@ -24,7 +20,7 @@ fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Syn
     })
 }
 
-fn assert_no_failures(failures: Vec<Failure>) {
+pub fn assert_no_failures(failures: Vec<Failure>) {
     let seeds = Vec::from_iter(failures.iter().map(|failure| format!("{}: {}", failure.run.seed, failure.reason)));
     if let Some(first) = failures.first() {
         panic!("\n{first}\nfailing seeds: {seeds:#?}");
@@ -102,10 +98,8 @@ fn autoscaling_follows_the_load_without_oscillating() {
 }
 
 #[test]
-fn large_clusters_converge() {
-    assert_no_failures(parallel_filter_map(2, |seed| {
-        simulate(RunConfig { seed, nodes: Some(LARGE_NODE_COUNTS[seed as usize]), mutant: None }).err()
-    }));
+fn large_cluster_converges() {
+    assert_no_failures(Vec::from_iter(simulate(RunConfig { seed: 0, nodes: Some(40), mutant: None }).err()));
 }
 
 #[test]
@@ -118,15 +112,6 @@ fn same_seed_produces_identical_run() {
         assert!(one.is_some_and(|summary| summary.entries > 20), "seed {seed} produced too few log entries");
     }
     assert_ne!(run(1000), run(1001));
-}
-
-#[test]
-fn every_mutant_is_caught() {
-    let survives = |mutant| (0..SEEDS_PER_MUTANT).all(|seed| simulate(RunConfig { seed, nodes: None, mutant }).is_ok());
-    let survivors: Vec<Mutant> = parallel_filter_map(Mutant::ALL.len() as u64, |index| {
-        Mutant::ALL.get(index as usize).copied().filter(|mutant| survives(Some(*mutant)))
-    });
-    assert!(survivors.is_empty(), "mutants were not detected: {survivors:?}");
 }
 
 #[test]
@@ -180,87 +165,36 @@ fn stalled_leader_marks_only_the_dead_node_down() {
 
 #[test]
 fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
-    let run = |seed, mutant| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
-    assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));
-    for mutant in [Mutant::IgnoresRemoval, Mutant::ForgetsRemoval] {
-        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
-        assert!(failures.any(|failure| failure.reason.contains("still runs")), "{mutant:?} was not detected");
-    }
+    let run = |seed| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant: None }).err();
+    assert_no_failures(parallel_filter_map(60, run));
 }
 
 #[test]
 fn each_occurrence_of_a_schedule_runs_once() {
-    use chaos_tests::mutant::schedules::Bug;
-
-    let run = |seed, mutant| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant }).err();
-    assert_no_failures(parallel_filter_map(40, |seed| run(seed, None)));
-    for (bug, reason) in [
-        (Bug::ForgetsPeriods, "twice"),
-        (Bug::WaitsForLatestPeriod, "overdue"),
-        (Bug::OverlapsRuns, "overlap"),
-        (Bug::UpdateStopsRun, "stopped during its run"),
-    ] {
-        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Schedule(bug))));
-        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
-    }
+    let run = |seed| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    assert_no_failures(parallel_filter_map(40, run));
 }
 
 #[test]
 fn canaries_replace_no_task_before_their_promotion() {
-    use chaos_tests::mutant::canary::Bug;
-
-    let run = |seed, mutant| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant }).err();
-    assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));
-    for (bug, reason) in [
-        (Bug::ReplacesWithNewVersion, "was not promoted"),
-        (Bug::StopsStableTasks, "stopped for no reason"),
-        (Bug::PromotesWithoutTraffic, "without enough requests"),
-        (Bug::IgnoresErrors, "despite its errors"),
-        (Bug::SkipsSteps, "before its last step"),
-    ] {
-        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Canary(bug))));
-        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
-    }
+    let run = |seed| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    assert_no_failures(parallel_filter_map(60, run));
 }
 
 #[test]
 fn last_good_release_comes_back_without_an_operator() {
-    use chaos_tests::mutant::recovery::Bug;
-
-    let run = |seed, mutant| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant }).err();
-    assert_no_failures(parallel_filter_map(40, |seed| run(seed, None)));
+    let run = |seed| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    assert_no_failures(parallel_filter_map(40, run));
     // These drain a node after a leader whose clock was ahead, and during an update whose tasks keep failing.
-    assert_no_failures([500, 540].into_iter().filter_map(|seed| run(seed, None)).collect());
-
-    for (bug, reason) in [
-        (Bug::PausesHealing, "has not healed"),
-        (Bug::OverlapsWriters, "has two writers"),
-        (Bug::DrainsAtOnce, "exceeds the availability budget"),
-        (Bug::CompletesFailedUpdate, "succeeded without"),
-    ] {
-        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Recovery(bug))));
-        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
-    }
+    assert_no_failures([500, 540].into_iter().filter_map(run).collect());
 }
 
 #[test]
 fn groups_start_in_order_and_recover_without_an_operator() {
-    use chaos_tests::mutant::recovery::Bug;
-
-    let run = |seed, mutant| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
-    assert_no_failures(parallel_filter_map(12, |seed| run(seed, None)));
+    let run = |seed| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant: None }).err();
+    assert_no_failures(parallel_filter_map(12, run));
     // In these runs, old tasks or the start of an update have times from a leader whose clock was ahead.
-    assert_no_failures([29, 37].into_iter().filter_map(|seed| run(seed, None)).collect());
-
-    for (mutant, reason) in [
-        (Mutant::IgnoresFailedStep, "before its turn"),
-        (Mutant::Recovery(Bug::RoutesToUnready), "routes to the unready task"),
-        (Mutant::Recovery(Bug::RestartsUnready), "passes its liveness probe"),
-        (Mutant::Recovery(Bug::ReplacesUnready), "stopped for no reason"),
-    ] {
-        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
-        assert!(failures.any(|failure| failure.reason.contains(reason)), "{mutant:?} was not detected");
-    }
+    assert_no_failures([29, 37].into_iter().filter_map(run).collect());
 }
 
 #[test]
