@@ -1,5 +1,7 @@
 //! Warns about what a change of services or nodes means for data (ADR 80) and releases (ADR 83). Pure.
 
+mod routes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
@@ -8,14 +10,19 @@ use model::{
     has_shared_label,
 };
 
+use self::routes::{missing_auth_service, overridden_wildcard};
 use crate::scheduler::anti_affinity::Neighbours;
 use crate::scheduler::standby::check_holder;
-use crate::state::{State, loses_protection, matching_names};
+use crate::state::State;
 
 /// Returns the warnings for the services and nodes that were created or changed between two states.
 pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     for change in before.services.diff(&after.services) {
+        if let DiffItem::Update { old: (_, old), new: (_, new) } = change {
+            warnings.extend(routes::of_service(after, old, new));
+        }
+
         match change {
             DiffItem::Add(_, new) => {
                 warnings.extend(overridden_wildcard(after, new));
@@ -104,52 +111,6 @@ fn lost_holder(before: &State, after: &State, standby: &Standby) -> Option<Strin
             standby.names()
         )
     })
-}
-
-/// Warns if an exact host gets the requests for a protected path of a wildcard, and `service` has either route.
-fn overridden_wildcard(state: &State, service: &Service) -> Option<String> {
-    if service.spec.routes.is_empty() {
-        return None;
-    }
-
-    // A deployer must not learn the routes of other stacks.
-    let is_visible =
-        |it: &&Service| service.confined_to().is_none() || it.spec.owning_stack() == service.spec.owning_stack();
-    let visible = state.routed_services().filter(|it| !it.removing && !it.retiring).filter(is_visible);
-    let routes =
-        BTreeMap::from_iter(visible.flat_map(|it| it.spec.routes.iter().map(move |own| (own.name(), (it.id, own)))));
-    let hosts = BTreeSet::from_iter(routes.values().map(|(_, it)| it.host.as_str()));
-
-    routes.iter().filter(|(_, (_, it))| it.is_protected()).find_map(|(wildcard, (owner, protected))| {
-        let parent = protected.host.strip_prefix("*.")?;
-        let mut covered = hosts.iter().filter(|host| host.split_once('.').is_some_and(|(_, rest)| rest == parent));
-        covered.find_map(|host| {
-            let name = format!("{host}{}", protected.path);
-            let (other, exact) = matching_names(&name).iter().find_map(|it| routes.get(it).copied())?;
-            let is_exposed = exact.path != protected.path && loses_protection(protected, exact);
-
-            (is_exposed && [*owner, other].contains(&service.id)).then(|| {
-                format!(
-                    "the access rules of route {wildcard} do not apply to {name}, because an exact host takes \
-                     precedence; add a route for {name} with the rules that it needs"
-                )
-            })
-        })
-    })
-}
-
-/// Warns if an update or a rollback names an authentication service that a protected route cannot switch to.
-fn missing_auth_service(state: &State, old: &Service, new: &Service) -> Option<String> {
-    let was_protected =
-        |route: &&model::RouteSpec| old.active_routes().any(|it| it.has_same_name(route) && it.is_protected());
-    let mut declared = new.spec.routes.iter().filter(was_protected).filter_map(|it| it.options.forward_auth.as_ref());
-    let name = &declared.find(|auth| state.auth_service(new, &auth.service).is_none())?.service;
-
-    Some(format!(
-        "service {} cannot use forward_auth service {name}, which is missing, has no route or is not shared; its \
-         routes keep their current authentication until you deploy that service",
-        new.spec.name
-    ))
 }
 
 /// Warns about the backups and standby copies that a change turns off, which is easy to miss in a rollback or a rename.
