@@ -19,7 +19,7 @@ impl ServiceRoutes {
             backends: tasks.filter(|(task, _)| task.is_live()).map(backend).collect(),
             maintenance: service.maintenance.clone().map(Into::into),
             missing_auth_services: Vec::new(),
-            closed_routes: service.closed_routes.keys().cloned().collect(),
+            closed_routes: service.closed_routes.iter().cloned().collect(),
             is_idle: service.is_idle(),
         }
     }

@@ -81,9 +81,8 @@ pub struct Service {
     pub outgoing: crate::Traffic,
     /// Set while the service's routes show the maintenance page. It is not in the spec, so that deployments keep it.
     pub maintenance: Option<crate::Maintenance>,
-    /// The protected routes that have ended, and whose requests this service would get. Each `HOST[/PATH]` stays closed
-    /// until all tasks have this `spec_version` or a later one.
-    pub closed_routes: BTreeMap<String, u64>,
+    /// Each `HOST[/PATH]` that answers 403, because this service would get its requests without their protection.
+    pub closed_routes: BTreeSet<String>,
     /// For each protected or closed `HOST[/PATH]` whose release has not worked, a digest of the revision that served
     /// its requests before. A closed path also opens for that revision.
     pub served_before: BTreeMap<String, String>,
@@ -151,7 +150,7 @@ impl Service {
             incoming: crate::Traffic::default(),
             outgoing: crate::Traffic::default(),
             maintenance: None,
-            closed_routes: BTreeMap::new(),
+            closed_routes: BTreeSet::new(),
             served_before: BTreeMap::new(),
             guarded_version: 0,
             has_old_rules: false,

@@ -14,10 +14,15 @@ const STANDBY_HOST: &str = "(standby)";
 /// Returns the routes that the proxies serve. A service that is being removed has already released its hosts.
 pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
     let mut routes = if service.removing { Vec::new() } else { service.served_routes() };
-    let closed = Vec::from_iter(service.closed_routes.keys().filter_map(|name| {
+    let closed = Vec::from_iter(service.closed_routes.iter().filter_map(|name| {
         let named = RouteSpec::named(name);
         let matching = routes.iter().filter(|route| model::host_covers(&route.host, &named.host));
-        let wider = matching.min_by_key(|route| route.host != named.host)?;
+        let Some(wider) = matching.min_by_key(|route| route.host != named.host) else {
+            // The default host would get the requests. This host has no certificate any more.
+            let default = routes.first()?;
+            let closed = RouteSpec { tls: RouteTls::Off, redirect: default.redirect.clone(), ..named };
+            return Some(for_nobody(closed, default));
+        };
         Some(for_nobody(RouteSpec { tls: wider.tls.clone(), redirect: wider.redirect.clone(), ..named }, wider))
     }));
 
@@ -32,7 +37,7 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
     for route in closed {
         match routes.iter_mut().find(|it| it.has_same_name(&route)) {
             Some(own) if service.active_routes().any(|it| it.has_same_name(&route)) => *own = route,
-            // A candidate has declared the path again, with protection.
+            // A candidate declares the path with protection.
             Some(_) => {}
             None => routes.push(route),
         }

@@ -31,6 +31,7 @@ mod users;
 mod view;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
@@ -58,7 +59,7 @@ pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
 pub(crate) use routes::standby_routes;
-pub use routes::{RestrictedPaths, VacantRoute};
+pub use routes::{RestrictedPath, VacantRoute};
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
@@ -99,8 +100,8 @@ pub struct State {
     pub former_services: OrdMap<String, Arc<Service>>,
     /// The routes that ended during maintenance, by `HOST[/PATH]`.
     pub vacant_routes: OrdMap<String, VacantRoute>,
-    /// The routes that have had restricted paths under them, oldest first, by `stack/NAME` or `service/ID`.
-    pub restricted_paths: OrdMap<String, Vec<RestrictedPaths>>,
+    /// The paths that have lost their protected route, by `stack/NAME` or `service/ID`, and then by `HOST[/PATH]`.
+    pub restricted_paths: OrdMap<String, BTreeMap<String, RestrictedPath>>,
     pub backups: backups::Backups,
     pub restore: Restore,
     pub users: Users,

@@ -1,7 +1,5 @@
 //! Queries for HTTP routes.
 
-use std::collections::BTreeSet;
-
 use model::confinement::is_shared_with;
 use model::proxy::ProxyPorts;
 use model::{EdgeSettings, Maintenance, RouteSpec, Service, Timestamp};
@@ -30,13 +28,16 @@ pub struct VacantRoute {
     pub expires_at: Timestamp,
 }
 
-/// The paths under a route that it must not serve until they are declared public. The record outlasts the route,
-/// because a rollback may restore it.
+/// A `HOST[/PATH]` whose protected route has ended. A wider route serves it only with the same access rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestrictedPaths {
-    pub route: RouteSpec,
-    /// The paths that were closed, or that other services protected, as `HOST[/PATH]`.
-    pub paths: BTreeSet<String>,
+pub struct RestrictedPath {
+    /// The route that has ended. It is `None` after maintenance: no wider route serves the path then.
+    pub route: Option<RouteSpec>,
+    /// Whether only deployers have restricted the path, so that it affects no other stack.
+    pub is_confined: bool,
+    pub recorded_at: Timestamp,
+    /// Set while a route without access rules has exactly this host and path.
+    pub public_since: Option<Timestamp>,
 }
 
 impl State {
@@ -48,6 +49,11 @@ impl State {
     /// Returns how the proxy treats load balancers.
     pub fn edge(&self) -> EdgeSettings {
         self.cluster.as_ref().map(|cluster| cluster.spec.edge.clone()).unwrap_or_default()
+    }
+
+    /// Returns the host whose routes also serve unknown hosts.
+    pub(crate) fn default_host(&self) -> Option<&str> {
+        self.cluster.as_ref().map(|cluster| cluster.spec.edge.default_host.as_str()).filter(|host| !host.is_empty())
     }
 
     /// Returns the host of every route, in order and without duplicates.

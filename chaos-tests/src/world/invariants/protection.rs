@@ -1,5 +1,4 @@
-//! Removing a service does not leave its protected path to an open route of the stack, unless that undoes a failed
-//! release.
+//! A protected path whose route ends does not fall to an open route of the stack, unless that undoes a failed release.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +21,7 @@ impl ProtectionLasts {
         };
 
         for route in service.served_routes().iter().filter(|it| it.is_protected() && holder(&it.name()).is_none()) {
-            if let Some(other) = holder(&route.host).filter(|it| !it.closed_routes.contains_key(&route.name())) {
+            if let Some(other) = holder(&route.host).filter(|it| !it.closed_routes.contains(&route.name())) {
                 self.public.insert(route.name(), other.serving_spec().clone());
             }
         }
@@ -45,13 +44,12 @@ impl Invariant for ProtectionLasts {
             let Event::Service(id) = event else { continue };
             if let Some(service) = world.state().services.get(id).filter(|it| !it.removing) {
                 self.record_new_paths(before, service);
-                continue;
             }
             let Some(old) = before.services.get(id).filter(|it| !it.removing) else { continue };
 
             for route in old.active_routes().filter(|route| route.is_protected()) {
                 let is_kept = staying().any(|it| {
-                    it.closed_routes.get(&route.name()) == Some(&u64::MAX)
+                    it.closed_routes.contains(&route.name())
                         || it.served_routes().iter().any(|other| other.has_same_name(route))
                         || old.served_before.contains_key(&route.name())
                             && self.is_restored(world.state(), it, &route.name())

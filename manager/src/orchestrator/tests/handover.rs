@@ -558,12 +558,15 @@ fn path_stays_restricted_whatever_happens_before_its_wider_route_returns() {
         assert_eq!(allowed(&world, "a.test").as_deref(), None, "history {index}");
         assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"), "history {index}");
 
-        // Declaring the path public ends the restriction.
-        deploy(&mut world, [with("web", &["a.test", "a.test/admin"])]);
-        deploy(&mut world, [web.clone()]);
-        deploy(&mut world, [with("web", &["b.test"])]);
-        deploy(&mut world, [web.clone()]);
-        assert_eq!(allowed(&world, "a.test/admin"), None, "history {index}");
+        // A rollback may end a public declaration, so that ends the restriction only after a month.
+        for (days, expected) in [(29, Some("0.0.0.0/32")), (30, None)] {
+            deploy(&mut world, [with("web", &["a.test", "a.test/admin"])]);
+            assert_eq!(allowed(&world, "a.test/admin"), None, "history {index}");
+
+            world.now = world.now.plus(std::time::Duration::from_secs(days * 24 * 60 * 60));
+            deploy(&mut world, [web.clone()]);
+            assert_eq!(allowed(&world, "a.test/admin").as_deref(), expected, "history {index}");
+        }
     }
 }
 
@@ -589,15 +592,158 @@ fn stack_without_services_remembers_its_restricted_paths_while_it_has_a_network(
 }
 
 #[test]
-fn changing_the_rule_of_a_protected_host_closes_nothing() {
+fn wider_route_serves_a_path_only_while_it_has_the_same_rules() {
+    let web = protect(with("web", &[]), "a.test");
+    let mut broader = web.clone();
+    broader.routes[0].allow.push("192.0.2.0/24".parse().unwrap());
+
+    for later in [broader, with("web", &["a.test"])] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [web.clone(), protect(with("admin", &[]), "a.test/admin")]);
+        deploy(&mut world, [web.clone()]);
+        assert!(world.service("web").closed_routes.is_empty());
+
+        deploy(&mut world, [later]);
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+        deploy(&mut world, [web.clone()]);
+        assert!(world.service("web").closed_routes.is_empty());
+    }
+}
+
+#[test]
+fn path_that_a_service_has_protected_itself_is_closed_on_an_alias() {
+    for key in ["web", "next"] {
+        for is_alias_kept in [true, false] {
+            let mut world = running(1, protect(with("web", &["a.test"]), "a.test/admin"));
+            if !is_alias_kept {
+                deploy(&mut world, [protect(with(key, &["b.test"]), "b.test/admin")]);
+            }
+
+            deploy(&mut world, [protect(with(key, &["b.test", "a.test"]), "b.test/admin")]);
+            assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"), "{key} {is_alias_kept}");
+        }
+    }
+}
+
+#[test]
+fn path_stays_closed_when_its_host_moves_to_another_stack() {
     let mut world = TestCluster::new(1);
     deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);
-    let mut web = protect(with("web", &[]), "a.test");
-    deploy(&mut world, [web.clone()]);
+    deploy(&mut world, [with("web", &["b.test"])]);
 
-    web.routes[0].allow.push("192.0.2.0/24".parse().unwrap());
-    deploy(&mut world, [web]);
-    assert!(world.service("web").closed_routes.is_empty());
+    let mut other = with("site", &["a.test"]);
+    other.name = "blog-site".into();
+    other.stack.as_mut().unwrap().stack = "blog".into();
+    other.network = NetworkMode::Networks(vec![on("blog_default")]);
+    let mut net = network("blog_default", &[]);
+    net.stack = Some("blog".into());
+    world.up(Stack { name: "blog".into(), networks: vec![net], ..stack([other]) }).unwrap();
+    world.finish();
+    assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+    withdraw(&mut world, "web");
+    deploy(&mut world, [with("unrelated", &["c.test"])]);
+    assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+}
+
+#[test]
+fn default_host_does_not_serve_the_old_name_of_a_protected_host() {
+    let mut world = running(1, protect(with("web", &["a.test"]), "admin.test"));
+    world.state.cluster_mut().spec.edge.default_host = "a.test".into();
+    deploy(&mut world, [protect(with("web", &["a.test"]), "staff.test")]);
+
+    assert_eq!(allowed(&world, "admin.test").as_deref(), Some("0.0.0.0/32"));
+}
+
+#[test]
+fn removed_host_is_closed_if_any_path_below_it_would_be_public() {
+    for (others, default_host) in [("*.x.test/api", ""), ("a.test/api", "a.test"), ("*.y.test/api", "a.y.test")] {
+        let web = with("web", &[others]);
+        let mut world = running(1, protect(web.clone(), "admin.x.test"));
+        world.state.cluster_mut().spec.edge.default_host = default_host.into();
+
+        deploy(&mut world, [web]);
+        assert_eq!(allowed(&world, "admin.x.test").as_deref(), Some("0.0.0.0/32"), "{others}");
+    }
+}
+
+#[test]
+fn host_that_replaces_a_wildcard_keeps_its_restricted_paths() {
+    let mut world = running(1, protect(with("web", &["*.x.test"]), "*.x.test/admin"));
+    deploy(&mut world, [with("web", &["a.x.test"])]);
+    assert_eq!(allowed(&world, "a.x.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+    deploy(&mut world, [with("web", &["a.x.test", "a.x.test/admin"])]);
+    assert_eq!(allowed(&world, "a.x.test/admin"), None);
+}
+
+#[test]
+fn old_host_does_not_bypass_the_protection_of_a_candidate() {
+    let redirect = RouteSpec { redirect: Some("https://b.test".into()), ..RouteSpec::named("a.test") };
+    let mut redirecting = protect(with("web", &["b.test"]), "b.test/admin");
+    redirecting.routes.push(redirect);
+
+    for (release, name) in [(redirecting, "a.test/admin"), (protect(with("web", &[]), "b.test"), "a.test")] {
+        let mut world = running(1, with("web", &["a.test"]));
+        world.up(stack([unplaceable(release)])).unwrap();
+        assert_eq!(allowed(&world, name).as_deref(), Some("0.0.0.0/32"));
+
+        world.converge();
+        world.finish();
+        assert_eq!(allowed(&world, name), None);
+    }
+}
+
+#[test]
+fn rule_that_is_added_after_a_failed_update_outlasts_it() {
+    for (open, name) in [(&[][..], "a.test"), (&["a.test"][..], "a.test/admin")] {
+        let mut failing = unplaceable(with("web", &["a.test"]));
+        failing.update_config_mut().unwrap().failure_action = FailureAction::Pause;
+        let mut world = running(1, with("web", &["a.test"]));
+        deploy(&mut world, [failing]);
+
+        world.update("web", |spec| spec.routes = protect(with("web", open), name).routes);
+        world.finish();
+        assert!(world.service("web").is_paused());
+        assert_eq!(allowed(&world, name).as_deref(), Some("10.0.0.0/8"));
+    }
+}
+
+#[test]
+fn failed_update_that_protected_a_path_closes_nothing() {
+    let web = with("web", &["a.test"]);
+    let mut world = running(1, web.clone());
+    deploy(&mut world, [unplaceable(protect(web, "a.test/admin"))]);
+
+    assert_eq!(allowed(&world, "a.test/admin"), None);
+    assert!(world.state.restricted_paths.is_empty());
+}
+
+#[test]
+fn change_warns_if_access_rules_end_or_do_not_apply_yet() {
+    let warnings = |world: &mut TestCluster, change: &dyn Fn(&mut TestCluster)| {
+        let before = world.state.clone();
+        change(world);
+        crate::warnings::between(&before, &world.state).concat()
+    };
+    let allow = |spec: &mut ServiceSpec| spec.routes[0].allow.push("10.0.0.0/8".parse().unwrap());
+
+    for (names, expected) in [(&["a.test"][..], "answers 403"), (&["a.test", "a.test/admin"][..], "becomes public")] {
+        let mut world = running(1, protect(with("web", &["a.test"]), "a.test/admin"));
+        let found = warnings(&mut world, &|world| drop(world.up(stack([with("web", names)])).unwrap()));
+        assert!(found.contains(expected), "{found}");
+    }
+
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up(stack([unplaceable(with("web", &["a.test", "b.test"]))])).unwrap();
+    let found = warnings(&mut world, &|world| world.update("web", allow));
+    assert!(found.contains("without access rules: b.test"), "{found}");
+
+    let mut world = running(1, with("web", &["a.test"]));
+    deploy(&mut world, [with("web", &[]), unplaceable(with("next", &["a.test"]))]);
+    let found = warnings(&mut world, &|world| world.update("next", allow));
+    assert!(found.contains("do not apply yet"), "{found}");
 }
 
 #[test]

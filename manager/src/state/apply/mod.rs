@@ -28,6 +28,7 @@ mod rebuild;
 mod releases;
 mod replicas;
 mod restore;
+mod restricted_paths;
 mod revisions;
 mod routes;
 mod scale_down;

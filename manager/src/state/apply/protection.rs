@@ -10,19 +10,16 @@ use prost::Message;
 
 use super::Draft;
 use crate::state::routes::all_routes;
-use crate::state::{Event, RestrictedPaths, State, VacantRoute, codec};
+use crate::state::{Event, State, VacantRoute, codec};
 
-/// The most closed routes of a service, and the most vacant routes and remembered paths of a stack.
-const KEPT_MAX: usize = 256;
+/// The most vacant routes and restricted paths of a stack.
+pub(super) const KEPT_MAX: usize = 256;
 /// How long Docker's CLI may take between two services of one deployment.
 const VACANCY: Duration = Duration::from_secs(300);
-/// The opening version of a route that no update opens.
-const NEVER: u64 = u64::MAX;
-/// The opening version of a route that is closed only to protect the tasks of a candidate.
-const AFTER_CANDIDATE: u64 = 0;
 
 /// The served routes, by `HOST[/PATH]`.
-type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
+pub(super) type Table<'a> = BTreeMap<String, Entry<'a>>;
+pub(super) type Entry<'a> = (&'a Service, RouteSpec);
 
 impl Draft<'_> {
     /// Call this once, after the commands of an entry.
@@ -32,6 +29,7 @@ impl Draft<'_> {
         let mut ids = self.changed_services(before);
         ids.extend(waiting.map(|it| it.id));
         for id in ids {
+            self.protect_serving_revision(before, id);
             self.record_held_routes(before, id);
             self.guard_candidate(id);
             self.choose_interim_rules(before, id);
@@ -48,7 +46,7 @@ impl Draft<'_> {
             _ => None,
         }));
 
-        if !rerouted.is_empty() {
+        if !rerouted.is_empty() || before.default_host() != self.state.default_host() {
             let after = self.state.clone();
             let old = table(before);
             let new = table(&after);
@@ -66,12 +64,10 @@ impl Draft<'_> {
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
             self.record_vacant_routes(&old, &new);
-            self.close_routes(before, &old, &new, &claims(&after));
-            self.record_restricted_paths(before, &old);
-            self.close_restricted_paths(&new);
-            for service in after.routed_services().filter(|it| it.has_candidate()) {
-                self.close_old_hosts(service, &new);
-            }
+
+            let claimed = claims(&after);
+            self.record_restricted_paths(&old, &new, &claimed);
+            self.close_routes(before, &new, &claimed);
             self.record_served_before(before, &old, &new);
         }
         self.forget_served_before();
@@ -152,174 +148,17 @@ impl Draft<'_> {
         }
     }
 
-    /// Records each restricted route that has ended in the service that would get its requests.
-    fn close_routes(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>, claimed: &Table<'_>) {
-        let mut closed: BTreeMap<ServiceId, BTreeMap<String, u64>> = BTreeMap::new();
-        let mut ended: Vec<(&String, &Service, Option<&RouteSpec>)> = Vec::new();
-        for holder in before.routed_services().filter(|it| !it.closed_routes.is_empty()) {
-            closed.insert(holder.id, BTreeMap::new());
-            ended.extend(holder.closed_routes.keys().map(|name| (name, holder, None)));
-        }
-        ended.extend(old.iter().map(|(name, (holder, route))| (name, *holder, Some(route))));
-
-        // A candidate may still fail, so its declaration does not end a closure.
-        ended.retain(|(name, _, route)| {
-            new.get(*name).is_none_or(|(it, _)| route.is_none() && it.active_routes().all(|own| own.name() != **name))
-        });
-
-        for (name, holder, route) in ended {
-            let matching = matching_names(name);
-            let found = [new, claimed].into_iter().find_map(|table| matching.iter().find_map(|it| table.get(it)));
-            let Some((heir, wider)) = found else { continue };
-
-            // Only the failed candidate had this route, and its tasks get no more requests.
-            let is_undone = route.is_some_and(|route| holder.active_routes().all(|own| !own.has_same_name(route)));
-            if is_undone && holder.id == heir.id && heir.has_old_rules {
-                continue;
-            }
-
-            let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
-            let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
-
-            let names = closed.entry(heir.id).or_default();
-            if would_open && may_close(holder, heir) && names.len() < KEPT_MAX {
-                let version = if holder.id == heir.id { heir.spec_version } else { NEVER };
-                names.insert(name.clone(), heir.closed_routes.get(name).copied().unwrap_or(version));
-            }
-        }
-
-        for (id, names) in closed {
-            self.amend_service(id, |it| it.closed_routes = names);
-        }
-    }
-
-    /// Remembers, for each route, the paths under it that are closed or that another service protects.
-    fn record_restricted_paths(&mut self, before: &State, old: &Table<'_>) {
-        let protected = old.iter().filter(|(_, (_, route))| route.is_protected());
-        let mut restricted = Vec::from_iter(protected.map(|(name, (holder, route))| (name, *holder, Some(route))));
-        for holder in before.routed_services() {
-            let lasting = holder.closed_routes.iter().filter(|(_, opening)| **opening == NEVER);
-            restricted.extend(lasting.map(|(name, _)| (name, holder, None)));
-        }
-
-        let mut by_route: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
-        for (name, holder, route) in restricted {
-            let wider_routes = matching_names(name).into_iter().skip(1).filter_map(|it| old.get_key_value(&it));
-            for (wider_name, (service, wider)) in wider_routes {
-                let would_open = route.is_none_or(|it| holder.id != service.id && loses_protection(it, wider));
-                let was_public = |digest: &String| *digest == revision_digest(service, wider);
-                if would_open && may_close(holder, service) && !holder.served_before.get(name).is_some_and(was_public) {
-                    by_route.entry(wider_name).or_default().insert(name.clone());
-                }
-            }
-        }
-
-        for (name, paths) in by_route {
-            let (service, route) = &old[name];
-            remember(self.state.restricted_paths.entry(owner(service)).or_default(), route, paths);
-        }
-    }
-
-    /// Forgets the restricted paths of services and stacks that are gone. Docker's CLI prunes before it creates, so a
-    /// stack may have only its networks for a while.
-    fn forget_removed_owners(&mut self) {
-        let state = &self.state;
-        let is_removal = |event: &Event| match event {
-            Event::Service(id) => !state.services.contains_key(id),
-            Event::Network(id) => !state.networks.contains_key(id),
-            _ => false,
-        };
-        if state.restricted_paths.is_empty() || !self.events.iter().any(is_removal) {
-            return;
-        }
-
-        let stacks = state.networks.values().filter_map(|it| it.spec.owning_stack());
-        let owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
-        let remembered = state.restricted_paths.clone().into_iter();
-        self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
-    }
-
-    fn forget_restricted_paths(&mut self, is_open: impl Fn(&String) -> bool) {
-        for (key, mut records) in self.state.restricted_paths.clone() {
-            records.iter_mut().for_each(|it| it.paths.retain(|path| !is_open(path)));
-            records.retain(|it| !it.paths.is_empty());
-
-            if records.is_empty() {
-                self.state.restricted_paths.remove(&key);
-            } else {
-                self.state.restricted_paths.insert(key, records);
-            }
-        }
-    }
-
-    /// Closes each remembered path whose requests would go to the route under which it was restricted.
-    fn close_restricted_paths(&mut self, new: &Table<'_>) {
-        let is_public = |(service, route): &(&Service, RouteSpec)| {
-            !route.is_protected() && service.active_routes().any(|it| it.has_same_name(route))
-        };
-        self.forget_restricted_paths(|path| new.get(path).is_some_and(is_public));
-
-        let mut exposed: BTreeMap<ServiceId, Vec<String>> = BTreeMap::new();
-        for (key, records) in &self.state.restricted_paths {
-            for (earlier, path) in records.iter().flat_map(|it| it.paths.iter().map(|path| (&it.route, path))) {
-                let Some((heir, route)) = matching_names(path).iter().find_map(|it| new.get(it)) else { continue };
-                if route.has_same_name(earlier) && !loses_protection(route, earlier) && owner(heir) == *key {
-                    exposed.entry(heir.id).or_default().push(path.clone());
-                }
-            }
-        }
-
-        for (id, paths) in exposed {
-            self.amend_service(id, |it| {
-                for path in paths {
-                    if it.closed_routes.len() < KEPT_MAX || it.closed_routes.contains_key(&path) {
-                        it.closed_routes.insert(path, NEVER);
-                    }
-                }
-            });
-        }
-    }
-
-    /// Closes the paths that a candidate protects on the hosts that it drops, because those also reach its tasks.
-    fn close_old_hosts(&mut self, service: &Service, new: &Table<'_>) {
-        if service.has_old_rules {
-            self.amend_service(service.id, |it| it.closed_routes.retain(|_, opening| *opening != AFTER_CANDIDATE));
-            return;
-        }
-
-        let declared = &service.spec.routes;
-        let active = BTreeSet::from_iter(service.active_routes().map(|it| &it.host));
-        let dropped = &active - &BTreeSet::from_iter(declared.iter().map(|it| &it.host));
-        let forwarding = || declared.iter().filter(|it| it.redirect.is_none());
-        let public = BTreeSet::from_iter(forwarding().filter(|it| !it.is_protected()).map(|it| &it.path));
-
-        // A whole host keeps the rules that it had, or a failed release would take the site down.
-        let protected = forwarding().filter(|it| !it.path.is_empty() && !public.contains(&it.path));
-        let added = protected.filter(|it| !service.serving_spec().routes.contains(it));
-        let pairs = added.flat_map(|route| dropped.iter().map(move |host| (format!("{host}{}", route.path), route)));
-        let exposed = pairs.take(KEPT_MAX).filter(|(name, route)| {
-            let serving = matching_names(name).iter().find_map(|it| new.get(it));
-            serving
-                .is_some_and(|(it, old)| it.id == service.id && old.redirect.is_none() && loses_protection(route, old))
-        });
-
-        self.amend_service(service.id, |it| {
-            for (name, _) in exposed.take(KEPT_MAX.saturating_sub(it.closed_routes.len())) {
-                it.closed_routes.entry(name).or_insert(AFTER_CANDIDATE);
-            }
-        });
-    }
-
     /// Records who served each newly protected path. The record follows the path while it is protected or closed.
     fn record_served_before(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>) {
         let mut known = BTreeMap::from_iter(before.routed_services().flat_map(|it| it.served_before.clone()));
         known.retain(|name, _| new.contains_key(name) || old.get(name).is_none_or(|(it, _)| it.maintenance.is_none()));
 
-        for (name, (holder, _)) in new.iter().filter(|(name, (_, it))| it.is_protected() && !old.contains_key(*name)) {
+        for (name, _) in new.iter().filter(|(name, (_, it))| it.is_protected() && !old.contains_key(*name)) {
             let matching = matching_names(name);
             let Some((other, wider)) = matching.iter().find_map(|it| old.get(it)) else { continue };
-            let was_closed = matching.iter().any(|it| other.closed_routes.contains_key(it));
-            if other.id != holder.id && !was_closed && self.is_proven(before, other) {
+            let was_restricted = matching.iter().any(|it| other.closed_routes.contains(it))
+                || before.restricted_paths.values().any(|paths| paths.contains_key(name));
+            if !was_restricted && self.is_proven(before, other) {
                 known.insert(name.clone(), revision_digest(other, wider));
             }
         }
@@ -328,7 +167,7 @@ impl Draft<'_> {
         let ids = BTreeSet::from_iter(before.routed_services().chain(after.routed_services()).map(|it| it.id));
         for service in ids.iter().filter_map(|id| after.services.get(id)) {
             let protected = service.served_routes().into_iter().filter(|it| it.is_protected() && !service.removing);
-            let names = protected.map(|it| it.name()).chain(service.closed_routes.keys().cloned());
+            let names = protected.map(|it| it.name()).chain(service.closed_routes.iter().cloned());
             let own = BTreeMap::from_iter(names.filter_map(|name| known.get(&name).map(|it| (name, it.clone()))));
             if own != service.served_before {
                 self.amend_service(service.id, |it| it.served_before = own);
@@ -369,6 +208,40 @@ impl Draft<'_> {
         }))
     }
 
+    /// Gives the serving revision the access rules that were added to its candidate without a new version. They are a
+    /// change that replaces no task, and must not end if the update fails.
+    fn protect_serving_revision(&mut self, before: &State, id: ServiceId) {
+        let Some((was, service)) = before.services.get(&id).zip(self.state.services.get(&id)) else { return };
+        let Some(serving) = service.serving().filter(|_| was.has_candidate()) else { return };
+        if was.spec_version != service.spec_version || was.spec.routes == service.spec.routes {
+            return;
+        }
+
+        let is_added = |new: &&RouteSpec| {
+            let mut earlier = was.spec.routes.iter().filter(|old| old.has_same_name(new));
+            new.is_protected() && earlier.all(|old| loses_protection(new, old))
+        };
+        let mut spec = serving.spec.clone();
+        for added in service.spec.routes.iter().filter(is_added).filter(|it| !service.incoming.routes.contains(it)) {
+            let names = matching_names(&added.name());
+            let Some(at) = names.iter().find_map(|name| spec.routes.iter().position(|it| it.name() == *name)) else {
+                continue;
+            };
+
+            let wider = &mut spec.routes[at];
+            if wider.has_same_name(added) {
+                wider.add_protection(added);
+            } else if wider.redirect.is_none() {
+                let mut route = RouteSpec { tls: wider.tls.clone(), ..added.clone() };
+                route.copy_target(wider);
+                spec.routes.push(route);
+            }
+        }
+
+        spec.drop_stale_route_labels();
+        self.amend_service(id, |it| it.previous.iter_mut().for_each(|serving| serving.spec = spec.clone()));
+    }
+
     /// Decides whether the protection that a candidate adds applies, or its tasks get no requests.
     fn guard_candidate(&mut self, id: ServiceId) {
         let Some(service) = self.state.services.get(&id) else { return };
@@ -397,14 +270,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Opens the routes that a service has dropped itself or has served before, once no other revision has tasks.
+    /// Opens the closed paths that a service has served before, once no other revision has tasks.
     fn open_routes(&mut self, before: &State) {
         for id in self.changed_services(before) {
             let Some(service) = self.state.services.get(&id).filter(|it| !it.has_candidate()) else { continue };
             let version = service.spec_version;
-            let closed = service.closed_routes.iter();
-            let due = closed.filter(|(name, opening)| **opening <= version || has_served_before(service, name));
-            let due = Vec::from_iter(due.map(|(name, _)| name.clone()));
+            let due = Vec::from_iter(service.closed_routes.iter().filter(|it| has_served_before(service, it)).cloned());
 
             if !due.is_empty() && self.state.tasks_of(id).all(|task| !task.is_live() || task.spec_version == version) {
                 self.amend_service(id, |it| {
@@ -413,41 +284,10 @@ impl Draft<'_> {
                         it.served_before.remove(name);
                     }
                 });
-                self.forget_restricted_paths(|path| due.contains(path));
+                self.retain_restricted_paths(|name, _| !due.contains(name));
             }
         }
     }
-}
-
-/// Returns the key of the service in [`State::restricted_paths`]. That of a stack outlasts a renamed or pruned service.
-fn owner(service: &Service) -> String {
-    service.spec.owning_stack().map_or_else(|| format!("service/{}", service.id), stack_owner)
-}
-
-fn stack_owner(stack: &str) -> String {
-    format!("stack/{stack}")
-}
-
-/// Adds `paths` to the record of `route`, and forgets the oldest records beyond the limit.
-fn remember(records: &mut Vec<RestrictedPaths>, route: &RouteSpec, paths: BTreeSet<String>) {
-    let is_same = |it: &mut RestrictedPaths| {
-        it.route.has_same_name(route) && !loses_protection(route, &it.route) && !loses_protection(&it.route, route)
-    };
-    let earlier =
-        Vec::from_iter(records.extract_if(.., is_same).flat_map(|it| it.paths).filter(|it| !paths.contains(it)));
-    records.push(RestrictedPaths {
-        route: route.clone(),
-        paths: paths.into_iter().chain(earlier).take(KEPT_MAX).collect(),
-    });
-
-    while records.iter().map(|it| it.paths.len()).sum::<usize>() > KEPT_MAX {
-        records.remove(0);
-    }
-}
-
-/// Returns whether a path of `holder` may stay closed in `heir`. A deployer must close nothing in another stack.
-fn may_close(holder: &Service, heir: &Service) -> bool {
-    holder.confined_to().is_none() || holder.spec.owning_stack() == heir.spec.owning_stack()
 }
 
 /// Returns whether the service has a candidate with protection that the routes of its serving revision lack.

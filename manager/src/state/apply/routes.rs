@@ -194,7 +194,7 @@ impl Draft<'_> {
     /// Estimates the bytes that the routes of `service` add to a node's assignments.
     fn size_of_routes(&self, service: &Service) -> usize {
         let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
-        size += service.closed_routes.keys().map(|name| 256 + name.len()).sum::<usize>();
+        size += service.closed_routes.iter().map(|name| 256 + name.len()).sum::<usize>();
         let mut counted = BTreeSet::new();
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);

@@ -536,10 +536,14 @@ impl TryFrom<wire::State> for State {
             state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
         }
 
-        for wire::RestrictedPaths { owner, route, paths } in restricted_paths {
-            let route = model::RouteSpec::try_from(route.unwrap_or_default())?;
-            let record = crate::state::RestrictedPaths { route, paths: paths.into_iter().collect() };
-            state.restricted_paths.entry(owner).or_default().push(record);
+        for wire::RestrictedPath { owner, name, route, is_confined, recorded_at, public_since } in restricted_paths {
+            let path = crate::state::RestrictedPath {
+                route: route.map(TryInto::try_into).transpose()?,
+                is_confined,
+                recorded_at: model::Timestamp(recorded_at),
+                public_since: public_since.map(model::Timestamp),
+            };
+            state.restricted_paths.entry(owner).or_default().insert(name, path);
         }
 
         state.backups.changed_version = changed_version;

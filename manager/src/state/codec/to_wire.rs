@@ -431,11 +431,14 @@ impl From<State> for wire::State {
                 .collect(),
             restricted_paths: restricted_paths
                 .into_iter()
-                .flat_map(|(owner, routes)| {
-                    routes.into_iter().map(move |it| wire::RestrictedPaths {
+                .flat_map(|(owner, paths)| {
+                    paths.into_iter().map(move |(name, path)| wire::RestrictedPath {
                         owner: owner.clone(),
-                        route: Some(it.route.into()),
-                        paths: it.paths.into_iter().collect(),
+                        name,
+                        route: path.route.map(Into::into),
+                        is_confined: path.is_confined,
+                        recorded_at: path.recorded_at.0,
+                        public_since: path.public_since.map(|since| since.0),
                     })
                 })
                 .collect(),

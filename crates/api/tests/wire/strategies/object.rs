@@ -99,7 +99,7 @@ prop_compose! {
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
             maintenance: retiring.then(model::Maintenance::default),
-            closed_routes: spec.routes.iter().map(|route| (route.name(), spec_version)).collect(),
+            closed_routes: spec.routes.iter().map(|route| route.name()).collect(),
             former_routes: spec.routes.clone(),
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
