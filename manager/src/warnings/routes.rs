@@ -16,7 +16,10 @@ pub(super) fn of_service(after: &State, old: &Service, new: &Service) -> Vec<Str
     let staying = visible_services(after, new).filter(|it| !is_leaving(it) || it.id == new.id && is_leaving(old));
     let declared = BTreeMap::from_iter(staying.flat_map(|it| &it.spec.routes).map(|route| (route.name(), route)));
 
-    let mut warnings = Vec::from_iter(old.spec.routes.iter().filter_map(|route| lost_rules(route, &declared)));
+    let protected = BTreeSet::from_iter(old.served_routes().iter().filter(|it| it.is_protected()).map(RouteSpec::name));
+    let applied = old.spec.routes.iter().filter(|route| protected.contains(&route.name()));
+    let mut warnings = Vec::from_iter(applied.filter_map(|route| lost_rules(route, &declared)));
+
     let is_changed = |route: &&RouteSpec| route.is_protected() && !old.spec.routes.contains(route);
     for route in new.spec.routes.iter().filter(is_changed) {
         warnings.extend(waiting_rules(after, old, new, route));

@@ -679,13 +679,25 @@ fn host_that_replaces_a_wildcard_keeps_its_restricted_paths() {
 }
 
 #[test]
+fn end_of_a_wildcard_closes_nothing_on_a_host_that_had_overridden_it() {
+    let mut world = running(1, protect(with("web", &["a.x.test", "*.x.test"]), "*.x.test/admin"));
+    deploy(&mut world, [with("web", &["a.x.test"])]);
+    assert!(world.service("web").closed_routes.is_empty());
+}
+
+#[test]
 fn old_host_does_not_bypass_the_protection_of_a_candidate() {
     let redirect = RouteSpec { redirect: Some("https://b.test".into()), ..RouteSpec::named("a.test") };
     let mut redirecting = protect(with("web", &["b.test"]), "b.test/admin");
     redirecting.routes.push(redirect);
 
-    for (release, name) in [(redirecting, "a.test/admin"), (protect(with("web", &[]), "b.test"), "a.test")] {
-        let mut world = running(1, with("web", &["a.test"]));
+    for (old, release, name) in [
+        ("a.test", redirecting, "a.test/admin"),
+        ("a.test", protect(with("web", &[]), "b.test"), "a.test"),
+        ("a.test/shop", protect(with("web", &[]), "b.test"), "a.test/shop"),
+        ("a.test", protect(with("web", &["a.test/hook", "b.test"]), "b.test/admin"), "a.test/admin"),
+    ] {
+        let mut world = running(1, with("web", &[old]));
         world.up(stack([unplaceable(release)])).unwrap();
         assert_eq!(allowed(&world, name).as_deref(), Some("0.0.0.0/32"));
 
@@ -693,6 +705,13 @@ fn old_host_does_not_bypass_the_protection_of_a_candidate() {
         world.finish();
         assert_eq!(allowed(&world, name), None);
     }
+}
+
+#[test]
+fn rename_closes_no_path_that_the_candidate_also_serves_publicly() {
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up(stack([unplaceable(protect(with("web", &["b.test"]), "staff.test/shop"))])).unwrap();
+    assert!(world.service("web").closed_routes.is_empty());
 }
 
 #[test]

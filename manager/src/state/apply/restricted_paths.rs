@@ -42,6 +42,8 @@ impl Draft<'_> {
             }
         }
 
+        self.record_paths_of_wildcards(old, new);
+
         let is_public = |name: &str| new.get(name).is_some_and(|(_, route)| !route.is_protected());
         self.retain_restricted_paths(|name, path| {
             path.public_since = is_public(name).then(|| path.public_since.unwrap_or(now));
@@ -49,24 +51,35 @@ impl Draft<'_> {
         });
     }
 
+    /// Gives each new host the restricted paths of a wildcard that its stack has had.
+    fn record_paths_of_wildcards(&mut self, old: &Table<'_>, new: &Table<'_>) {
+        let added = new.values().filter(|(_, route)| !has_host(old, &route.host));
+        for (key, host) in BTreeSet::from_iter(added.map(|(service, route)| (owner(service), &route.host))) {
+            for (name, path) in self.state.restricted_paths.get(&key).cloned().unwrap_or_default() {
+                let wildcard = RouteSpec::named(&name);
+                let own = format!("{host}{}", wildcard.path);
+                if wildcard.host != *host && model::host_covers(&wildcard.host, host) && !new.contains_key(&own) {
+                    self.remember(key.clone(), &own, path);
+                }
+            }
+        }
+    }
+
     /// Computes [`Service::closed_routes`] for all services.
     pub(super) fn close_routes(&mut self, before: &State, new: &Table<'_>, claimed: &Table<'_>) {
         let after = self.state.clone();
-        let hosts = BTreeSet::from_iter(new.values().map(|(_, route)| route.host.as_str()));
         let mut closed: BTreeMap<ServiceId, BTreeSet<String>> =
             before.routed_services().map(|it| (it.id, BTreeSet::new())).collect();
 
         for (key, paths) in &after.restricted_paths {
-            let lookup = Lookup { table: new, hosts: &hosts, default_host: after.default_host(), owner: key };
-            for (name, path) in paths {
+            for (name, path) in paths.iter().filter(|(name, _)| !new.contains_key(*name)) {
                 // A deployer must close nothing in another stack.
                 let may_close = |heir: &Service| !path.is_confined || owner(heir) == *key;
                 let is_exposed = |wider: &RouteSpec| path.route.as_ref().is_none_or(|it| loses_protection(it, wider));
 
-                for (closed_name, heirs) in lookup.heirs(name) {
-                    if let Some((heir, _)) = heirs.iter().find(|(heir, wider)| may_close(heir) && is_exposed(wider)) {
-                        closed.entry(heir.id).or_default().insert(closed_name);
-                    }
+                let (closed_name, heirs) = heirs(&after, new, key, name);
+                if let Some((heir, _)) = heirs.iter().find(|(heir, wider)| may_close(heir) && is_exposed(wider)) {
+                    closed.entry(heir.id).or_default().insert(closed_name);
                 }
 
                 // These copies of the record outlast the stack that protected the path.
@@ -78,7 +91,7 @@ impl Draft<'_> {
         }
 
         for service in after.routed_services().filter(|it| it.has_candidate() && !it.has_old_rules) {
-            closed.entry(service.id).or_default().extend(exposed_on_old_hosts(service, new));
+            closed.entry(service.id).or_default().extend(exposed_by_old_routes(service, new));
         }
         for (id, names) in closed {
             if after.services.get(&id).is_some_and(|it| it.closed_routes != names) {
@@ -166,58 +179,49 @@ fn below<'t, 'a>(table: &'t Table<'a>, name: &str) -> impl Iterator<Item = &'t E
     table.range(prefix.clone()..).take_while(move |(name, _)| name.starts_with(&prefix)).map(|(_, entry)| entry)
 }
 
-/// Finds the routes that would get the requests for the restricted paths of one owner.
-struct Lookup<'t, 'a> {
-    table: &'t Table<'a>,
-    /// The hosts of `table`.
-    hosts: &'t BTreeSet<&'t str>,
-    default_host: Option<&'t str>,
-    owner: &'t str,
+/// Returns the name to close for the path `name` of `key`, and the routes that would otherwise get its requests.
+fn heirs<'t, 'a>(state: &State, table: &'t Table<'a>, key: &str, name: &str) -> (String, Vec<&'t Entry<'a>>) {
+    let RouteSpec { host, path, .. } = RouteSpec::named(name);
+    let is_served = matching_names(&host).iter().any(|host| has_host(table, host));
+    let Some(default_host) = state.default_host().filter(|_| !is_served) else {
+        return (name.to_owned(), routes_for(table, name).collect());
+    };
+
+    // The default host serves only hosts without any route, so a path cannot be closed alone. Only an application of
+    // the same stack can know the old name.
+    let name = format!("{default_host}{path}");
+    let routes = routes_for(table, &name).chain(below(table, &name));
+    (host, routes.filter(|(service, _)| owner(service) == key).collect())
 }
 
-impl<'t, 'a> Lookup<'t, 'a> {
-    /// Returns each name that may have to be closed for the path `name`, with the routes that would get its requests.
-    fn heirs(&self, name: &str) -> Vec<(String, Vec<&'t Entry<'a>>)> {
-        let RouteSpec { host, path, .. } = RouteSpec::named(name);
-        let table = self.table;
-        if table.contains_key(name) {
-            return Vec::new();
-        }
+fn has_host(table: &Table<'_>, host: &str) -> bool {
+    table.contains_key(host) || below(table, host).next().is_some()
+}
 
-        // Only an application of the same stack can have taken the place of a wildcard, or know a host's old name.
-        let is_own = |(service, _): &&Entry<'_>| owner(service) == self.owner;
-        let covered = self.hosts.iter().filter(|it| **it != host && model::host_covers(&host, it));
-        let covered = covered.map(|host| format!("{host}{path}")).filter(|name| !table.contains_key(name));
-        let mut heirs = Vec::from_iter(covered.map(|name| {
-            let found = Vec::from_iter(find_route(table, &name).filter(is_own));
-            (name, found)
-        }));
+/// Returns the paths that a candidate serves only with new access rules, but whose old routes also reach its tasks.
+fn exposed_by_old_routes(service: &Service, table: &Table<'_>) -> Vec<String> {
+    let declared: Table<'_> = service.spec.routes.iter().map(|it| (it.name(), (service, it.clone()))).collect();
+    let forwarding = |name: &str| find_route(&declared, name).map(|(_, it)| it).filter(|it| it.redirect.is_none());
+    let is_added = |route: &RouteSpec| route.is_protected() && !service.serving_spec().routes.contains(route);
 
-        if matching_names(&host).iter().any(|it| self.hosts.contains(it.as_str())) {
-            heirs.push((name.to_owned(), routes_for(table, name).collect()));
-        } else if let Some(default_host) = self.default_host {
-            // The default host serves only hosts without any route, so a path cannot be closed alone.
-            let name = format!("{default_host}{path}");
-            heirs.push((host, routes_for(table, &name).chain(below(table, &name)).filter(is_own).collect()));
-        }
-        heirs
+    let added = Vec::from_iter(service.spec.routes.iter().filter(|it| is_added(it)));
+    if added.is_empty() {
+        return Vec::new();
     }
-}
 
-/// Returns the paths that a candidate protects, on the hosts that it drops or redirects. Those also reach its tasks.
-fn exposed_on_old_hosts(service: &Service, table: &Table<'_>) -> Vec<String> {
-    let forwarding = || service.spec.routes.iter().filter(|it| it.redirect.is_none());
-    let active = BTreeSet::from_iter(service.active_routes().map(|it| &it.host));
-    let dropped = &active - &BTreeSet::from_iter(forwarding().map(|it| &it.host));
-    let public = BTreeSet::from_iter(forwarding().filter(|it| !it.is_protected()).map(|it| &it.path));
+    let old_routes = Vec::from_iter(service.active_routes().filter(|it| forwarding(&it.name()).is_none()));
+    let below_old = old_routes.iter().flat_map(|old| added.iter().map(|new| (&old.host, &new.path)));
+    let names = old_routes.iter().map(|old| (&old.host, &old.path)).chain(below_old).take(KEPT_MAX);
+    let hosts = BTreeSet::from_iter(service.spec.routes.iter().map(|it| &it.host));
 
-    let protected = forwarding().filter(|it| !public.contains(&it.path));
-    let added = protected.filter(|it| !service.serving_spec().routes.contains(it));
-    let pairs = added.flat_map(|route| dropped.iter().map(move |host| (format!("{host}{}", route.path), route)));
+    let is_exposed = |name: &str, path: &str| {
+        let Some((holder, old)) = find_route(table, name).filter(|_| forwarding(name).is_none()) else { return false };
+        let routes = Vec::from_iter(hosts.iter().filter_map(|host| forwarding(&format!("{host}{path}"))));
 
-    let exposed = pairs.take(KEPT_MAX).filter(|(name, route)| {
-        find_route(table, name)
-            .is_some_and(|(it, old)| it.id == service.id && old.redirect.is_none() && loses_protection(route, old))
-    });
-    exposed.map(|(name, _)| name).collect()
+        holder.id == service.id
+            && old.redirect.is_none()
+            && routes.iter().all(|it| loses_protection(it, old))
+            && routes.iter().any(|it| is_added(it))
+    };
+    names.filter_map(|(host, path)| Some(format!("{host}{path}")).filter(|name| is_exposed(name, path))).collect()
 }
