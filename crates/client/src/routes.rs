@@ -140,7 +140,7 @@ impl RouteTable {
                 found.insert(format!(
                     "route {name} stays closed, because service {service} would serve it without its protection or \
                      maintenance: to open it, declare a route with host={host},path=/{path} on the service that \
-                     should serve it"
+                     should serve it, or end the unfinished update of {service} if it has one"
                 ));
             }
             if maintenance.is_some() {

@@ -6,19 +6,18 @@ use model::{RouteSpec, Service};
 
 use crate::state::{State, loses_protection, matching_names};
 
-/// Returns the warnings for a service whose declared routes have changed, or that has been removed.
+/// Returns the warnings for a service that has new routes or a new version, or that has been removed.
 pub(super) fn of_service(after: &State, old: &Service, new: &Service) -> Vec<String> {
     let is_leaving = |it: &Service| it.removing || it.retiring;
-    if old.spec.routes == new.spec.routes && is_leaving(old) == is_leaving(new) || old.removing {
+    let is_same = old.spec.routes == new.spec.routes && old.spec_version == new.spec_version;
+    if is_same && is_leaving(old) == is_leaving(new) || old.removing {
         return Vec::new();
     }
 
     let staying = visible_services(after, new).filter(|it| !is_leaving(it) || it.id == new.id && is_leaving(old));
     let declared = BTreeMap::from_iter(staying.flat_map(|it| &it.spec.routes).map(|route| (route.name(), route)));
 
-    let protected = BTreeSet::from_iter(old.served_routes().iter().filter(|it| it.is_protected()).map(RouteSpec::name));
-    let applied = old.spec.routes.iter().filter(|route| protected.contains(&route.name()));
-    let mut warnings = Vec::from_iter(applied.filter_map(|route| lost_rules(route, &declared)));
+    let mut warnings = Vec::from_iter(old.served_routes().iter().filter_map(|route| lost_rules(route, &declared)));
 
     let is_changed = |route: &&RouteSpec| route.is_protected() && !old.spec.routes.contains(route);
     for route in new.spec.routes.iter().filter(is_changed) {

@@ -754,6 +754,14 @@ fn change_warns_if_access_rules_end_or_do_not_apply_yet() {
         assert!(found.contains(expected), "{found}");
     }
 
+    // The release that makes the route public may follow one that has failed.
+    let mut world = running(1, protect(rolling("web", |_| ()), "a.test"));
+    let public = ServiceSpec { routes: with("web", &["a.test"]).routes, ..rolling("web", |_| ()) };
+    deploy(&mut world, [unplaceable(public.clone())]);
+    let repair = ServiceSpec { force_update: 7, ..public };
+    let found = warnings(&mut world, &|world| drop(world.up(stack([repair.clone()])).unwrap()));
+    assert!(found.contains("becomes public"), "{found}");
+
     let mut world = running(1, with("web", &["a.test"]));
     world.up(stack([unplaceable(with("web", &["a.test", "b.test"]))])).unwrap();
     let found = warnings(&mut world, &|world| world.update("web", allow));
