@@ -106,6 +106,11 @@ impl Volumes {
         let Some((name, _)) = lost else { return Ok(()) };
         self.check_disk(name)?;
 
+        // Managers that were restored from a backup do not know that a move has finished.
+        if let Some(target) = self.handovers().get(name) {
+            let reason = format!("this node has handed it over to node {target}; wait until that node has reconnected");
+            return Err(Error::Volume { name: name.clone(), reason });
+        }
         let reason = format!(
             "the service's data was deleted or replaced on this node; restore {}, import a backup, or run \
              `orca volume rm --cluster --accept-data-loss {name}` on a manager",

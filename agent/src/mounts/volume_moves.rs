@@ -415,6 +415,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         released(&dir).set_moves(moving().source, &[]);
         assert_eq!(restart(&dir).handovers()["data"], moving().target);
+        let refusal = restart(&dir).verify(&moving().volumes).unwrap_err().to_string();
+        assert!(refusal.contains("handed it over"), "{refusal}");
 
         restart(&dir).source("data", "container").unwrap();
         assert!(restart(&dir).handovers().is_empty());
