@@ -230,7 +230,7 @@ fn backup_order(
 
     let is_scheduled = set.iter().any(|item| item.kind != BackupKind::Manual);
     let kind = if is_scheduled { BackupKind::Scheduled } else { BackupKind::Manual };
-    let tags = vec![format!("orca-backup={id}"), format!("orca-kind={kind}")];
+    let tags = vec![format!("orca-backup={id}"), format!("orca-kind={kind}"), format!("orca-time={}", at.0)];
     Ok(BackupOrder { volumes, is_scheduled, unix_seconds: at.unix_seconds(), tags })
 }
 
@@ -359,7 +359,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     Ok(result)
 }
 
-/// Forgets the backups in `chosen`, and asks for pruning.
+/// Removes the backups in `chosen`, and asks for pruning.
 pub async fn remove(session: Session, chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
     let ids = Vec::from_iter(chosen.iter().map(|it| it.id));
     let snapshots = BTreeSet::from_iter(chosen.iter().flat_map(|it| &it.backups).map(|it| it.snapshot.clone()));
@@ -371,11 +371,33 @@ pub async fn remove(session: Session, chosen: Vec<BackupRepository>) -> Result<O
 
     session.update(&ids, record).await?;
 
-    let state = session.state();
-    let adopted = chosen.iter().filter(|it| state.backups.is_adopted(it));
-    let notes =
-        adopted.map(|it| format!("The files in {} stay, because another cluster may use them.", it.path)).collect();
+    let mut notes = Vec::new();
+    for it in &chosen {
+        if session.state().backups.is_adopted(it) {
+            notes.push(format!("The files in {} stay, because another cluster may use them.", it.path));
+        } else if let Err(status) = delete_snapshots(&session, it).await {
+            notes.push(format!(
+                "The files in {} stay until the next pruning, because {}. Restored managers would list them again.",
+                it.path,
+                status.message()
+            ));
+        }
+    }
     Ok(outcome(chosen, notes))
+}
+
+/// Deletes the snapshots of removed backups, so that neither a rebuild nor restored managers take one for the newest.
+async fn delete_snapshots(session: &Session, removed: &BackupRepository) -> Result<(), Status> {
+    if !session.state().backups.may_prune(&removed.target) {
+        return Err(Status::failed_precondition("pruning of the target is on hold"));
+    }
+
+    let files = Guard::open(session, &removed.target).await?.files_of(removed);
+    let stored = stored_snapshots(&files).await?;
+    for backup in removed.backups.iter().filter(|backup| stored.contains(&backup.snapshot)) {
+        files.delete(&format!("snapshots/{}", backup.snapshot)).await?;
+    }
+    Ok(())
 }
 
 /// Verifies the backups of a repository that are not known to be damaged.

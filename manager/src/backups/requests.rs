@@ -107,6 +107,10 @@ pub fn select_own(state: &State, scope: Option<&Scope>, selector: &Selector) -> 
 
     let ids = BTreeSet::from_iter(found.iter().flat_map(|it| &it.backups).map(|it| it.id));
     match ids.len() {
+        0 if state.restore.at.is_set() && scope.is_none() => Err(Status::not_found(
+            "no such backup: `orca backup ls` lists the backups. If the volume's first backup is newer than that from \
+             which the managers were restored, remove the target and create it again to find it",
+        )),
         0 => Err(Status::not_found("no such backup: `orca backup ls` lists the backups")),
         2.. if !selector.backup.is_empty() => {
             Err(Status::invalid_argument(format!("several backups start with {}: use a longer ID", selector.backup)))

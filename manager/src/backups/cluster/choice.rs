@@ -49,8 +49,11 @@ fn tag<T: FromStr>(snapshot: &Snapshot, prefix: &str) -> Option<T> {
     snapshot.label.tags.iter().find_map(|tag| tag.strip_prefix(prefix)?.parse().ok())
 }
 
+/// Returns the time of a snapshot. Its label has whole seconds, which cannot order all backups.
 fn time_of(snapshot: &Snapshot) -> Timestamp {
-    Timestamp(snapshot.label.unix_seconds.saturating_mul(1_000_000_000))
+    let seconds = snapshot.label.unix_seconds;
+    let exact = tag(snapshot, "orca-time=").map(Timestamp).filter(|at| at.unix_seconds() == seconds);
+    exact.unwrap_or(Timestamp(seconds.saturating_mul(1_000_000_000)))
 }
 
 impl Found {
@@ -144,7 +147,10 @@ pub fn update_records(state: &mut State, stored: &BTreeMap<RepositoryId, Vec<Sna
 
         let mut next = repository.clone();
         next.backups.retain(|backup| snapshots.iter().any(|it| it.id == backup.snapshot));
-        next.backups.extend(snapshots.iter().filter_map(|it| unrecorded(repository, it)).filter(is_complete));
+        let mut found =
+            Vec::from_iter(snapshots.iter().filter_map(|it| unrecorded(repository, it)).filter(is_complete));
+        found.sort_by_key(|backup| backup.at);
+        next.backups.extend(found);
         state.backups.repositories.insert(next.id, Arc::new(next));
     }
 }
@@ -153,7 +159,7 @@ pub fn update_records(state: &mut State, stored: &BTreeMap<RepositoryId, Vec<Sna
 fn unrecorded(repository: &BackupRepository, snapshot: &Snapshot) -> Option<Backup> {
     let is_known = repository.upkeep.discarded.contains(&snapshot.id)
         || repository.backups.iter().any(|backup| backup.snapshot == snapshot.id);
-    let is_older = repository.backups.last().is_some_and(|last| snapshot.label.unix_seconds < last.at.unix_seconds());
+    let is_older = repository.backups.last().is_some_and(|last| time_of(snapshot) < last.at);
 
     // What an inherited repository has gained is the data of another cluster.
     (!is_known && !is_older && !repository.upkeep.is_inherited).then_some(Backup {

@@ -371,7 +371,7 @@ fn rebuild_finds_the_snapshot_of_a_run_that_was_open_but_not_of_a_failed_one() {
     let label = backup::job::Label {
         unix_seconds: world.now.unix_seconds(),
         hostname: String::new(),
-        tags: vec![format!("orca-backup={}", BackupId::from_random(7))],
+        tags: vec![format!("orca-backup={}", BackupId::from_random(7)), format!("orca-time={}", world.now.0)],
     };
     let stored = [(id, vec![backup::job::Snapshot { id: "new".into(), label, files: 1, bytes: 1 }])].into();
 
@@ -380,6 +380,24 @@ fn rebuild_finds_the_snapshot_of_a_run_that_was_open_but_not_of_a_failed_one() {
         choice::update_records(&mut saved, &stored);
         assert_eq!(saved.backups.repositories[&id].backups.len(), found);
     }
+}
+
+#[test]
+fn backups_of_one_second_are_found_in_their_order() {
+    let mut world = deployed(database(&["data"]));
+    back_up(&mut world, HOUR, 1);
+    let id = first(&world).id;
+
+    let unix_seconds = world.now.unix_seconds() + 1;
+    let snapshot = |nanos: u8| {
+        let at = unix_seconds * 1_000_000_000 + i64::from(nanos);
+        let tags = vec![format!("orca-backup={}", BackupId::from_random(nanos.into())), format!("orca-time={at}")];
+        let label = backup::job::Label { unix_seconds, hostname: String::new(), tags };
+        backup::job::Snapshot { id: nanos.to_string(), label, files: 1, bytes: 1 }
+    };
+
+    choice::update_records(&mut world.state, &[(id, vec![snapshot(2), snapshot(1)])].into());
+    assert_eq!(first(&world).last_good().unwrap().snapshot, "2");
 }
 
 /// Registers a node that has the volume `data`, which no service mounts.
