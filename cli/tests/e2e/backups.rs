@@ -152,6 +152,9 @@ fn stack_and_project_of_a_lost_worker_are_restored_on_another_node() {
 
     ok(manager, "backup restore --node self wiki_data");
     assert_eq!(ok(manager, "run --rm -v wiki_data:/d busybox cat /d/dump"), "dumped\n");
+
+    cluster.boot(2);
+    cluster.wait_for("the old copy is set aside", || ok(cluster.host(2), "volume ls -q").contains("shop_data-aside-"));
 }
 
 #[test]
@@ -174,6 +177,10 @@ fn restored_managers_find_the_backups_that_were_made_since() {
     fs::write(path("key"), ok(host, &format!("swarm backup -q {}", path("managers")))).unwrap();
     back_up("new");
     let listed = ok(host, "backup ls -q notes");
+
+    back_up("removed");
+    let all = ok(host, "backup ls -q notes");
+    ok(host, &format!("backup rm {}", all.lines().find(|id| !listed.contains(id)).unwrap()));
 
     ok(host, "swarm leave --force");
     ok(host, &format!("swarm restore --key-file {} --advertise-addr 10.77.0.1 {}", path("key"), path("managers")));

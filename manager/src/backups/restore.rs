@@ -101,7 +101,7 @@ fn chosen_set(
     if copies.len() > 1 && (selector.backup.is_empty() || is_alone) {
         let names = Vec::from_iter(found.iter().take(10).map(|it| format!("{} of {}", it.volume, it.copy_name())));
         return Err(Status::invalid_argument(format!(
-            "several volumes match ({}): name one volume and a backup from `orca backup ls`",
+            "several volumes match ({}): choose one with --copy or --backup, as `orca backup ls` shows them",
             names.join(", ")
         )));
     }
@@ -245,6 +245,12 @@ impl Restore {
         if let Some(old) = old {
             if state.is_copy_available(old) {
                 let hostname = &old.hostname;
+                if is_confirmed {
+                    return Err(Status::failed_precondition(format!(
+                        "volume {name} is available now on {hostname}, so it is not given up: if that node has just \
+                         failed, wait until `orca node ls` shows it as down; otherwise use `orca volume move`"
+                    )));
+                }
                 self.notes.push(format!("Services keep using volume {name} on {hostname}, not the copy on {host}."));
                 return Ok(());
             }
@@ -252,8 +258,10 @@ impl Restore {
             let mut mounts = service.into_iter().flat_map(|service| SlotVolume::of_slot(service, user.slot));
             let new_name = mounts.find(|it| it.matches(old)).map(|it| it.name_on(node));
             check_replaceable(state, old, new_name, is_confirmed)?;
-            self.notes
-                .push(format!("{user} now uses volume {name} on {host}, and never the copy on {}.", old.hostname));
+            self.notes.push(format!(
+                "{user} now uses volume {name} on {host}. If {} returns, it keeps its copy as {name}-aside-ID.",
+                old.hostname
+            ));
             if has_standby_copy(state, old) {
                 self.notes
                     .push(format!("The standby copy of {name} may be newer. Its node sets it aside as a volume."));
@@ -270,14 +278,19 @@ impl Restore {
         for rebind in &self.rebinds {
             let BackupChange::Rebind { user, .. } = rebind else { continue };
             let copies = state.volumes.of_service(&user.service).filter(|copy| copy.users.contains(user));
-            left.extend(copies.filter(|it| it.node != self.node && it.id.is_some()).map(|it| (user, &it.name)));
+            let others = copies.filter(|it| it.node != self.node && it.id.is_some());
+            left.extend(others.map(|it| (user, &it.name, state.is_copy_available(it))));
         }
 
-        for (user, name) in left.into_iter().filter(|(_, name)| self.volumes.iter().all(|(own, _)| own != *name)) {
-            self.notes.push(format!(
-                "{user} still waits for volume {name}. Restore it on the same node, or run \
-                 `orca volume rm --cluster --accept-data-loss {name}`."
-            ));
+        let host = state.nodes.get(&self.node).map(Node::name).unwrap_or_default();
+        left.retain(|(_, name, _)| self.volumes.iter().all(|(own, _)| own != *name));
+        for (user, name, is_available) in left {
+            let advice = if is_available {
+                format!("Run `orca volume move --to {host} {name}`")
+            } else {
+                format!("Restore it on the same node, or run `orca volume rm --cluster --accept-data-loss {name}`")
+            };
+            self.notes.push(format!("{user} still waits for volume {name}. {advice}."));
         }
     }
 }

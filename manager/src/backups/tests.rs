@@ -293,6 +293,8 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     assert!(refusal.message().contains("--accept-data-loss"), "{refusal}");
 
     request.accept_data_loss = true;
+    let refusal = restore::prepare(&returned.state, None, &request).unwrap_err();
+    assert!(refusal.message().contains("is not given up"), "{refusal}");
     let rebinds = restore::prepare(&world.state, None, &request).unwrap().rebinds;
     assert!(returned.try_apply(rebinds.iter().cloned().map(Command::ChangeBackups)).is_err());
 
@@ -300,6 +302,9 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     let binding = |number| crate::assignment::assignments(&world.state, node(number)).volumes["data"].clone();
     assert_eq!(binding(3).replaces, lost);
     assert_eq!(binding(1).abandoned, lost);
+    let set_aside = world.state.move_of("data", node(1)).unwrap();
+    assert_eq!(set_aside.phase, model::MovePhase::Cleaning);
+    assert!(set_aside.promotion.is_some());
 
     world.finish();
     after(&mut world, Duration::ZERO);

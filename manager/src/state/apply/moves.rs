@@ -127,14 +127,19 @@ impl Draft<'_> {
                 self.put_move(&restored.failed(format!("volume {} has already moved", volume.name)))?;
             }
             self.rebind(&volume.name, volume.node, target, Some(id));
-            self.set_aside(volume, target, id)?;
+            self.set_aside(volume, target, Some(id))?;
         }
         Ok(())
     }
 
     /// Makes the node of `old` rename its files, which would keep a standby or a move from using that node. The data is
-    /// on `target` now, with the identity `id`.
-    fn set_aside(&mut self, old: &ClusterVolume, target: NodeId, id: VolumeId) -> Result<(), ApplyError> {
+    /// on `target` now, in the generation of `id`.
+    pub(super) fn set_aside(
+        &mut self,
+        old: &ClusterVolume,
+        target: NodeId,
+        id: Option<VolumeId>,
+    ) -> Result<(), ApplyError> {
         let is_taken = |bits| self.state.volume_move(MoveId::from_random(bits)).is_some();
         let bits = IdSource::new(self.now.0.unsigned_abs().into()).next_unused(is_taken);
 
@@ -142,7 +147,7 @@ impl Draft<'_> {
             id: MoveId::from_random(bits),
             source: old.node,
             target,
-            volumes: [(old.name.clone(), Some(id))].into(),
+            volumes: [(old.name.clone(), id)].into(),
             images: BTreeSet::new(),
             confined_stacks: BTreeSet::new(),
             bind_sources: BTreeSet::new(),

@@ -280,6 +280,9 @@ impl Draft<'_> {
 
             self.stop_users(&old);
             self.abandon_volume(name, old.node)?;
+            if self.state.nodes.get(&old.node).is_some_and(|it| !self.state.has_left(it)) {
+                self.set_aside(&old, node, old.id.map(|id| id.successor(0)))?;
+            }
             users.extend(old.users);
         }
 
