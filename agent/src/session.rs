@@ -354,6 +354,7 @@ impl Session {
             volumes,
             volume_ids,
             handovers,
+            replaced_volumes: self.volumes.replaced(),
             move_reports,
             attached,
             images,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::{Mount, MountSource, STACK_LABEL, VolumeBinding, VolumeSpec};
+use model::{Mount, MountSource, STACK_LABEL, Timestamp, VolumeBinding, VolumeSpec};
 
 use super::Volumes;
-use crate::{Error, Result};
+use crate::{Error, Result, clock};
 
 fn services(binding: &VolumeBinding) -> Option<String> {
     (!binding.services.is_empty()).then(|| Vec::from_iter(binding.services.iter().cloned()).join(", "))
@@ -104,11 +104,20 @@ impl Volumes {
         ))
     }
 
+    /// Returns when the files of the services' volumes were replaced, so that their standby copies follow.
+    pub fn replaced(&self) -> BTreeMap<String, Timestamp> {
+        let ids = self.ids();
+        let mut replaced = self.replaced.lock().clone();
+        replaced.retain(|name, _| ids.contains_key(name));
+        replaced
+    }
+
     /// Makes restored files the data of the services that are bound to this node's copy of the volume.
     ///
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn accept_restored(&self, name: &str) -> Result<()> {
+        self.replaced.lock().insert(name.to_owned(), clock::wall());
         self.clear_mixed(name)?;
         self.record_disk(name)?;
         self.reload_id(name);

@@ -56,6 +56,8 @@ pub struct Volumes {
     pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
     /// What the managers last said about each volume name.
     pub(super) bindings: Mutex<BTreeMap<String, model::VolumeBinding>>,
+    /// When a restore or an import last replaced the files of each volume.
+    pub(super) replaced: Mutex<BTreeMap<String, model::Timestamp>>,
     /// The names that are reserved for volumes that move to this node.
     pub(super) incoming: Mutex<BTreeSet<String>>,
     pub(super) records: Mutex<BTreeMap<String, VolumeRecord>>,
@@ -72,6 +74,7 @@ impl Volumes {
             root,
             ids: Mutex::default(),
             bindings: Mutex::default(),
+            replaced: Mutex::default(),
             incoming: Mutex::default(),
             records: Mutex::new(records),
             volume_locks: KeyedLocks::default(),

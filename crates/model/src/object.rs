@@ -320,6 +320,8 @@ pub struct NodeDescription {
     pub volume_ids: BTreeMap<String, crate::VolumeId>,
     /// The volumes that the node has given up in a move and has not used since, each with the target of that move.
     pub handovers: BTreeMap<String, NodeId>,
+    /// The volumes whose files a restore or an import has replaced since the daemon started, each with the node's time.
+    pub replaced_volumes: BTreeMap<String, crate::Timestamp>,
     /// The backup policies of a swarm member's Compose projects, which the swarm's managers do not store.
     pub project_backups: Vec<crate::ProjectBackup>,
     /// The services that cannot publish a port on the node, each with the reason.

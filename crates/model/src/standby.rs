@@ -24,6 +24,9 @@ pub struct Standby {
     pub since: Timestamp,
     /// When the source went down or lost the data. [`Timestamp::NEVER`] while it is available.
     pub lost_at: Timestamp,
+    /// When a restore or an import replaced files on the source, until every copy is newer. Otherwise
+    /// [`Timestamp::NEVER`].
+    pub replaced_at: Timestamp,
     /// When a move of the volumes last failed, or [`Timestamp::NEVER`].
     pub move_failed_at: Timestamp,
     /// Whether a task without a lease may be writing on the source, although the managers have given it up.
@@ -108,6 +111,7 @@ impl Standby {
             copies: Vec::new(),
             since,
             lost_at: Timestamp::NEVER,
+            replaced_at: Timestamp::NEVER,
             move_failed_at: Timestamp::NEVER,
             is_unfenced: false,
             problem: String::new(),
@@ -134,6 +138,11 @@ impl Standby {
     /// Returns whether `copy` has all of the volumes.
     pub fn is_complete(&self, copy: &StandbyCopy) -> bool {
         copy.report.as_of.is_set() && self.volumes.keys().all(|name| copy.report.volumes.contains(name))
+    }
+
+    /// Returns whether `copy` has the files that a restore or an import has since replaced on the source.
+    pub fn predates_restore(&self, copy: &StandbyCopy) -> bool {
+        copy.report.as_of.is_set() && copy.report.as_of < self.replaced_at
     }
 
     /// Returns the complete copy with the latest data.

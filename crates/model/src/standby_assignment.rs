@@ -8,7 +8,8 @@ use crate::{NodeId, PortSpec, StandbyId, Timestamp, VolumeClaims};
 /// One standby copy of a group of volumes, as its source and its holder receive it.
 ///
 /// The copy is not a volume: the holder does not list it among its volumes, and no container can mount it. All fields
-/// except `id` and `holder` can change. A transfer continues unless `source`, `volumes` or `mode` does.
+/// except `id` and `holder` can change. A transfer continues unless `source`, `volumes` or `mode` does, or
+/// `replaced_at` increases.
 ///
 /// A holder deletes a complete copy only in [`StandbyMode::Discard`]. If the managers assign a copy neither here nor in
 /// a move, or the node has left the cluster, it may be the last one. The holder then [sets it aside](aside_name).
@@ -26,6 +27,8 @@ pub struct StandbyAssignment {
     /// How long a capture may pause the containers.
     pub max_pause: Duration,
     pub needs: TaskNeeds,
+    /// [`crate::Standby::replaced_at`]. When it increases, a new transfer is due immediately.
+    pub replaced_at: Timestamp,
     /// The leader's clock when it sent this. Whenever the value changes, the holder makes a new [`LeaderClock`].
     pub leader_time: Timestamp,
 }

@@ -33,6 +33,7 @@ fn assignment(state: &State, standby: &Standby, copy: &StandbyCopy, is_holder: b
         interval: standby.settings.interval,
         max_pause: standby.settings.max_pause,
         needs: standby.needs.clone(),
+        replaced_at: standby.replaced_at,
         // The session sends the current time instead. This value makes it do so after each report.
         leader_time: if is_holder { copy.reported_at } else { Timestamp::NEVER },
     }

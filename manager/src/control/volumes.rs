@@ -119,6 +119,13 @@ pub fn requested_promotion(
         loss = format!("{loss}. In addition, {}", copy.report.obstacle);
     }
 
+    if is_lost && standby.predates_restore(copy) {
+        loss += ". The copy still has the files from before a restore or an import";
+    }
+    if is_lost {
+        loss.extend(other_volumes(state, standby, copy.holder));
+    }
+
     let is_unfenced = state.is_unfenced(standby);
     if !dry_run {
         if is_lost && !accept_data_loss {
@@ -133,6 +140,24 @@ pub fn requested_promotion(
 
     let commands = if dry_run { Vec::new() } else { start(state, standby, new.clone()) };
     Ok((PromoteVolumeResponse { volume_move: Some(new.into()), loss, is_unfenced }, commands))
+}
+
+/// Describes the volumes that share a replica with those of `standby`, and are no longer on its source.
+fn other_volumes(state: &State, standby: &Standby, holder: model::NodeId) -> std::collections::BTreeSet<String> {
+    let promoted = standby.volumes.keys().filter_map(|name| state.volumes.get(name, standby.source));
+    let of_user = promoted.flat_map(|it| &it.users).flat_map(|user| {
+        state.volumes.of_service(&user.service).filter(move |it| it.node != standby.source && it.users.contains(user))
+    });
+
+    let describe = |other: &model::ClusterVolume| {
+        let name = &other.name;
+        let text = format!(". Its service also uses volume {name}, whose files are from another moment");
+        match state.nodes.get(&holder).filter(|_| other.node != holder) {
+            Some(node) => format!("{text}, and starts only after `orca volume move --to {} {name}`", node.name()),
+            None => text,
+        }
+    };
+    of_user.map(describe).collect()
 }
 
 /// States the loss window of a copy from the time `as_of`. Returns `None` if the source is available.

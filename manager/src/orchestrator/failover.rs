@@ -56,6 +56,8 @@ fn objection(
         Some("a task without a lease may still be writing there")
     } else if standby.lost_at.since(copy.report.as_of) > standby.settings.max_loss {
         Some("the standby copy was older than max_loss by then")
+    } else if standby.predates_restore(copy) {
+        Some("the standby copy still has the files from before a restore or an import")
     } else if !copy.report.obstacle.is_empty() {
         Some("the standby node lacks an image, a bind source, a port or an intact copy")
     } else if source.lost_in_outage && !timers.has_elapsed(standby.lost_at, OUTAGE_GRACE, now)

@@ -122,6 +122,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         project_backups,
         volume_ids,
         handovers,
+        replaced_volumes,
         port_conflicts,
         proxy,
         move_reports,
@@ -142,6 +143,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
     let handovers = handovers.into_iter().filter(|(name, _)| is_name(name));
+    let replaced_volumes = replaced_volumes.into_iter().filter(|(name, _)| is_name(name));
     let project_backups = project_backups.into_iter().filter(|it| {
         [&it.volume, &it.service, &it.policy.target].into_iter().chain(&it.project).all(|name| is_name(name))
             && it.policy.to_schedule().check_limits().is_ok()
@@ -176,6 +178,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .collect(),
         handovers: take_bytes(handovers, HANDOVERS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
+        replaced_volumes: take_bytes(replaced_volumes, HANDOVERS_MAX / divisor, |(name, _)| name.len() + 16).collect(),
         port_conflicts: port_conflicts
             .iter()
             .take(PORT_CONFLICTS_MAX / divisor)

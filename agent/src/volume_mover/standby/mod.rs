@@ -104,7 +104,9 @@ impl Assigned {
 
 /// Returns whether a transfer that began under the assignment `before` may continue under `now`.
 fn continues(before: &StandbyAssignment, now: Option<&StandbyAssignment>) -> bool {
-    now.is_some_and(|now| now.source == before.source && now.volumes == before.volumes)
+    now.is_some_and(|now| {
+        now.source == before.source && now.volumes == before.volumes && now.replaced_at <= before.replaced_at
+    })
 }
 
 fn is_disk_full(error: &Error) -> bool {

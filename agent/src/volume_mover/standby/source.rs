@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::listener::Client;
 use image::fs_archive::exact::{self, Connection};
-use model::{NodeId, StandbyAssignment, StandbyId, VolumeClaims};
+use model::{NodeId, StandbyAssignment, StandbyId};
 use tokio::task::JoinSet;
 
 use super::continues;
@@ -26,20 +26,20 @@ const SHADOW_GRACE: Duration = Duration::from_secs(900);
 /// How long an exiting daemon waits for the managers.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The volumes and the monotonic time of the latest capture for each copy.
+/// The assignment and the monotonic time of the latest capture for each copy.
 #[derive(Default)]
-pub(super) struct CaptureLimit(BTreeMap<StandbyId, (VolumeClaims, Duration)>);
+pub(super) struct CaptureLimit(BTreeMap<StandbyId, (StandbyAssignment, Duration)>);
 
 impl CaptureLimit {
     /// Records a capture, or returns how long it has to wait. One that fails counts too, because it may have paused.
     pub(super) fn admit(&mut self, standby: &StandbyAssignment, now: Duration) -> Result<(), Duration> {
-        let latest = self.0.get(&standby.id).filter(|(volumes, _)| *volumes == standby.volumes);
+        let latest = self.0.get(&standby.id).filter(|(before, _)| continues(before, Some(standby)));
         let due = latest.map_or(now, |(_, at)| at.saturating_add(standby.interval));
         if now < due {
             return Err(due - now);
         }
 
-        self.0.insert(standby.id, (standby.volumes.clone(), now));
+        self.0.insert(standby.id, (standby.clone(), now));
         Ok(())
     }
 }

@@ -323,6 +323,7 @@ fn assignment(mode: StandbyMode) -> StandbyAssignment {
         interval: Duration::from_secs(30),
         max_pause: Duration::from_secs(1),
         needs: Default::default(),
+        replaced_at: Timestamp::NEVER,
         leader_time: Timestamp(1),
     }
 }
@@ -381,4 +382,17 @@ fn holder_keeps_checking_its_needs_while_the_source_is_lost() {
     let wait = |mode| holder::check_interval(&StandbyAssignment { interval, ..assignment(mode) });
     assert_eq!(wait(StandbyMode::Refresh), interval);
     assert_eq!(wait(StandbyMode::Keep), Duration::from_secs(30));
+}
+
+#[test]
+fn restore_makes_one_capture_due_immediately() {
+    let mut limit = source::CaptureLimit::default();
+    let before = assignment(StandbyMode::Refresh);
+    let restored = StandbyAssignment { replaced_at: Timestamp(5), ..before.clone() };
+    let now = Duration::from_secs(1);
+
+    assert_eq!(limit.admit(&before, now), Ok(()));
+    assert_eq!(limit.admit(&restored, now), Ok(()));
+    assert_eq!(limit.admit(&restored, now), Err(before.interval));
+    assert_eq!(limit.admit(&before, now), Err(before.interval));
 }

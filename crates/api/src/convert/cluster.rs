@@ -94,6 +94,7 @@ messages! {
         project_backups: List<Message>,
         volume_ids: Map<Same, Text>,
         handovers: Map<Same, Text>,
+        replaced_volumes: Map<Same, Time>,
         proxy as proxy_error: ProxyError,
         port_conflicts: Map<Text, Same>,
         move_reports: List<Message>,

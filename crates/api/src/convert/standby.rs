@@ -18,6 +18,7 @@ messages! {
         copies: List<Message>,
         since: Time,
         lost_at: Time,
+        replaced_at: Time,
         move_failed_at: Time,
         is_unfenced,
         problem,
@@ -68,6 +69,7 @@ messages! {
         interval: Nanos,
         max_pause: Nanos,
         needs: OrDefault,
+        replaced_at: Time,
         leader_time: Time,
     }
 }

@@ -130,6 +130,42 @@ fn failover_waits_and_says_why() {
 }
 
 #[test]
+fn copy_from_before_a_restore_is_promoted_only_by_an_operator() {
+    let mut world = protected(Failover::Auto);
+    world.now = world.now.plus(Duration::from_secs(1));
+    describe(&mut world, 1, |it| it.replaced_volumes = [("wal".to_owned(), model::Timestamp(1))].into());
+    assert!(assignments(&world.state, node(2)).standbys[0].replaced_at.is_set());
+
+    let mut lost = world.clone();
+    set_state(&mut lost, 1, NodeState::Down);
+    assert!(lost.state.moves.is_empty());
+    assert!(standby(&lost).waiting.contains("before a restore"), "{}", standby(&lost).waiting);
+    assert!(request_promotion(&mut lost).contains("before a restore"));
+
+    transfer(&mut world, 2);
+    describe(&mut world, 1, |it| it.engine_version = "next".into());
+    assert!(!standby(&world).replaced_at.is_set());
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(standby(&world).waiting, "");
+}
+
+#[test]
+fn promotion_names_a_volume_of_the_service_that_was_restored() {
+    for (number, needs_move) in [(2, false), (3, true)] {
+        let mut world = protected(Failover::Auto);
+        describe(&mut world, 1, |it| it.is_exiting = true);
+        set_state(&mut world, 1, NodeState::Down);
+        let user = world.state.volumes.get("wal", node(1)).unwrap().users.first().unwrap().clone();
+        let rebind = crate::state::backups::BackupChange::Rebind { volume: "wal".into(), user, node: node(number) };
+        run(&mut world, Command::ChangeBackups(rebind));
+
+        let loss = request_promotion(&mut world);
+        assert!(loss.contains("volume wal, whose files are from another moment"), "{loss}");
+        assert_eq!(loss.contains("orca volume move"), needs_move, "{loss}");
+    }
+}
+
+#[test]
 fn source_has_time_to_boot_after_a_power_cut() {
     let mut world = protected(Failover::Auto);
     describe(&mut world, 2, |it| it.boot_id += 1);

@@ -46,6 +46,7 @@ impl Draft<'_> {
 
     pub(super) fn put_node(&mut self, node: Node) {
         self.observe_holder(&node);
+        self.observe_source(&node);
         self.events.insert(Event::Node(node.id));
         let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));
         let lost_in_outage = node.lost_in_outage && node.state == NodeState::Down;

@@ -45,6 +45,7 @@ impl Draft<'_> {
         let mut next = Standby { revision: revision + 1, ..next.clone() };
         if let Some(current) = current {
             next.move_failed_at = current.move_failed_at;
+            next.replaced_at = current.replaced_at;
             next.is_unfenced |= current.is_unfenced && self.state.available_source(&next).is_err();
             for copy in &mut next.copies {
                 let Some(known) = current.copies.iter().find(|it| it.report.id == copy.report.id) else { continue };
@@ -81,7 +82,25 @@ impl Draft<'_> {
         let volumes = report.volumes.iter().filter(|name| standby.volumes.contains_key(*name)).cloned().collect();
         copy.report = StandbyReport { as_of, volumes, ..report.clone() };
         copy.reported_at = self.now;
+
+        // A copy without a date may still be receiving the earlier files.
+        if standby.live_copies().all(|copy| copy.report.as_of >= standby.replaced_at) {
+            standby.replaced_at = Timestamp::NEVER;
+        }
         self.store_standby(standby);
+    }
+
+    /// Notes that a source has replaced the files of a volume, if it has. `node` must not be stored yet.
+    pub(super) fn observe_source(&mut self, node: &Node) {
+        let Some(before) = self.state.nodes.get(&node.id) else { return };
+        let is_replaced = |name: &String| {
+            let at = node.description.replaced_volumes.get(name);
+            at.is_some() && at != before.description.replaced_volumes.get(name)
+        };
+
+        for standby in self.standbys_where(|it| it.source == node.id && it.volumes.keys().any(is_replaced)) {
+            self.store_standby(Standby { replaced_at: self.now, ..standby });
+        }
     }
 
     /// Notes that a holder has come back, if it has. `node` must not be stored yet.
@@ -173,6 +192,7 @@ impl Draft<'_> {
             revision: standby.revision + 1,
             source: moved.target,
             since: self.now,
+            replaced_at: Timestamp::NEVER,
             lost_at: Timestamp::NEVER,
             is_unfenced: false,
             waiting: String::new(),

@@ -211,6 +211,7 @@ prop_compose! {
         NodeDescription {
             standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
             handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
+            replaced_volumes: volumes.iter().map(|name| (name.clone(), model::Timestamp(1))).collect(),
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
@@ -464,6 +465,7 @@ fn standby_assignment(like: &model::VolumeMove) -> model::StandbyAssignment {
         max_pause: std::time::Duration::from_secs(5),
         needs: model::TaskNeeds { images: like.images.clone(), ..Default::default() },
         leader_time: model::Timestamp(like.step.into()),
+        replaced_at: model::Timestamp(1),
     }
 }
 
