@@ -96,6 +96,8 @@ pub enum Mutant {
     KeepsReplacedCopy,
     /// A daemon does not announce that it exits on purpose. Only [`crate::standby`] detects this.
     ExitsSilently,
+    /// A node does not report that a restore has replaced a volume's files. Only [`crate::standby`] detects this.
+    HidesRestore,
     /// A task that fails to start is never replaced.
     NeverRetriesStarts,
     /// A task that moves to another node starts before its predecessor has stopped.

@@ -39,6 +39,7 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
 
         lose_nothing(world, "a restart", |world, node| world.restart_daemon(node, DOWNTIME))?;
         lose_nothing(world, "an outage", |world, node| world.lose_in_outage(node, DOWNTIME))?;
+        lose_nothing(world, "a loss after a restore", |world, node| world.lose_after_restore(node, DOWNTIME))?;
         lose_nothing(world, "a reboot", reboot)?;
         lose_nothing(world, "a drain", drain)?;
         lose_target(world, false)?;

@@ -237,6 +237,7 @@ fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
         (Mutant::KeepsReplacedCopy, "was not set aside"),
         (Mutant::WaitsForLostTarget, "waits for the lost target"),
         (Mutant::WaitsForLostSource, "waits for the lost source"),
+        (Mutant::HidesRestore, "a restore has caused a failover"),
         (Mutant::ExitsSilently, "a restart has caused a failover"),
         (Mutant::Shutdown(chaos_tests::mutant::shutdown::Bug::ForgetsOutage), "an outage has caused a failover"),
     ] {

@@ -29,6 +29,18 @@ impl World {
         self.kill_daemon_for(node, downtime);
     }
 
+    /// Restores the files of a node's volumes, and loses the node before the next transfer.
+    pub(crate) fn lose_after_restore(&mut self, node: usize, downtime: Duration) {
+        let mut description = self.node_description(node);
+        if self.mutant != Some(Mutant::HidesRestore) {
+            let at = self.leader_wall_time();
+            description.replaced_volumes = description.volumes.iter().map(|name| (name.clone(), at)).collect();
+        }
+
+        self.commit(Author::Nodes, vec![Command::RegisterNode { node: self.nodes[node].id, description }]);
+        self.lose_node(node, downtime);
+    }
+
     /// Lets a node fall silent for `downtime`. Its containers run until their shims enforce the lease.
     pub(crate) fn lose_node(&mut self, node: usize, downtime: Duration) {
         self.trace.record(self.queue.now(), format!("node {node} is lost for {downtime:?}"));
