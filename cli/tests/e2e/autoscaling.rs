@@ -1,4 +1,4 @@
-//! Tests for autoscaling by CPU use.
+//! Tests for autoscaling.
 
 use crate::support::Node;
 
@@ -71,4 +71,31 @@ fn request_outlasts_the_grace_period_of_a_removed_replica() {
     node.ok(&["exec", "-d", second.trim(), "sh", "-c", "sleep 2; touch /done"]);
     assert_eq!(request.wait_with_output().unwrap().stdout, b"finished");
     node.wait_for("the replica stops", || node.ok(&["ps", "-q"]).lines().count() == 1);
+}
+
+const IDLE_STACK: &str = r#"
+services:
+  web:
+    image: busybox
+    command: httpd -f
+    stop_signal: SIGKILL
+    volumes: [data:/data]
+    x-orca-routes: [{host: idle.test, target: 80, tls: off}]
+    deploy:
+      x-orca-autoscale: {min: 0, max: 1, idle: 3s}
+volumes: {data: {}}
+"#;
+
+#[test]
+fn drain_fails_if_an_idle_service_could_not_wake() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    node.ok(&["stack", "deploy", "-d", "-c", node.file("stack.yml", IDLE_STACK).to_str().unwrap(), "app"]);
+    node.wait_for("the volume exists", || node.ok(&["volume", "ls", "-q"]).contains("app_data"));
+    node.wait_for("the service is idle", || node.ok(&["service", "ls"]).contains("0/0"));
+
+    let drained = node.orca(&["node", "drain", "self"]);
+    let error = String::from_utf8_lossy(&drained.stderr);
+    assert!(!drained.status.success());
+    assert!(error.contains("Service app_web: Idle"), "{error}");
 }

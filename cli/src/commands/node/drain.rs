@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::control::ListTasksRequest;
+use api::control::{ListServicesRequest, ListTasksRequest};
 use explain::volumes::ClusterVolumes;
 use model::{Availability, ClusterVolume, Node, NodeSpec, Task};
 
@@ -84,6 +84,7 @@ impl Drain {
             progress::done("Volume", &volume.name, &format!("Stays on {name}"));
         }
 
+        self.note_idle_services(&volumes).await?;
         self.report_containers().await;
         if self.waiting.is_empty() {
             return Ok(());
@@ -94,6 +95,23 @@ impl Drain {
             hint += " To move their volumes instead, run this command with --move-volumes.";
         }
         Err(self.error("is drained, but no other node can run these tasks", &hint))
+    }
+
+    /// Adds the idle services that a request cannot wake, because their `volumes` stay on the node.
+    async fn note_idle_services(&mut self, volumes: &[ClusterVolume]) -> Result<()> {
+        let users = volumes.iter().filter(|it| it.may_have_data).flat_map(|it| &it.users);
+        let names = BTreeSet::from_iter(users.filter(|user| user.slot == 1).map(|user| user.service.clone()));
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let request = ListServicesRequest { names: names.iter().cloned().collect(), ..Default::default() };
+        let services = persistently(async || self.client.control.services(request.clone()).await).await?;
+        let idle = services.into_iter().filter(model::Service::is_idle);
+        for service in idle.filter(|it| names.contains(&it.spec.name)) {
+            self.waiting.insert(("Service", service.spec.name), "Idle, and cannot start without its volume".into());
+        }
+        Ok(())
     }
 
     fn error(&self, problem: &str, hint: &str) -> Error {
