@@ -30,7 +30,8 @@ impl Explainer<'_> {
         free.is_empty().then(|| {
             format!(
                 "No node meets the anti-affinity rules of {}: replicas with data hold all of them, and do not make \
-                 room. Add a node, relax a rule, or free a node with `orca volume move`.",
+                 room. A writable bind mount counts as data. Add a node, relax a rule, or, if another node suits a \
+                 replica with volumes, use `orca volume move`.",
                 pending.name
             )
         })
