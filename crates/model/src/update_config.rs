@@ -96,6 +96,22 @@ pub struct UpdateStatus {
     pub reason: Option<ErrorText>,
     /// The canary release with which the update began. A rollback of the canary keeps it as evidence.
     pub canary: Option<Box<crate::CanaryStatus>>,
+    pub repair: Repair,
+}
+
+/// What was broken when an update began, and what the update has done about it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Repair {
+    /// The lowest [`Self::MAX_SLOTS`] of the slots that had tasks, none of which worked.
+    pub down_slots: std::collections::BTreeSet<u32>,
+    /// Whether no replica worked.
+    pub was_outage: bool,
+    /// Whether a replica of the candidate had ended that outage when the update paused.
+    pub has_ended_outage: bool,
+}
+
+impl Repair {
+    pub const MAX_SLOTS: usize = 256;
 }
 
 impl UpdateStatus {
@@ -107,6 +123,7 @@ impl UpdateStatus {
             started_at: now,
             completed_at: Timestamp::NEVER,
             message: message.into(),
+            repair: Repair::default(),
             reason: None,
             canary: None,
         }

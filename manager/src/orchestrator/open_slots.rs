@@ -44,10 +44,12 @@ pub fn reconcile(
     let slots = replicas_among(state, service, &desired, keys(), tasks.iter().copied(), &mut removals);
     let next = Vec::from_iter(slots.iter().filter(|slot| is_queued(service, slot) && open.contains(&slot.key)));
     let needs_all_slots = match update::running(service) {
-        // Completing an update, deciding whether it has failed, and a minimum of available replicas take all slots.
-        Some(_) => {
+        // Completing an update, deciding whether it has failed, a repair and a minimum of available replicas take all
+        // slots.
+        Some(status) => {
             let has_next_batch = (1..=next.len()).contains(&(service.active_config().parallelism as usize));
             !has_next_batch
+                || !status.repair.down_slots.is_empty()
                 || service.spec.min_available.is_some()
                 || slots.iter().any(|slot| update::has_failed(service, slot))
         }

@@ -1,7 +1,8 @@
 //! Reconciles Swarm-style services: chooses the revision that each slot should run (ADR 83).
 //!
 //! A running update gives slots to the candidate, a few at a time. Every other slot that needs a new task gets one of
-//! the serving revision, so pausing an update never stops healing.
+//! the serving revision, so pausing an update never stops healing. Only a candidate that has ended an outage takes its
+//! place in that.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,17 +52,21 @@ pub fn reconcile_slots(
     plan: &mut Plan,
 ) {
     let planned = plan.commands.len();
-    // If the update has ended, the next round reconciles the slots.
+    // If the update's status has changed, the next round reconciles the slots.
     let Some(turns) = update::advance(state, service, slots, dependencies, now, plan) else { return };
     let misfit = exclusive_misfit(state, service, slots, now);
 
     // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
     let was_stopped = service.serving_spec().mode.slots() == Some(0);
     let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
+    let serving = serving.filter(|_| !update::replaces_broken_revision(state, service, now));
     let is_crashing =
         |slot: &&Slot<'_>| slot.is_available && slot.old.is_empty() && update::is_broken(service, slot, now, plan);
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_crashing).map(|slot| slot.key));
+    let healing_version = serving.as_ref().unwrap_or(service).spec_version;
+    let is_broken = service.is_paused() && update::crashes_everywhere(state, service, healing_version, now, plan);
     let mut rollout = Rollout {
+        broken_version: is_broken.then_some(healing_version),
         service,
         serving: serving.as_ref(),
         only_slot: only_serving_slot(state, service, slots),
@@ -92,6 +97,8 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
+    /// The revision that heals the slots of a paused update, if it crashes wherever it runs.
+    broken_version: Option<u64>,
     /// The slot of a serving revision that must not run twice.
     only_slot: Option<SlotKey>,
     turns: Turns,
@@ -102,6 +109,10 @@ struct Rollout<'a> {
 
 impl Rollout<'_> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
+        if self.is_left_to_its_node(slot) {
+            return;
+        }
+
         let service = self.service;
         let is_working = slot.is_available && !slot.is_evicted;
         // The serving revision may be unable to read, or may damage, what a later one has written.
@@ -126,11 +137,18 @@ impl Rollout<'_> {
                 }
                 self.replacer.converge(serving, &own);
             }
-            None if slot.is_outdated(service) && !self.turns.take(slot) && is_working => {
+            None if slot.is_outdated(service) && !self.turns.take(self.service, slot) && is_working => {
                 self.replacer.keep_one_old(slot);
             }
             None => self.replacer.converge(service, slot),
         }
+    }
+
+    /// Returns whether the slot's only task stays, because its node may still restart it and its successor would crash.
+    fn is_left_to_its_node(&self, slot: &Slot<'_>) -> bool {
+        let Some(broken) = self.broken_version else { return false };
+        let stays = |task: &Task| task.spec_version != broken && may_run(task);
+        slot.live().count() == 1 && slot.live().all(stays) && !slot.is_evicted && !slot.is_separating
     }
 
     /// Returns whether the slot belongs to the candidate, and gives it a turn in the update if one is free.
@@ -142,7 +160,7 @@ impl Rollout<'_> {
         }
 
         if slot.is_outdated(self.service) {
-            return !slot.is_evicted && (self.turns.take(slot) || slot.tasks.is_empty());
+            return !slot.is_evicted && (self.turns.take(self.service, slot) || slot.tasks.is_empty());
         }
         let is_stuck = |task: &Task| task.node.is_none() || task.failed_attempts > 0 && !task.status.is_serving();
         !(slot.is_evicted && slot.current.is_some_and(is_stuck))

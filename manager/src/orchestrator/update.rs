@@ -4,20 +4,24 @@
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, ErrorText, FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp,
+    ContainerPhase, ErrorText, FailureAction, Health, NodeState, Repair, Service, SlotKey, Task, TaskState, Timestamp,
     UpdateState, UpdateStatus,
 };
 
 use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
-use super::task::{is_complete, is_retried_by_update, may_run};
+use super::task::{is_available, is_complete, is_retried_by_update, may_run};
 use crate::state::{Command, State};
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
 const RATIO_SCALE: u128 = 1_000_000;
 /// The longest time by which restarts extend the probation of a task.
 const MAX_EXTRA_PROBATION: Duration = Duration::from_secs(60);
+/// How long the replicas that were down wait for their turns. They may recover, or the first new one may fail.
+const REPAIR_DELAY: Duration = Duration::from_secs(30);
+/// How long a task that has failed must serve to count as recovered.
+const STEADY_AFTER: Duration = Duration::from_secs(10);
 
 /// The number of further slots whose update may begin now.
 #[derive(Debug, Clone, Copy)]
@@ -25,30 +29,73 @@ pub struct Turns {
     available: usize,
     /// Slots that are down do not queue behind replacements that may be waiting for them to come back.
     unavailable: usize,
-    /// Whether a slot that keeps crashing needs no turn. The updated replicas may be waiting for it, as followers do
-    /// for their primary (kubernetes/kubernetes#67250).
-    repairs_crashing: bool,
+    /// Whether the slots that were down before the update, and still are, need no turn. The updated replicas may be
+    /// waiting for them, as for a primary or a quorum (kubernetes/kubernetes#67250).
+    repairs: bool,
 }
 
 impl Turns {
-    pub const NONE: Self = Self { available: 0, unavailable: 0, repairs_crashing: false };
-    const UNLIMITED: Self = Self { available: usize::MAX, unavailable: usize::MAX, repairs_crashing: true };
+    pub const NONE: Self = Self { available: 0, unavailable: 0, repairs: false };
+    const UNLIMITED: Self = Self { available: usize::MAX, unavailable: usize::MAX, repairs: false };
 
     /// Gives `slot` a turn. Returns `false` if none is left.
-    pub fn take(&mut self, slot: &Slot<'_>) -> bool {
+    pub fn take(&mut self, service: &Service, slot: &Slot<'_>) -> bool {
         let left = if slot.is_available { self.available } else { self.unavailable };
         if left > 0 {
             self.available = self.available.saturating_sub(1);
             self.unavailable = self.unavailable.saturating_sub(1);
         }
-        left > 0 || self.repairs_crashing && is_crashing(slot)
+        left > 0 || self.repairs && needs_repair(service, slot)
     }
 }
 
-/// Returns whether the slot is down, with a container that waits for yet another restart.
-fn is_crashing(slot: &Slot<'_>) -> bool {
-    let mut containers = slot.live().flat_map(|task| task.status.containers());
-    !slot.is_available && containers.any(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 1)
+/// Returns whether the slot was down when the update began, and is down now. A slot that has failed since then says
+/// nothing for the candidate, so it stays with the serving revision.
+fn needs_repair(service: &Service, slot: &Slot<'_>) -> bool {
+    let SlotKey::Slot(number) = slot.key else { return false };
+    !slot.is_available && running(service).is_some_and(|update| update.repair.down_slots.contains(&number))
+}
+
+/// Returns the status without the down slots whose old task has served for a while since, if there are any.
+fn without_recovered_slots(
+    service: &Service,
+    update: &UpdateStatus,
+    slots: &[Slot<'_>],
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<UpdateStatus> {
+    let mut down_slots = update.repair.down_slots.clone();
+    for slot in slots.iter().filter(|slot| slot.is_available && slot.is_outdated(service)) {
+        if let SlotKey::Slot(number) = slot.key
+            && down_slots.contains(&number)
+            && slot.live().all(|task| plan.has_elapsed(task.meta.updated_at, STEADY_AFTER, now))
+        {
+            down_slots.remove(&number);
+        }
+    }
+
+    let has_recovered = down_slots != update.repair.down_slots;
+    has_recovered.then(|| UpdateStatus { repair: Repair { down_slots, ..Repair::default() }, ..update.clone() })
+}
+
+/// Returns whether the revision `version` crashes, and has no task that has served for a while.
+pub fn crashes_everywhere(state: &State, service: &Service, version: u64, now: Timestamp, plan: &mut Plan) -> bool {
+    let own = || state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == version);
+    let crashes = |task: &Task| task.status.restart_count() > 1 || task.failed_attempts > 0;
+    let has_recovered =
+        |task: &Task| is_available(state, task) && plan.has_elapsed(task.meta.updated_at, STEADY_AFTER, now);
+
+    own().any(crashes) && own().all(|task| crashes(task) || !is_available(state, task)) && !own().any(has_recovered)
+}
+
+/// Returns whether the candidate of a paused update also heals the slots: it has ended an outage, and the serving
+/// revision still works nowhere.
+pub fn replaces_broken_revision(state: &State, service: &Service, now: Timestamp) -> bool {
+    service.is_paused()
+        && service.update.as_ref().is_some_and(|update| update.repair.has_ended_outage)
+        && !state
+            .tasks_of(service.id)
+            .any(|it| it.spec_version == service.serving_version() && state.is_steady(it, now))
 }
 
 /// Returns the update or rollback that is replacing the service's replicas now.
@@ -61,7 +108,7 @@ pub fn is_forced(service: &Service) -> bool {
     service.active_config().failure_action == FailureAction::Continue && service.spec.min_available == Some(0)
 }
 
-/// Advances the service's update and returns how many slots may be updated now, or `None` if the update ends instead.
+/// Advances the service's update and returns how many slots may be updated now, or `None` if its status changes first.
 pub fn advance(
     state: &State,
     service: &Service,
@@ -76,6 +123,11 @@ pub fn advance(
     };
     if let Some(reason) = failure(service, slots, dependencies) {
         plan.commands.push(fail(state, service, update, reason));
+        return None;
+    }
+
+    if let Some(status) = without_recovered_slots(service, update, slots, now, plan) {
+        plan.commands.push(set_status(service, status));
         return None;
     }
 
@@ -95,13 +147,15 @@ pub fn advance(
 
     let is_staged = |slot: &Slot<'_>| slot.is_available && !slot.current.is_some_and(may_run);
     let started = busy.iter().filter(|slot| !is_staged(slot)).count();
+    let repair_delay = REPAIR_DELAY.min(service.active_config().progress_deadline / 2);
+    let repairs = slots.iter().any(|slot| slot.is_outdated(service) && needs_repair(service, slot))
+        && plan.has_elapsed(update.started_at, repair_delay, now);
+
     Some(match service.active_config().parallelism as usize {
         0 => Turns::UNLIMITED,
-        limit => Turns {
-            available: limit.saturating_sub(busy.len()),
-            unavailable: limit.saturating_sub(started),
-            repairs_crashing: service.spec.ordered || service.active_config().tolerate_restarts,
-        },
+        limit => {
+            Turns { available: limit.saturating_sub(busy.len()), unavailable: limit.saturating_sub(started), repairs }
+        }
     })
 }
 
@@ -257,13 +311,17 @@ pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: Err
         return Command::RollbackService { service: service.id, failed: Some(reason), expected_version };
     }
 
+    let mut new = state.tasks_of(service.id).filter(|it| it.is_live() && it.spec_version == service.spec_version);
+    let has_new_replica = new.any(|task| is_available(state, task) && task.status.restart_count() == 0);
+
     let (state, what) = if update.state.is_rollback() {
         (UpdateState::RollbackPaused, "rollback")
     } else {
         (UpdateState::Paused, "update")
     };
     let message = reason.quote(|reason| format!("{what} paused due to {reason}"));
-    set_status(service, UpdateStatus { state, message, reason: None, ..update.clone() })
+    let repair = Repair { has_ended_outage: update.repair.was_outage && has_new_replica, ..update.repair.clone() };
+    set_status(service, UpdateStatus { state, message, reason: None, repair, ..update.clone() })
 }
 
 /// Returns the command that completes the update, with which the candidate becomes the serving revision.

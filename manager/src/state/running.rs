@@ -1,12 +1,19 @@
 //! Queries for whether a task runs, and whether it may be interrupted.
 
-use model::{ContainerPhase, Service, ServiceMode, Task, TaskState};
+use model::{ContainerPhase, Service, ServiceMode, Task, TaskState, Timestamp};
 
 use super::State;
 
 /// Returns whether the task's container may be running, or may start without a further command.
 pub fn may_run(task: &Task) -> bool {
     task.desired >= TaskState::Running && task.node.is_some() && !task.status.state.is_terminal()
+}
+
+impl State {
+    /// Returns whether the task serves, and not only between two crashes.
+    pub(crate) fn is_steady(&self, task: &Task, now: Timestamp) -> bool {
+        task.is_available(task.node.and_then(|node| self.nodes.get(&node))) && !task.status.is_crash_looping(now)
+    }
 }
 
 /// Returns how often the task's node has restarted its container.

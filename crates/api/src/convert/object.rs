@@ -1,7 +1,7 @@
 //! Conversions for store objects.
 
 use super::encoding::{
-    Encoding, Enum, List, Map, Message, Narrow, Optional, OrDefault, Required, Subnets, Text, Time, messages,
+    Encoding, Enum, List, Map, Message, Narrow, Optional, OrDefault, Required, Same, Subnets, Text, Time, messages,
 };
 use super::{or_default, parse_field, parse_list, required, strings};
 use crate::{Error, types};
@@ -24,7 +24,10 @@ messages! {
         message & public_message,
         reason & public_reason,
         canary: Optional<Boxed>,
+        repair: OrDefault,
     }
+
+    Repair as "repair" { down_slots: List<Same>, was_outage, has_ended_outage }
 
     Endpoint as "endpoint" { vips: List<Message>, ports: List<Message> }
 

@@ -85,8 +85,42 @@ fn update_of_unready_replicas_begins_with_only_the_lowest() {
     assert_eq!(updated_slots(&world), [1]);
 }
 
+/// Lets `seconds` pass in which the nodes report nothing.
+fn wait(world: &mut TestCluster, seconds: u64) {
+    world.now = world.now.plus(std::time::Duration::from_secs(seconds));
+    world.reconcile();
+}
+
+fn crash(world: &mut TestCluster, task: &Task) {
+    let crashed = ContainerStatus { restart_count: 2, ..container(ContainerPhase::Restarting, Health::None) };
+    world.report(task, TaskState::Running, |status| status.container = Some(crashed));
+}
+
 #[test]
-fn only_a_replica_that_keeps_crashing_needs_no_turn() {
+fn replicas_that_were_down_before_the_update_need_no_turn_after_a_delay() {
+    for is_ordered in [true, false] {
+        let mut world = running(2, ServiceSpec { ordered: is_ordered, ..web(4, UpdateOrder::StopFirst) });
+        let old = world.live("web");
+        let in_slot = |slot| old.iter().find(|task| task.slot == slot).unwrap();
+        world.run(in_slot(1), Health::Unready);
+        world.run(in_slot(2), Health::Unready);
+        crash(&mut world, in_slot(3));
+
+        world.update("web", |spec| spec.force_update += 1);
+        world.reconcile();
+        let prepared = world.live("web").into_iter().find(|task| task.spec_version == 2).unwrap();
+        world.report(&prepared, TaskState::Ready, |_| ());
+        crash(&mut world, in_slot(4));
+
+        wait(&mut world, 29);
+        assert_eq!(updated_slots(&world), [1]);
+        wait(&mut world, 2);
+        assert_eq!(updated_slots(&world), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn stuck_update_does_not_spread_to_replicas_that_crash_later() {
     let mut world = ordered(3);
     let old = world.live("web");
     world.update("web", |spec| spec.force_update += 1);
@@ -94,13 +128,83 @@ fn only_a_replica_that_keeps_crashing_needs_no_turn() {
         world.run_agents();
         world.reconcile();
     }
-    assert_eq!(updated_slots(&world), [3]);
 
-    for (slot, restart_count) in [(1, 2), (2, 1)] {
-        let task = old.iter().find(|task| task.slot == slot).unwrap();
-        let crashed = ContainerStatus { restart_count, ..container(ContainerPhase::Restarting, Health::None) };
-        world.report(task, TaskState::Running, |status| status.container = Some(crashed));
+    for task in old.iter().filter(|task| task.slot != 3) {
+        crash(&mut world, task);
     }
-    world.reconcile();
-    assert_eq!(updated_slots(&world), [1, 3]);
+    wait(&mut world, 60);
+    assert_eq!(updated_slots(&world), [3]);
+}
+
+#[test]
+fn paused_update_falls_back_only_if_it_has_not_ended_an_outage() {
+    for (was_outage, expected) in [(true, 0), (false, 2)] {
+        // The third replica fits nowhere, so the update pauses at its deadline.
+        let mut spec = web(3, UpdateOrder::StopFirst);
+        spec.placement.max_replicas = 2;
+        spec.min_available = Some(0);
+        spec.update_config_mut().unwrap().parallelism = 0;
+        let mut world = running(1, spec);
+        for task in world.live("web").iter().filter(|task| task.node.is_some() && was_outage) {
+            crash(&mut world, task);
+        }
+
+        world.update("web", |spec| spec.force_update += 1);
+        world.finish();
+        assert!(world.service("web").is_paused());
+
+        let new = Vec::from_iter(world.live("web").into_iter().filter(|it| it.spec_version == 2 && it.node.is_some()));
+        assert_eq!(new.len(), 2);
+        new.iter().for_each(|task| crash(&mut world, task));
+        wait(&mut world, 1);
+
+        let fallbacks = world.live("web").into_iter().filter(|task| task.spec_version == 1 && task.slot != 3);
+        assert_eq!(fallbacks.count(), expected, "{was_outage}");
+    }
+}
+
+#[test]
+fn repair_leaves_out_a_minority_and_the_replicas_that_have_recovered() {
+    for (count, has_recovered, expected) in [(3, false, &[1, 2][..]), (3, true, &[1][..]), (2, false, &[1][..])] {
+        let mut world = ordered(count);
+        let old = world.live("web");
+        old.iter().for_each(|task| world.run(task, Health::Unready));
+        world.update("web", |spec| spec.force_update += 1);
+        world.reconcile();
+        let prepared = world.live("web").into_iter().find(|task| task.spec_version == 2).unwrap();
+        world.report(&prepared, TaskState::Ready, |_| ());
+
+        if has_recovered {
+            let second = old.iter().find(|task| task.slot == 2).unwrap();
+            world.run(second, Health::Healthy);
+            wait(&mut world, 11);
+            world.run(second, Health::Unready);
+        }
+        wait(&mut world, 31);
+        assert_eq!(updated_slots(&world), expected);
+    }
+}
+
+#[test]
+fn paused_update_gives_no_slot_to_a_revision_that_crashes_everywhere() {
+    let mut world = running(2, web(3, UpdateOrder::StopFirst));
+    world.update("web", |spec| spec.force_update += 1);
+    let new = |world: &TestCluster| world.live("web").into_iter().find(|task| task.spec_version == 2);
+    while new(&world).is_none_or(|task| !task.status.is_serving()) {
+        world.reconcile();
+        world.run_agents();
+    }
+
+    let service = world.service("web").clone();
+    let status = model::UpdateStatus { state: model::UpdateState::Paused, ..service.update.unwrap() };
+    world.apply([Command::SetUpdate { service: service.id, status, expected_version: service.meta.version }]);
+    let tasks = world.live("web");
+    tasks.iter().for_each(|task| crash(&mut world, task));
+    wait(&mut world, 20);
+    assert_eq!(world.live("web").len(), 3);
+    assert_eq!(updated_slots(&world), [1]);
+
+    world.run(tasks.iter().find(|task| task.slot == 2).unwrap(), Health::Healthy);
+    wait(&mut world, 11);
+    assert!(world.live("web").iter().any(|task| task.slot == 1 && task.spec_version == 1));
 }

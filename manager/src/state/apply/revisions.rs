@@ -1,10 +1,11 @@
 //! Moves a service from one revision to the next (ADR 83).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, ContainerPhase, MountSource, Node, NodeState, RestartCondition, Revision, RevisionOutcome,
+    Availability, ContainerPhase, MountSource, Node, NodeState, Repair, RestartCondition, Revision, RevisionOutcome,
     STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
@@ -230,7 +231,21 @@ impl Draft<'_> {
     pub(super) fn start_update(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
         let created = self.state.tasks_of(service).map(|task| task.meta.created_at);
         let newest = created.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
-        UpdateStatus::started(state, self.now.max(newest))
+        UpdateStatus { repair: self.broken_replicas(service), ..UpdateStatus::started(state, self.now.max(newest)) }
+    }
+
+    fn broken_replicas(&self, service: ServiceId) -> Repair {
+        let replicas = || self.state.tasks_of(service).filter(|task| task.is_live() && !task.is_canary());
+        let working =
+            BTreeSet::from_iter(replicas().filter(|it| self.state.is_steady(it, self.now)).map(Task::slot_key));
+        let down = replicas().filter(|task| !working.contains(&task.slot_key())).map(|task| task.slot);
+        let down = BTreeSet::from_iter(down);
+        let was_outage = working.is_empty() && !down.is_empty();
+
+        // A majority is enough for a quorum. At least one replica keeps its revision, in case the candidate is worse.
+        let count = working.len() + down.len();
+        let limit = (count / 2 + 1).min(count.saturating_sub(1)).min(Repair::MAX_SLOTS);
+        Repair { down_slots: down.into_iter().take(limit).collect(), was_outage, has_ended_outage: false }
     }
 
     /// Records that the revision of a swarm service has got past its dependencies, with which a scheduled job's

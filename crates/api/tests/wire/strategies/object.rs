@@ -133,7 +133,9 @@ prop_compose! {
         reason in maybe(super::error_text()),
         canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
-        UpdateStatus { state, started_at, completed_at, message, reason, canary }
+        let was_outage = reason.is_some();
+        let repair = model::Repair { down_slots: [1, 3].into(), was_outage, has_ended_outage: canary.is_some() };
+        UpdateStatus { state, started_at, completed_at, message, reason, canary, repair }
     }
 }
 

@@ -444,6 +444,7 @@ fn update_status() -> UpdateStatus {
         completed_at: Timestamp(28),
         message: "too much has failed".into(),
         reason: None,
+        repair: model::Repair::default(),
     }
 }
 
