@@ -528,8 +528,14 @@ fn services_reach_each_other_across_nodes() {
     let manager = cluster.host(1);
     cluster.wait_for("the doctor finds no problem", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
 
-    // Given a node, the doctor checks only that node.
-    let found = manager.ok(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
+    // Given a node, the doctor checks only that node. A node judges its links by earlier rounds of probes, so it may
+    // still avoid a peer because of the outages above, even after a check has passed.
+    let mut found = String::new();
+    cluster.wait_for("the doctor finds no problem on host2", || {
+        let output = manager.orca(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
+        found = String::from_utf8_lossy(&output.stdout).into_owned();
+        output.status.success()
+    });
     assert!(found.lines().all(|line| line.starts_with("ok host2 ")), "{found}");
     assert!(found.contains("mesh host1"), "{found}");
     assert!(found.contains("mesh host3"), "{found}");
