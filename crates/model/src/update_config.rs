@@ -102,7 +102,8 @@ pub struct UpdateStatus {
 /// What was broken when an update began, and what the update has done about it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Repair {
-    /// The lowest [`Self::MAX_SLOTS`] of the slots that had tasks, none of which worked.
+    /// The lowest slots whose tasks did not work, and have not recovered. They are at most a majority, never all, and
+    /// at most [`Self::MAX_SLOTS`].
     pub down_slots: std::collections::BTreeSet<u32>,
     /// Whether no replica worked.
     pub was_outage: bool,
