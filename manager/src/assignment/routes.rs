@@ -1,10 +1,9 @@
 //! The parts of the assignments that configure the HTTP proxy, which runs on every node (ADR 69).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
 use model::proxy::{AcmeChallenge, HostCredentials};
-use model::{IpSubnet, Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
+use model::{Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
 
 use crate::state::{State, standby_routes, uses_routing_mesh};
 
@@ -15,22 +14,20 @@ const STANDBY_HOST: &str = "(standby)";
 pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
     let mut routes = if service.removing { Vec::new() } else { service.served_routes() };
     let closed = Vec::from_iter(service.closed_routes.iter().filter_map(|name| {
-        let named = RouteSpec::named(name);
-        let matching = routes.iter().filter(|route| model::host_covers(&route.host, &named.host));
-        let Some(wider) = matching.min_by_key(|route| route.host != named.host) else {
+        let host = RouteSpec::named(name).host;
+        let matching = routes.iter().filter(|route| model::host_covers(&route.host, &host));
+        match matching.min_by_key(|route| route.host != host) {
+            Some(wider) => Some(wider.closed(name)),
             // The default host would get the requests. This host has no certificate any more.
-            let default = routes.first()?;
-            let closed = RouteSpec { tls: RouteTls::Off, redirect: default.redirect.clone(), ..named };
-            return Some(for_nobody(closed, default));
-        };
-        Some(for_nobody(RouteSpec { tls: wider.tls.clone(), redirect: wider.redirect.clone(), ..named }, wider))
+            None => Some(RouteSpec { tls: RouteTls::Off, ..routes.first()?.closed(name) }),
+        }
     }));
 
     for route in standby_routes(service) {
         if routes.iter().all(|other| other.target != route.target) {
             let path = format!("/{}/{}", service.id, route.target);
             let named = RouteSpec { host: STANDBY_HOST.into(), path, tls: RouteTls::Off, ..RouteSpec::default() };
-            routes.push(for_nobody(named, route));
+            routes.push(named.for_nobody(route));
         }
     }
 
@@ -43,13 +40,6 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
         }
     }
     routes
-}
-
-/// Returns `route` with the target of `other`. It allows only the unspecified address, which the proxy never admits.
-fn for_nobody(mut route: RouteSpec, other: &RouteSpec) -> RouteSpec {
-    route.copy_target(other);
-    route.allow.extend(IpSubnet::new(Ipv4Addr::UNSPECIFIED.into(), 32));
-    route
 }
 
 /// Returns whether the proxies need the service's backends.

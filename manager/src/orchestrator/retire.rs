@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use model::route_lookup::{loses_protection, matching_names};
 use model::{RevisionOutcome, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{is_available, remove};
 use super::{Plan, dependencies, ordered, reaper};
 use crate::scheduler;
-use crate::state::{Command, State, loses_protection, matching_names};
+use crate::state::{Command, State};
 
 /// Gives a service its incoming traffic once it works, or removes a retiring one once the release has succeeded.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) {

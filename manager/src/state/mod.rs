@@ -44,7 +44,6 @@ use model::{
 pub use apply::{
     ApplyError, BRIDGE, MAX_RELEASES, NewCluster, StackChanges, apply, changed_services, next_state, rebuild, restore,
 };
-pub(crate) use apply::{loses_protection, matching_names};
 pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{

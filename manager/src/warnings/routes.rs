@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::route_lookup::{loses_protection, matching_names};
 use model::{RouteSpec, Service};
 
-use crate::state::{State, loses_protection, matching_names};
+use crate::state::State;
 
 /// Returns the warnings for a service that has new routes or a new version, or that has been removed.
 pub(super) fn of_service(after: &State, old: &Service, new: &Service) -> Vec<String> {

@@ -3,12 +3,14 @@
 mod edge;
 mod options;
 mod parse;
+pub mod route_lookup;
 mod state;
 #[cfg(test)]
 mod tests;
 mod validate;
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -176,6 +178,19 @@ impl RouteSpec {
         self.options.backend_ca.clone_from(&other.options.backend_ca);
         self.options.backend_name.clone_from(&other.options.backend_name);
         self.options.backend_insecure = other.options.backend_insecure;
+    }
+
+    /// Returns this route with the target of `other`. It allows only the unspecified address, which the proxy never
+    /// admits.
+    pub fn for_nobody(mut self, other: &Self) -> Self {
+        self.copy_target(other);
+        self.allow.extend(IpSubnet::new(Ipv4Addr::UNSPECIFIED.into(), 32));
+        self
+    }
+
+    /// Returns a route that denies the requests for `name`, which this route would otherwise get.
+    pub fn closed(&self, name: &str) -> Self {
+        Self { tls: self.tls.clone(), redirect: self.redirect.clone(), ..Self::named(name) }.for_nobody(self)
     }
 
     /// Returns whether both routes have the same host and path.

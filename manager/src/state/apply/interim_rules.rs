@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::route_lookup::{loses_protection, matching_names};
 use model::{HeldRoute, RouteSpec, Service, ServiceId};
 
-use super::protection::{loses_protection, matching_names};
 use super::{ApplyError, Draft};
 use crate::state::State;
 

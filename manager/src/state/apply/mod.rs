@@ -53,7 +53,6 @@ use model::{Meta, ServiceId, Timestamp};
 use super::{Command, Entry, Event, State, audit};
 pub use error::ApplyError;
 pub use objects::BRIDGE;
-pub(crate) use protection::{loses_protection, matching_names};
 pub use rebuild::{NewCluster, rebuild};
 pub use releases::MAX_RELEASES;
 pub use restore::restore;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::route_lookup::{loses_protection, matching_names};
 use model::{RouteSpec, Service, ServiceId, ServiceSpec};
 use prost::Message;
 
@@ -337,19 +338,4 @@ fn table(state: &State) -> Table<'_> {
 fn claims(state: &State) -> Table<'_> {
     let services = state.routed_services().filter(|it| !it.removing);
     services.flat_map(|it| it.spec.routes.iter().map(move |route| (route.name(), (it, route.clone())))).collect()
-}
-
-/// Returns the names of the routes that could serve the requests of `name`, in the order that the proxy prefers.
-pub(crate) fn matching_names(name: &str) -> Vec<String> {
-    let host = name.split('/').next().unwrap_or(name);
-    let wildcard = name.split_once('.').filter(|_| host.contains('.')).map(|(_, rest)| format!("*.{rest}"));
-    let parent = |name: &String| name.rsplit_once('/').map(|(parent, _)| parent.to_owned());
-
-    [Some(name.to_owned()), wildcard].into_iter().flat_map(|first| std::iter::successors(first, parent)).collect()
-}
-
-pub(crate) fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
-    !route.allow.is_empty() && route.allow != wider.allow
-        || route.basic_auth.is_some() && route.basic_auth != wider.basic_auth
-        || route.options.forward_auth.is_some() && route.options.forward_auth != wider.options.forward_auth
 }

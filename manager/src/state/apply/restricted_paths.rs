@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::route_lookup::{find_route, loses_protection, matching_names, routes_below, routes_for};
 use model::{RouteSpec, Service, ServiceId};
 
 use super::Draft;
-use super::protection::{Entry, KEPT_MAX, Table, loses_protection, matching_names};
+use super::protection::{Entry, KEPT_MAX, Table};
 use crate::state::{Event, RestrictedPath, State};
 
 /// How long a path must be declared public before it is forgotten. A rollback may end that declaration until then.
@@ -157,28 +158,6 @@ fn stack_owner(stack: &str) -> String {
     format!("stack/{stack}")
 }
 
-/// Returns the route of `table` that gets the requests of `name`.
-fn find_route<'t, 'a>(table: &'t Table<'a>, name: &str) -> Option<&'t Entry<'a>> {
-    matching_names(name).iter().find_map(|it| table.get(it))
-}
-
-/// Returns the routes that get the requests for `name` and for the paths below it, except those that are declared
-/// for such a path of the same host.
-fn routes_for<'t, 'a>(table: &'t Table<'a>, name: &str) -> impl Iterator<Item = &'t Entry<'a>> + use<'t, 'a> {
-    let RouteSpec { host, path, .. } = RouteSpec::named(name);
-    let found = find_route(table, name);
-    let is_exact = found.is_some_and(|(_, route)| route.host == host);
-    let wildcard = matching_names(&host).pop().filter(|wildcard| *wildcard != host && !is_exact);
-
-    found.into_iter().chain(wildcard.into_iter().flat_map(move |wildcard| below(table, &format!("{wildcard}{path}"))))
-}
-
-/// Returns the routes of the paths below `name`.
-fn below<'t, 'a>(table: &'t Table<'a>, name: &str) -> impl Iterator<Item = &'t Entry<'a>> + use<'t, 'a> {
-    let prefix = format!("{name}/");
-    table.range(prefix.clone()..).take_while(move |(name, _)| name.starts_with(&prefix)).map(|(_, entry)| entry)
-}
-
 /// Returns the name to close for the path `name` of `key`, and the routes that would otherwise get its requests.
 fn heirs<'t, 'a>(state: &State, table: &'t Table<'a>, key: &str, name: &str) -> (String, Vec<&'t Entry<'a>>) {
     let RouteSpec { host, path, .. } = RouteSpec::named(name);
@@ -190,12 +169,12 @@ fn heirs<'t, 'a>(state: &State, table: &'t Table<'a>, key: &str, name: &str) -> 
     // The default host serves only hosts without any route, so a path cannot be closed alone. Only an application of
     // the same stack can know the old name.
     let name = format!("{default_host}{path}");
-    let routes = routes_for(table, &name).chain(below(table, &name));
+    let routes = routes_for(table, &name).chain(routes_below(table, &name));
     (host, routes.filter(|(service, _)| owner(service) == key).collect())
 }
 
 fn has_host(table: &Table<'_>, host: &str) -> bool {
-    table.contains_key(host) || below(table, host).next().is_some()
+    table.contains_key(host) || routes_below(table, host).next().is_some()
 }
 
 /// Returns the paths that a candidate serves only with new access rules, but whose old routes also reach its tasks.
