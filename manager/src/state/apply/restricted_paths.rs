@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use imbl::OrdMap;
 use model::route_lookup::{find_route, loses_protection, matching_names, routes_below, routes_for};
 use model::{RouteSpec, Service, ServiceId};
 
@@ -146,6 +147,17 @@ impl Draft<'_> {
         let owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
         let remembered = state.restricted_paths.clone().into_iter();
         self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
+    }
+}
+
+impl State {
+    /// Returns the restricted paths that belong to the services of `other`.
+    pub(in crate::state) fn restricted_paths_of(
+        &self,
+        other: &Self,
+    ) -> OrdMap<String, BTreeMap<String, RestrictedPath>> {
+        let owners = BTreeSet::from_iter(other.services.values().map(owner));
+        self.restricted_paths.clone().into_iter().filter(|(key, _)| owners.contains(key)).collect()
     }
 }
 
