@@ -12,6 +12,7 @@ use crate::Error;
 use crate::mounts::VolumeRecord;
 use crate::record::{ContainerRecord, GroupRole, TaskRef, VolumeOwner, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState, Round};
+use crate::worker::{ProtectedRoute, ProtectedRoutes};
 
 /// The reason why a record cannot be decoded.
 #[derive(Debug)]
@@ -407,6 +408,23 @@ pub fn read_networks(wire: wire::NetworksRecord) -> DecodeResult<Assignments> {
     let mut kept = Assignments::default();
     kept.apply(diff);
     Ok(kept)
+}
+
+pub fn protected_routes(routes: &ProtectedRoutes) -> Vec<u8> {
+    let routes = routes.0.values().cloned().map(|ProtectedRoute { route, is_of_project, ended_at }| {
+        wire::ProtectedRoute { route: Some(route.into()), is_of_project, ended_at: ended_at.map(|at| at.0) }
+    });
+    wire::ProtectedRoutesRecord { format: RECORD_FORMAT, routes: routes.collect() }.encode_to_vec()
+}
+
+pub fn read_protected_routes(wire: wire::ProtectedRoutesRecord) -> DecodeResult<ProtectedRoutes> {
+    check_format(wire.format)?;
+    let mut routes = ProtectedRoutes::default();
+    for wire::ProtectedRoute { route, is_of_project, ended_at } in wire.routes {
+        let route = model::RouteSpec::try_from(route.ok_or_else(|| missing("route"))?)?;
+        routes.0.insert(route.name(), ProtectedRoute { route, is_of_project, ended_at: ended_at.map(Timestamp) });
+    }
+    Ok(routes)
 }
 
 /// A row of the assignments table.

@@ -9,7 +9,7 @@ use model::{ContainerId, NetworkId};
 use redb::{Database, TableDefinition};
 use tokio::sync::oneshot;
 
-use super::{ASSIGNED, CONTAINERS, DbPath, LOCAL_NETWORKS, NETWORKS, VOLUMES};
+use super::{ASSIGNED, CONTAINERS, DbPath, LOCAL_NETWORKS, NETWORKS, PROTECTED_ROUTES, VOLUMES};
 use crate::{Error, Result};
 
 /// How long a queued write may be delayed so that it can be batched with others. Writes that a caller awaits are not
@@ -25,6 +25,7 @@ enum Table {
     Networks,
     LocalNetworks,
     Assigned,
+    ProtectedRoutes,
 }
 
 /// The table and key of a row.
@@ -44,6 +45,10 @@ impl Key {
         Self(Table::Networks, "assigned".into())
     }
 
+    pub fn protected_routes() -> Self {
+        Self(Table::ProtectedRoutes, "all".into())
+    }
+
     pub fn local_network(id: NetworkId) -> Self {
         Self(Table::LocalNetworks, id.to_string())
     }
@@ -59,6 +64,7 @@ impl Key {
             Table::Networks => NETWORKS,
             Table::LocalNetworks => LOCAL_NETWORKS,
             Table::Assigned => ASSIGNED,
+            Table::ProtectedRoutes => PROTECTED_ROUTES,
         }
     }
 }

@@ -231,6 +231,11 @@ impl ProxySupervisor {
         self.status.borrow().clone()
     }
 
+    /// Sets [`ProxyStatus::warnings`].
+    pub(crate) fn set_warnings(&self, warnings: BTreeMap<model::ServiceId, String>) {
+        self.status.send_if_modified(|status| std::mem::replace(&mut status.warnings, warnings) != status.warnings);
+    }
+
     /// Waits until the status differs from `known`.
     pub(crate) async fn status_changed(&self, known: &ProxyStatus) {
         let _ = self.status.subscribe().wait_for(|status| status != known).await;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_all;
+use model::proxy::ProxyConfig;
 use model::proxy::control::{Reply, Request};
-use model::proxy::{ProxyConfig, ProxyStatus};
 use net::NodeNetns;
 
 use super::listeners::Listeners;
@@ -212,7 +212,7 @@ impl Reconciler {
             if !error.is_empty() {
                 tracing::warn!(error, "the HTTP proxy is unavailable; retrying");
             }
-            self.supervisor.status.send_replace(ProxyStatus { error });
+            self.supervisor.status.send_modify(|status| status.error = error);
         }
     }
 }

@@ -8,6 +8,9 @@ mod group;
 #[cfg(test)]
 mod group_tests;
 mod projects;
+mod protected_routes;
+#[cfg(test)]
+mod route_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 mod writers;
@@ -20,6 +23,7 @@ use crate::task::DesiredState;
 pub use backends::refresh_own_backends;
 pub use group::{Group, GroupAction, group_status, member_spec};
 pub use projects::{is_of_project, with_projects};
+pub use protected_routes::{ProtectedRoute, ProtectedRoutes};
 pub use writers::VolumeWriter;
 use writers::Writers;
 

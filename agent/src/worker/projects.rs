@@ -1,9 +1,10 @@
 //! Combines the assignments of the swarm with those of the node's Compose projects (ADR 85).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Assignments, Backend, EndpointMode, NodeId, ServiceEndpoint};
+use model::route_lookup::find_route;
+use model::{Assignments, Backend, EndpointMode, NodeId, RouteSpec, ServiceEndpoint};
 
 /// Returns whether the endpoint is that of a project's service.
 pub fn is_of_project(endpoint: &ServiceEndpoint) -> bool {
@@ -15,12 +16,15 @@ fn has_projects(assigned: &Assignments) -> bool {
 }
 
 fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
-    let can_answer = endpoint.route_state.holds_requests || endpoint.backends.iter().any(Backend::accepts_requests);
+    let state = &endpoint.route_state;
+    let can_answer =
+        state.holds_requests || state.maintenance.is_some() || endpoint.backends.iter().any(Backend::accepts_requests);
     endpoint.routes.iter().filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
 }
 
 /// Returns `swarm` with exactly the projects that `local` has. `node` is this node's ID in the swarm, which the project
-/// manager does not know. A project loses a host while a service of the swarm answers for it.
+/// manager does not know. A project loses a host while a service of the swarm answers for it. An outage
+/// of that service returns no path to the project that only the swarm protects.
 pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: NodeId) -> Arc<Assignments> {
     if Arc::ptr_eq(swarm, local) || !has_projects(swarm) && !has_projects(local) {
         return swarm.clone();
@@ -41,9 +45,14 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
     }
 
     let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
+    let of_swarm = all.endpoints.values().flat_map(|it| &it.routes);
+    let of_swarm = BTreeMap::from_iter(of_swarm.map(|route| (route.name(), route.clone())));
+    let is_protected =
+        |own: &RouteSpec| find_route(&of_swarm, &own.name()).is_some_and(|it| it.host == own.host && it.is_protected());
+
     for mut endpoint in local.endpoints.values().filter(|endpoint| is_of_project(endpoint)).cloned() {
         endpoint.backends.iter_mut().for_each(|backend| backend.node = node);
-        endpoint.routes.retain(|route| !taken.contains(&route.host));
+        endpoint.routes.retain(|route| !taken.contains(&route.host) && (route.is_protected() || !is_protected(route)));
 
         let hosts = endpoint.routes.iter().filter_map(|route| local.hosts.get_key_value(&route.host));
         all.hosts.extend(hosts.map(|(host, credentials)| (host.clone(), credentials.clone())));

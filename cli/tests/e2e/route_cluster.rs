@@ -240,6 +240,36 @@ fn swarm_route_wins_over_that_of_a_project() {
 }
 
 #[test]
+fn protected_path_stays_closed_between_a_project_and_a_stack() {
+    let mut cluster = start(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    let protected = "}, {host: app, path: /cgi-bin, target: 80, tls: off, allow: [192.0.2.1]}]";
+    std::fs::write(path, whoami_service("app").replace("}]", protected)).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+    wait_for_status(&cluster, 2, "app", "403");
+
+    let warns = |cluster: &Cluster, text: &str| {
+        let printed = || String::from_utf8(cluster.host(1).orca(&["route", "ls"]).stderr).unwrap();
+        cluster.wait_for(&format!("a warning says: {text}"), || printed().contains(text));
+    };
+    std::fs::write(path, whoami_service("app")).unwrap();
+    run(cluster.host(1), "stack deploy shop -c", path);
+    wait_for_status(&cluster, 1, "app", "200");
+    warns(&cluster, "keeps app/cgi-bin closed");
+
+    run(cluster.host(2), "down -p", "mine");
+    cluster.kill_daemon(2);
+    cluster.start_daemon(2);
+    run(cluster.host(1), "service update --route-add host=other,target=80,tls=off", "shop_web");
+    wait_for_status(&cluster, 2, "other", "200");
+    wait_for_status(&cluster, 2, "app", "403");
+
+    run(cluster.host(1), "service update --route-add host=app,path=/cgi-bin,target=80,tls=off", "shop_web");
+    wait_for_status(&cluster, 2, "app", "200");
+}
+
+#[test]
 fn no_routed_request_is_lost_in_an_update_or_a_node_drain() {
     let cluster = start(1);
     let first = cluster.host(1);

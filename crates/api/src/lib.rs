@@ -49,7 +49,7 @@ pub mod reconnect;
 pub mod rejected_setting;
 pub mod remote;
 pub mod removal;
-mod route_status;
+pub mod route_status;
 pub mod scope;
 pub mod tables;
 pub mod task_credentials;

@@ -1,6 +1,6 @@
 //! Derives the status of routes from services, tasks and nodes, for the managers and for clients that cache the state.
 
-use model::{Node, NodeState, Service, Task};
+use model::{Node, NodeState, Service, ServiceId, Task};
 
 use crate::control::{ProxyFailure, RouteBackend, ServiceRoutes, TlsNode};
 
@@ -32,6 +32,17 @@ impl ProxyFailure {
         (node.state != NodeState::Down && !reason.is_empty())
             .then(|| Self { node: node.name(), reason: reason.clone() })
     }
+}
+
+/// Returns what the proxies of `nodes` report about the services for which `is_listed` is true, each as a phrase that
+/// follows the word "the".
+pub fn proxy_warnings<'a>(nodes: impl Iterator<Item = &'a Node>, is_listed: impl Fn(ServiceId) -> bool) -> Vec<String> {
+    let mut found = Vec::new();
+    for node in nodes.filter(|node| node.state != NodeState::Down) {
+        let warnings = node.description.proxy.warnings.iter().filter(|(service, _)| is_listed(**service));
+        found.extend(warnings.map(|(_, text)| format!("node {} {text}", node.name())));
+    }
+    found
 }
 
 impl TlsNode {

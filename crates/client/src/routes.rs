@@ -26,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct RouteTable {
     pub routes: Vec<RouteStatus>,
     pub failures: Vec<ProxyFailure>,
+    /// See [`api::route_status::proxy_warnings`].
+    pub warnings: Vec<String>,
     pub edge: model::EdgeSettings,
 }
 
@@ -62,10 +64,10 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
     type Error = api::Error;
 
     fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
-        let ListRoutesResponse { services, ports, certificates, failures, tls_nodes, edge } = reply;
+        let ListRoutesResponse { services, ports, certificates, failures, tls_nodes, edge, warnings } = reply;
         let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
-        let mut table = Self { routes: Vec::new(), failures, edge: edge.unwrap_or_default().try_into()? };
+        let mut table = Self { routes: Vec::new(), failures, warnings, edge: edge.unwrap_or_default().try_into()? };
         for ServiceRoutes {
             name,
             stack,
@@ -129,7 +131,7 @@ impl RouteTable {
             false => format!("certificate for {host} is missing: {}", status.error),
         });
         let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
-        failed.chain(proxies).chain(self.tls_outage()).chain(self.closures()).collect()
+        failed.chain(proxies).chain(self.tls_outage()).chain(self.closures()).chain(self.warnings.clone()).collect()
     }
 
     fn closures(&self) -> BTreeSet<String> {

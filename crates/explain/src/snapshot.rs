@@ -59,8 +59,10 @@ impl Snapshot {
     /// Returns the routes of `services`, as `orca route ls` would.
     pub fn route_table<'a>(&self, services: impl Iterator<Item = &'a Service>) -> RouteTable {
         let mut reply = ListRoutesResponse::default();
+        let mut listed = BTreeSet::new();
         for service in services.filter(|service| !service.removing && service.is_routed()) {
             let tasks = self.tasks_of(service.id).map(|task| (task, self.node_of(task)));
+            listed.insert(service.id);
             reply.services.push(ServiceRoutes::new(service, tasks));
             let found = service.active_routes().filter_map(|route| self.certificates.get_key_value(&route.host));
             reply.certificates.extend(found.map(|(host, status)| (host.clone(), status.clone().into())));
@@ -68,6 +70,7 @@ impl Snapshot {
 
         if !reply.services.is_empty() {
             reply.failures = self.nodes().filter_map(ProxyFailure::of).collect();
+            reply.warnings = api::route_status::proxy_warnings(self.nodes(), |id| listed.contains(&id));
             reply.tls_nodes = self.nodes().filter_map(TlsNode::of).collect();
             reply.ports = self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports.into());
         }

@@ -45,6 +45,9 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
         edge: Some(state.edge().into()),
         failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(ProxyFailure::of).collect(),
         tls_nodes: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(TlsNode::of).collect(),
+        warnings: api::route_status::proxy_warnings(state.nodes.values(), |id| {
+            state.services.get(&id).is_some_and(|it| is_listed(&it))
+        }),
         certificates: hosts.iter().filter_map(certificate).collect(),
     }
 }

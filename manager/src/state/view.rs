@@ -128,6 +128,7 @@ impl State {
         all.volumes.retain(|name| has_volume(name));
         all.volume_ids.retain(|name, _| has_volume(name));
         all.port_conflicts.retain(|service, _| self.services.contains_key(service));
+        all.proxy.warnings.retain(|service, _| self.services.contains_key(service));
         all.move_reports.retain(|report| self.volume_move(report.id).is_some());
 
         NodeDescription {

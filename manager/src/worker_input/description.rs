@@ -41,6 +41,7 @@ const UNREACHABLE_PEERS_MAX: usize = 32;
 const VOLUME_PLUGINS_MAX: usize = 16;
 const IMAGES_MAX: usize = 64;
 const PORT_CONFLICTS_MAX: usize = 64;
+const PROXY_WARNINGS_MAX: usize = 32;
 const MOVES_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
 /// Length of the CA's SHA-256 digest in bytes.
@@ -86,6 +87,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
         ("moved volumes", kept.handovers.len() < sent.handovers.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
+        ("route warnings", kept.proxy.warnings.len() < sent.proxy.warnings.len()),
         ("local subnets", kept.subnets.len() < sent.subnets.len()),
         ("containers on attachable networks", kept.attached.len() < sent.attached.len()),
         ("static addresses", kept.claims.len() < sent.claims.len()),
@@ -184,7 +186,15 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .take(PORT_CONFLICTS_MAX / divisor)
             .map(|(service, reason)| (*service, sanitize_line(reason, NAME_MAX)))
             .collect(),
-        proxy: model::proxy::ProxyStatus { error: sanitize_line(&proxy.error, PROXY_ERROR_MAX) },
+        proxy: model::proxy::ProxyStatus {
+            error: sanitize_line(&proxy.error, PROXY_ERROR_MAX),
+            warnings: proxy
+                .warnings
+                .iter()
+                .take((PROXY_WARNINGS_MAX / divisor).max(1))
+                .map(|(service, text)| (*service, sanitize_line(text, PROXY_ERROR_MAX)))
+                .collect(),
+        },
         move_reports: move_reports
             .into_iter()
             .take(MOVES_MAX)

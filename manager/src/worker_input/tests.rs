@@ -182,7 +182,10 @@ fn every_node_description_field_is_size_limited_and_printable() {
         authority: long.into_bytes(),
         missing_volume_plugins: (0..20_000).map(|number| format!("{number:0200}")).collect(),
         volume_plugins: (0..20_000).map(|number| format!("{number:0200}")).collect(),
-        proxy: model::proxy::ProxyStatus { error: "x".repeat(4 << 20) },
+        proxy: model::proxy::ProxyStatus {
+            error: "x".repeat(4 << 20),
+            warnings: (0..5_000).map(model::ServiceId::from_random).zip(texts()).collect(),
+        },
         port_conflicts: (0..5_000).map(|number| (model::ServiceId::from_random(number), "x".repeat(1000))).collect(),
         volume_ids: (0..50_000).map(|number| (number.to_string(), model::VolumeId::from_random(number))).collect(),
         move_reports: vec![

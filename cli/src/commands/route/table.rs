@@ -32,5 +32,6 @@ pub async fn fetch(client: &Client) -> Result<RouteTable> {
 
     own.failures.retain(|failure| !table.failures.contains(failure));
     table.failures.extend(own.failures);
+    table.warnings.extend(own.warnings);
     Ok(table)
 }

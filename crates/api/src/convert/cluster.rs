@@ -95,7 +95,7 @@ messages! {
         volume_ids: Map<Same, Text>,
         handovers: Map<Same, Text>,
         replaced_volumes: Map<Same, Time>,
-        proxy as proxy_error: ProxyError,
+        proxy: OmitDefault,
         port_conflicts: Map<Text, Same>,
         move_reports: List<Message>,
         standby_reports: List<Message>,
@@ -161,16 +161,18 @@ impl Encoding<model::Firewall, Vec<types::FirewallRule>> for Rules {
     }
 }
 
-/// The status of a node's proxy, which consists of its error.
-struct ProxyError;
-
-impl Encoding<model::proxy::ProxyStatus, String> for ProxyError {
-    fn encode(value: model::proxy::ProxyStatus) -> String {
-        value.error
+impl From<model::proxy::ProxyStatus> for types::ProxyStatus {
+    fn from(model::proxy::ProxyStatus { error, warnings }: model::proxy::ProxyStatus) -> Self {
+        Self { error, warnings: warnings.into_iter().map(|(service, text)| (service.to_string(), text)).collect() }
     }
+}
 
-    fn decode(_: &'static str, wire: String) -> Result<model::proxy::ProxyStatus, Error> {
-        Ok(model::proxy::ProxyStatus { error: wire })
+impl TryFrom<types::ProxyStatus> for model::proxy::ProxyStatus {
+    type Error = Error;
+
+    fn try_from(types::ProxyStatus { error, warnings }: types::ProxyStatus) -> Result<Self, Error> {
+        let warnings = warnings.into_iter().map(|(service, text)| Ok((parse_field("proxy.warnings", service)?, text)));
+        Ok(Self { error, warnings: warnings.collect::<Result<_, Error>>()? })
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Counters {
 pub struct ProxyStatus {
     /// Why the proxy is not running or not listening on one of its ports, or empty.
     pub error: String,
+    /// For each service that gets protected paths from a project or the swarm, a phrase that follows the node's name.
+    pub warnings: std::collections::BTreeMap<crate::ServiceId, String>,
 }
 
 /// The requests that matched one route on one node.

@@ -1,0 +1,212 @@
+//! Closes the protected paths whose requests pass between the swarm and the node's projects (ADR 111). Pure.
+//!
+//! Each manager does this for its own routes, but only the node sees both sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::proxy::ProxyConfig;
+use model::route_lookup::{find_route, loses_protection, matching_names, routes_below, routes_for};
+use model::{Assignments, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
+
+use super::projects::is_of_project;
+
+/// The most ended routes that a node remembers.
+const ENDED_MAX: usize = 1024;
+/// The most routes that one warning names.
+const NAMED_MAX: usize = 3;
+
+/// How long an ended route is a reason to warn about one that is declared without rules, which may be deliberate.
+const WARN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+
+type Routes<'a> = BTreeMap<String, &'a RouteSpec>;
+type Entry<'a> = (&'a ServiceEndpoint, &'a RouteSpec);
+type Table<'a> = BTreeMap<String, Entry<'a>>;
+
+/// A route with access rules that the swarm or a project declares, or has declared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProtectedRoute {
+    pub route: RouteSpec,
+    pub is_of_project: bool,
+    /// It is `None` while the route is declared.
+    pub ended_at: Option<Timestamp>,
+}
+
+/// The protected routes that a node knows, by `HOST[/PATH]`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProtectedRoutes(pub BTreeMap<String, ProtectedRoute>);
+
+impl ProtectedRoutes {
+    /// Returns the records after a change. `served` has the routes of both managers, and `projects` also has those
+    /// whose host the swarm has taken. Unless both managers have responded, no route counts as ended.
+    pub fn updated(&self, served: &Assignments, projects: &Assignments, is_complete: bool, now: Timestamp) -> Self {
+        let served = table(served.endpoints.values());
+        let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
+
+        let mut next = self.clone();
+        if is_complete {
+            next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
+        }
+
+        for (name, (service, route)) in served.iter().chain(&of_projects).filter(|(_, (_, it))| it.is_protected()) {
+            let route = RouteSpec::clone(route);
+            next.0
+                .insert(name.clone(), ProtectedRoute { route, is_of_project: is_of_project(service), ended_at: None });
+        }
+        next.forget_oldest(&served);
+        next
+    }
+
+    /// Forgets the ended routes beyond the limit. Those that close a path go last.
+    fn forget_oldest(&mut self, served: &Table<'_>) {
+        let mut ended = Vec::from_iter(self.0.iter().filter(|(_, it)| it.ended_at.is_some()));
+        let Some(excess) = ended.len().checked_sub(ENDED_MAX) else { return };
+
+        ended.sort_by_cached_key(|(name, it)| (it.exposed_by(name, served).is_some(), it.ended_at));
+        let oldest = BTreeSet::from_iter(ended[..excess].iter().map(|(name, _)| String::clone(name)));
+        self.0.retain(|name, _| !oldest.contains(name));
+    }
+
+    /// Returns `config`, which follows from `served`, with a route that admits nobody for each exposed path.
+    pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
+        for (name, heir, wider) in self.exposed(&table(served.endpoints.values())) {
+            let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };
+            let closed = wider.closed(name);
+
+            // Without the key, this node would pass the connections to another one, where the path is open.
+            let has_key = config.hosts.get(&wider.host).is_some_and(|host| host.certificate.is_some());
+            if has_key && config.relay.hosts.contains(&wider.host) {
+                config.relay.hosts.insert(closed.host.clone());
+            } else {
+                config.relay.hosts.remove(&closed.host);
+            }
+            service.routes.push(closed);
+        }
+        config
+    }
+
+    /// Returns [`model::proxy::ProxyStatus::warnings`]. The arguments are those of [`updated`](Self::updated).
+    /// A service gets only the last warning that applies.
+    pub fn warnings(
+        &self,
+        served: &Assignments,
+        projects: &Assignments,
+        now: Timestamp,
+    ) -> BTreeMap<ServiceId, String> {
+        let of_swarm = table(served.endpoints.values().filter(|it| !is_of_project(it)));
+        let served = table(served.endpoints.values());
+        let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
+
+        let shared = of_projects.values().map(|(_, it)| &it.host).filter_map(|host| {
+            let (service, _) = routes_of_host(&of_swarm, host).next()?;
+            Some((host.clone(), *service))
+        });
+        let mut warnings = by_service(shared, |hosts, service| {
+            format!(
+                "has a Compose project for {hosts}: service {service} takes all paths there, and the project gets \
+                 them back, with its own access rules, when you remove that service"
+            )
+        });
+
+        let closed = BTreeMap::from_iter(self.exposed(&served).map(|(name, heir, _)| (name.to_owned(), heir)));
+        warnings.extend(by_service(closed.clone().into_iter(), |names, service| {
+            format!(
+                "keeps {names} closed, because service {service} lacks the access rules of a project or stack that was \
+                 there before, but no other node does: declare each as a route, with or without rules. Until then, a \
+                 worker without TLS keys refuses HTTPS for the whole host"
+            )
+        }));
+
+        let mut lost = overridden(&self.recent_routes(false, &of_swarm, now), &of_projects);
+        lost.retain(|(name, _)| routes_of_host(&of_swarm, &RouteSpec::named(name).host).next().is_none());
+        lost.extend(overridden(&self.recent_routes(true, &of_projects, now), &of_swarm));
+        lost.retain(|(name, _)| !closed.contains_key(name));
+
+        warnings.extend(by_service(lost.into_iter(), |names, service| {
+            format!(
+                "has had access rules for {names} from a project or stack, but service {service} gets those requests \
+                 without them: if that is not intended, declare each as a route of {service}, with rules"
+            )
+        }));
+        warnings
+    }
+
+    /// Returns the `declared` routes of one side, and its protected ones that have ended recently.
+    fn recent_routes<'a>(&'a self, of_projects: bool, declared: &Table<'a>, now: Timestamp) -> Routes<'a> {
+        let is_recent = |it: &ProtectedRoute| it.ended_at.is_some_and(|at| now.since(at) < WARN_FOR);
+        let ended = self.0.iter().filter(|(_, it)| it.is_of_project == of_projects && is_recent(it));
+
+        let declared = declared.iter().map(|(name, (_, route))| (name.clone(), *route));
+        ended.map(|(name, it)| (name.clone(), &it.route)).chain(declared).collect()
+    }
+
+    /// Returns each name that must be closed, with the service and the route that would get its requests.
+    fn exposed<'a>(
+        &'a self,
+        served: &Table<'a>,
+    ) -> impl Iterator<Item = (&'a str, &'a ServiceEndpoint, &'a RouteSpec)> {
+        self.0.iter().filter_map(move |(name, record)| {
+            let (heir, wider) = record.exposed_by(name, served)?;
+            Some((name.as_str(), heir, wider))
+        })
+    }
+}
+
+impl ProtectedRoute {
+    fn exposed_by<'a>(&self, name: &str, served: &Table<'a>) -> Option<Entry<'a>> {
+        if served.contains_key(name) {
+            return None;
+        }
+
+        // A manager has already decided about a route that it has ended, if the requests stay with its services.
+        let is_decided = |heir| self.ended_at.is_some() && is_of_project(heir) == self.is_of_project;
+        routes_for(served, name)
+            .copied()
+            .find(|(heir, wider)| !is_decided(heir) && loses_protection(&self.route, wider))
+    }
+}
+
+fn table<'a>(services: impl Iterator<Item = &'a ServiceEndpoint>) -> Table<'a> {
+    services.flat_map(|service| service.routes.iter().map(move |route| (route.name(), (service, route)))).collect()
+}
+
+fn routes_of_host<'t, T>(table: &'t BTreeMap<String, T>, host: &str) -> impl Iterator<Item = &'t T> + use<'t, T> {
+    table.get(host).into_iter().chain(routes_below(table, host))
+}
+
+/// Returns the names that `first` protects and `second` does not, on the hosts of `second`, with their services.
+fn overridden<'a>(first: &Routes<'_>, second: &Table<'a>) -> Vec<(String, &'a ServiceEndpoint)> {
+    let mut names = BTreeSet::from_iter(second.keys().cloned());
+    for host in BTreeSet::from_iter(second.values().map(|(_, route)| &route.host)) {
+        for covering in matching_names(host) {
+            names.extend(routes_of_host(first, &covering).map(|route| format!("{host}{}", route.path)));
+        }
+    }
+
+    let lost = names.into_iter().filter_map(|name| {
+        let old = find_route(first, &name).filter(|old| old.is_protected())?;
+        let (service, new) = find_route(second, &name)?;
+
+        // The two managers name their secrets differently, so any rules count that are declared for the path.
+        let is_lost = if new.path.len() < old.path.len() { loses_protection(old, new) } else { !new.is_protected() };
+        (is_lost && new.host == RouteSpec::named(&name).host).then_some((name, *service))
+    });
+    lost.collect()
+}
+
+/// Returns one text for each service, which `describe` writes from the list of its routes and from its name.
+fn by_service<'a>(
+    routes: impl Iterator<Item = (String, &'a ServiceEndpoint)>,
+    describe: impl Fn(&str, &str) -> String,
+) -> BTreeMap<ServiceId, String> {
+    let mut grouped: BTreeMap<(ServiceId, &str), BTreeSet<String>> = BTreeMap::new();
+    for (name, service) in routes {
+        grouped.entry((service.service, &service.name)).or_default().insert(name);
+    }
+
+    let list = |names: Vec<String>| match names.split_at_checked(NAMED_MAX) {
+        Some((named, others @ [_, ..])) => format!("{} and {} more", named.join(", "), others.len()),
+        _ => names.join(", "),
+    };
+    grouped.into_iter().map(|((id, service), names)| (id, describe(&list(Vec::from_iter(names)), service))).collect()
+}

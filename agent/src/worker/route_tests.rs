@@ -1,0 +1,170 @@
+//! Tests the routes of a node that has both projects and services of the swarm.
+
+use std::sync::Arc;
+
+use model::proxy::{ProxyConfig, RelayConfig, RoutedService};
+use model::{Assignments, EndpointMode, NodeId, RouteSpec, ServiceEndpoint, ServiceId};
+
+use super::{ProtectedRoutes, with_projects};
+use crate::network::tests::endpoint;
+
+/// Returns the assignments of one service. A route whose name ends with `!` is protected.
+fn side(mode: EndpointMode, names: &str) -> Arc<Assignments> {
+    let route = |name: &str| RouteSpec {
+        basic_auth: name.ends_with('!').then(|| format!("{mode:?}")),
+        ..RouteSpec::named(name.trim_end_matches('!'))
+    };
+    let service = ServiceId::from_random(1 + u128::from(mode == EndpointMode::Container));
+    let routes = names.split_whitespace().map(route).collect();
+
+    let endpoint = ServiceEndpoint { service, routes, ..endpoint(mode, Vec::new()) };
+    Arc::new(Assignments { endpoints: [(service, endpoint)].into(), ..Assignments::default() })
+}
+
+#[derive(Default)]
+struct Node {
+    records: ProtectedRoutes,
+    config: ProxyConfig,
+    warnings: String,
+    now: model::Timestamp,
+}
+
+impl Node {
+    /// Gives the node these routes, and returns the names that it closes.
+    fn assign(&mut self, swarm: &str, project: &str) -> Vec<String> {
+        let projects = side(EndpointMode::Container, project);
+        let served = with_projects(&side(EndpointMode::Vip, swarm), &projects, NodeId::from_random(1));
+        self.records = self.records.updated(&served, &projects, true, self.now);
+        self.warnings = self.records.warnings(&served, &projects, self.now).into_values().collect();
+
+        let services = served.endpoints.keys().map(|id| RoutedService {
+            id: *id,
+            name: String::new(),
+            routes: Vec::new(),
+            route_state: Default::default(),
+            backends: Vec::new(),
+            canary: None,
+        });
+        let relay = RelayConfig { hosts: ["a.test".into()].into(), ..RelayConfig::default() };
+        let config = ProxyConfig { services: services.collect(), relay, ..ProxyConfig::default() };
+
+        self.config = self.records.close(&served, config);
+        self.config.services.iter().flat_map(|it| &it.routes).map(RouteSpec::name).collect()
+    }
+}
+
+#[test]
+fn path_closes_when_its_requests_pass_to_the_other_side() {
+    for (before, after, closed) in [
+        (["", "a.test a.test/x!"], ["a.test", "a.test a.test/x!"], "a.test/x"),
+        (["", "a.test a.test/x!"], ["a.test", ""], "a.test/x"),
+        (["a.test/x!", "a.test"], ["", "a.test"], "a.test/x"),
+        (["*.test", "a.test!"], ["*.test", ""], "a.test"),
+        (["*.test/x", "a.test!"], ["*.test/x", ""], "a.test"),
+        (["a.test!", "*.test"], ["", "*.test"], "a.test"),
+        (["", "*.test a.test/x!"], ["a.test/y", "*.test a.test/x!"], "a.test/x"),
+    ] {
+        let mut node = Node::default();
+        assert!(node.assign(before[0], before[1]).is_empty(), "{before:?}");
+        for _ in 0..2 {
+            assert_eq!(node.assign(after[0], after[1]), [closed], "{before:?} to {after:?}");
+            assert!(node.warnings.contains(closed), "{}", node.warnings);
+        }
+    }
+}
+
+#[test]
+fn path_is_open_only_while_it_is_declared() {
+    let mut node = Node::default();
+    node.assign("a.test/x!", "a.test");
+
+    assert!(node.assign("", "a.test a.test/x").is_empty());
+    assert_eq!(node.assign("", "a.test"), ["a.test/x"]);
+}
+
+#[test]
+fn manager_decides_about_a_path_that_stays_with_its_services() {
+    let mut node = Node::default();
+    node.assign("a.test a.test/x!", "a.test");
+
+    assert!(node.assign("a.test", "a.test").is_empty());
+    assert!(node.assign("a.test/y", "a.test").is_empty());
+    assert_eq!(node.assign("", "a.test"), ["a.test/x"]);
+}
+
+#[test]
+fn path_closes_if_its_project_was_removed_before_the_stack_came() {
+    let mut node = Node::default();
+    node.assign("", "a.test a.test/x!");
+    node.assign("", "");
+
+    assert_eq!(node.assign("a.test", ""), ["a.test/x"]);
+}
+
+#[test]
+fn route_that_overrides_the_rules_of_the_other_side_gets_a_warning() {
+    for (swarm, project, warning) in [
+        ("a.test", "a.test!", "rules for a.test from"),
+        ("a.test/api", "a.test!", "rules for a.test/api from"),
+        ("a.test", "*.test *.test/x!", "rules for a.test/x from"),
+        ("*.test *.test/x!", "a.test", "rules for a.test/x from"),
+        ("a.test!", "a.test", "gets them back"),
+        ("a.test a.test/x!", "a.test a.test/x!", "gets them back"),
+    ] {
+        let mut node = Node::default();
+        node.assign(swarm, project);
+        assert!(node.warnings.contains(warning), "{swarm} and {project}: {}", node.warnings);
+    }
+
+    let mut node = Node::default();
+    node.assign("*.test", "a.test!");
+    assert_eq!(node.warnings, "");
+}
+
+#[test]
+fn ended_route_is_a_reason_to_warn_for_a_day() {
+    for (before, after) in [
+        (["", "a.test!"], ["a.test", ""]),
+        (["", "*.test *.test/x!"], ["a.test", ""]),
+        (["*.test!", ""], ["", "a.test"]),
+    ] {
+        let mut node = Node::default();
+        node.assign(before[0], before[1]);
+        node.assign("", "");
+
+        node.assign(after[0], after[1]);
+        assert!(node.warnings.contains("has had access rules for a.test"), "{before:?}: {}", node.warnings);
+
+        node.now = node.now.plus(std::time::Duration::from_secs(24 * 60 * 60));
+        node.assign(after[0], after[1]);
+        assert_eq!(node.warnings, "");
+    }
+}
+
+#[test]
+fn node_without_the_key_does_not_relay_a_host_with_a_closed_path() {
+    let mut node = Node::default();
+    node.assign("a.test", "a.test/x!");
+    assert!(node.config.relay.hosts.is_empty());
+}
+
+#[test]
+fn routes_that_close_nothing_are_forgotten_first() {
+    let mut node = Node::default();
+    node.assign("a.test/x! b.test", "a.test");
+    node.assign(&String::from_iter((0..2000).map(|number| format!("b.test/{number}! "))), "a.test b.test");
+
+    assert_eq!(node.assign("b.test", "a.test"), ["a.test/x"]);
+    assert_eq!(node.records.0.len(), 1024);
+}
+
+#[test]
+fn outage_of_the_swarm_returns_no_protected_path_to_a_project() {
+    let mut swarm = Assignments::clone(&side(EndpointMode::Vip, "a.test! b.test c.test!"));
+    swarm.endpoints.values_mut().for_each(|it| it.backends.clear());
+    let projects = side(EndpointMode::Container, "a.test a.test/x b.test c.test!");
+
+    let served = with_projects(&Arc::new(swarm), &projects, NodeId::from_random(1));
+    let kept = served.endpoints[&ServiceId::from_random(2)].routes.iter().map(RouteSpec::name);
+    assert_eq!(Vec::from_iter(kept), ["b.test", "c.test"]);
+}
