@@ -110,6 +110,8 @@ pub struct Service {
     pub is_candidate: bool,
     /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
     pub started_version: u64,
+    /// The latest `spec_version` of a candidate that has had a replica that served for a while, or 0.
+    pub proven_version: u64,
     /// The status of the current or most recent rolling update.
     pub update: Option<UpdateStatus>,
     /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
@@ -159,6 +161,7 @@ impl Service {
             former_routes: Vec::new(),
             is_candidate: false,
             started_version: 0,
+            proven_version: 0,
             revised_at: meta.created_at,
             update,
             rebalances,
@@ -182,7 +185,7 @@ impl Service {
     /// Returns the highest `spec_version` that a task of this service can have.
     pub fn newest_version(&self) -> u64 {
         let previous = self.previous.as_ref().map_or(0, |previous| previous.spec_version);
-        self.spec_version.max(self.started_version).max(previous)
+        self.spec_version.max(self.started_version).max(self.proven_version).max(previous)
     }
 
     /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.

@@ -91,6 +91,13 @@ impl Service {
         self.update.as_ref().is_some_and(|update| update.state.is_paused())
     }
 
+    /// Returns whether a paused candidate may get slots while the serving revision is down. It gets none with a volume,
+    /// because that cannot be undone.
+    pub fn takes_turns(&self) -> bool {
+        self.serving().is_some_and(|serving| !serving.spec.has_exclusive_volume())
+            && self.spec.container.restart.condition != crate::RestartCondition::No
+    }
+
     /// Returns the service as if its candidate had not been deployed, or `None` if it has no candidate. The settings
     /// that say how many tasks run, when they run, how they are replaced and how their volumes are protected are
     /// always the newest.

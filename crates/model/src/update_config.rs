@@ -99,20 +99,27 @@ pub struct UpdateStatus {
     pub repair: Repair,
 }
 
-/// What was broken when an update began, and what the update has done about it.
+/// What is broken besides the candidate of an update.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Repair {
     /// The lowest slots whose tasks did not work, and have not recovered. They are at most a majority, never all, and
     /// at most [`Self::MAX_SLOTS`].
     pub down_slots: std::collections::BTreeSet<u32>,
-    /// Whether no replica worked.
-    pub was_outage: bool,
-    /// Whether a replica of the candidate had ended that outage when the update paused.
-    pub has_ended_outage: bool,
+    /// Since when none of the serving revision's replicas has worked. It is set when the update begins, and kept up to
+    /// date while it is paused.
+    pub serving_down_since: Option<Timestamp>,
+    /// Since when no other revision of a paused update has worked either.
+    pub outage_since: Option<Timestamp>,
 }
 
 impl Repair {
     pub const MAX_SLOTS: usize = 256;
+
+    /// Returns how many of `replicas` a revision gets that may need a quorum. At least one keeps its revision, in case
+    /// that is the better one.
+    pub fn majority(replicas: usize) -> usize {
+        (replicas / 2 + 1).min(replicas.saturating_sub(1))
+    }
 }
 
 impl UpdateStatus {

@@ -9,6 +9,7 @@ mod capacity;
 pub mod dependencies;
 pub mod evacuation;
 mod failover;
+mod healing;
 pub mod jobs;
 mod moves;
 mod occurrences;

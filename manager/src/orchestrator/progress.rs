@@ -63,7 +63,7 @@ pub fn check(
     }
     if plan.has_elapsed(last_progress, deadline, now) {
         let blocker = misfit.unwrap_or_else(|| blocker(state, service, &stalled));
-        plan.commands.push(update::fail(state, service, status, deadline_reason(service, &blocker)));
+        plan.commands.push(update::fail(state, service, status, deadline_reason(service, &blocker), now));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Reconciles Swarm-style services: chooses the revision that each slot should run (ADR 83).
 //!
 //! A running update gives slots to the candidate, a few at a time. Every other slot that needs a new task gets one of
-//! the serving revision, so pausing an update never stops healing. Only a candidate that has ended an outage takes its
-//! place in that.
+//! the serving revision, so pausing an update never stops healing. [`super::healing`] makes the exceptions while that
+//! revision works nowhere.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
+use super::healing::{self, Healing};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
 use super::task::{last_writer, may_run, new_task};
@@ -54,19 +55,17 @@ pub fn reconcile_slots(
     let planned = plan.commands.len();
     // If the update's status has changed, the next round reconciles the slots.
     let Some(turns) = update::advance(state, service, slots, dependencies, now, plan) else { return };
+    let Some(healing) = healing::choose(state, service, slots, now, plan) else { return };
     let misfit = exclusive_misfit(state, service, slots, now);
 
     // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
     let was_stopped = service.serving_spec().mode.slots() == Some(0);
     let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
-    let serving = serving.filter(|_| !update::replaces_broken_revision(state, service, now));
     let is_crashing =
         |slot: &&Slot<'_>| slot.is_available && slot.old.is_empty() && update::is_broken(service, slot, now, plan);
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_crashing).map(|slot| slot.key));
-    let healing_version = serving.as_ref().unwrap_or(service).spec_version;
-    let is_broken = service.is_paused() && update::crashes_everywhere(state, service, healing_version, now, plan);
     let mut rollout = Rollout {
-        broken_version: is_broken.then_some(healing_version),
+        healing,
         service,
         serving: serving.as_ref(),
         only_slot: only_serving_slot(state, service, slots),
@@ -97,8 +96,7 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
-    /// The revision that heals the slots of a paused update, if it crashes wherever it runs.
-    broken_version: Option<u64>,
+    healing: Healing,
     /// The slot of a serving revision that must not run twice.
     only_slot: Option<SlotKey>,
     turns: Turns,
@@ -114,6 +112,10 @@ impl Rollout<'_> {
         }
 
         let service = self.service;
+        if self.may_start && self.healing.of_candidate.contains(&slot.key) {
+            return self.replacer.converge(service, slot);
+        }
+
         let is_working = slot.is_available && !slot.is_evicted;
         // The serving revision may be unable to read, or may damage, what a later one has written.
         let is_written = |serving: &Service| {
@@ -144,11 +146,10 @@ impl Rollout<'_> {
         }
     }
 
-    /// Returns whether the slot's only task stays, because its node may still restart it and its successor would crash.
+    /// Returns whether the slot's only task stays, because its node may still restart it, and its revision is gone.
     fn is_left_to_its_node(&self, slot: &Slot<'_>) -> bool {
-        let Some(broken) = self.broken_version else { return false };
-        let stays = |task: &Task| task.spec_version != broken && may_run(task);
-        slot.live().count() == 1 && slot.live().all(stays) && !slot.is_evicted && !slot.is_separating
+        let stays = slot.live().count() == 1 && slot.live().all(may_run) && !slot.is_evicted && !slot.is_separating;
+        stays && self.healing.leftovers.contains(&slot.key)
     }
 
     /// Returns whether the slot belongs to the candidate, and gives it a turn in the update if one is free.

@@ -127,6 +127,11 @@ pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
     has_ended || (is_unhealthy || task.status.restart_count() > 0) && !may_restart()
 }
 
+/// Returns whether the task has been restarted or has ended, or replaces one that has failed.
+pub fn has_failed_before(task: &Task) -> bool {
+    task.status.restart_count() > 0 || task.failed_attempts > 0 || task.status.state.is_terminal()
+}
+
 /// Returns when the task last got closer to serving. Readiness can come and go forever, so losing it does not count.
 pub fn progressed_at(task: &Task) -> Timestamp {
     match task.status.container.as_ref().filter(|it| it.health == Health::Unready && it.started_at.is_set()) {

@@ -12,6 +12,7 @@ use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
 use super::task::{is_available, is_complete, is_retried_by_update, may_run};
+use crate::state::running::STEADY_AFTER;
 use crate::state::{Command, State};
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
@@ -20,8 +21,6 @@ const RATIO_SCALE: u128 = 1_000_000;
 const MAX_EXTRA_PROBATION: Duration = Duration::from_secs(60);
 /// How long the replicas that were down wait for their turns. They may recover, or the first new one may fail.
 const REPAIR_DELAY: Duration = Duration::from_secs(30);
-/// How long a task that has failed must serve to count as recovered.
-const STEADY_AFTER: Duration = Duration::from_secs(10);
 
 /// The number of further slots whose update may begin now.
 #[derive(Debug, Clone, Copy)]
@@ -78,26 +77,6 @@ fn without_recovered_slots(
     has_recovered.then(|| UpdateStatus { repair: Repair { down_slots, ..Repair::default() }, ..update.clone() })
 }
 
-/// Returns whether the revision `version` crashes, and has no task that has served for a while.
-pub fn crashes_everywhere(state: &State, service: &Service, version: u64, now: Timestamp, plan: &mut Plan) -> bool {
-    let own = || state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == version);
-    let crashes = |task: &Task| task.status.restart_count() > 1 || task.failed_attempts > 0;
-    let has_recovered =
-        |task: &Task| is_available(state, task) && plan.has_elapsed(task.meta.updated_at, STEADY_AFTER, now);
-
-    own().any(crashes) && own().all(|task| crashes(task) || !is_available(state, task)) && !own().any(has_recovered)
-}
-
-/// Returns whether the candidate of a paused update also heals the slots: it has ended an outage, and the serving
-/// revision still works nowhere.
-pub fn replaces_broken_revision(state: &State, service: &Service, now: Timestamp) -> bool {
-    service.is_paused()
-        && service.update.as_ref().is_some_and(|update| update.repair.has_ended_outage)
-        && !state
-            .tasks_of(service.id)
-            .any(|it| it.spec_version == service.serving_version() && state.is_steady(it, now))
-}
-
 /// Returns the update or rollback that is replacing the service's replicas now.
 pub fn running(service: &Service) -> Option<&UpdateStatus> {
     service.update.as_ref().filter(|update| update.state.is_in_progress() && service.stable().is_none())
@@ -122,7 +101,7 @@ pub fn advance(
         return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
     if let Some(reason) = failure(service, slots, dependencies) {
-        plan.commands.push(fail(state, service, update, reason));
+        plan.commands.push(fail(state, service, update, reason, now));
         return None;
     }
 
@@ -302,26 +281,50 @@ pub fn set_status(service: &Service, status: UpdateStatus) -> Command {
     Command::SetUpdate { service: service.id, status, expected_version: service.meta.version }
 }
 
+/// Returns whether the failure action of the service's update is a rollback, and one is possible.
+pub fn may_roll_back(state: &State, service: &Service) -> bool {
+    service.active_config().failure_action == FailureAction::Rollback
+        && !service.update.as_ref().is_some_and(|update| update.state.is_rollback())
+        && service.can_roll_back()
+        // An older migration must not run again.
+        && !state.is_one_off(service)
+}
+
 /// Returns the command that applies the failure action: a rollback if one is wanted and possible, or else a pause.
-pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: ErrorText) -> Command {
-    // An older migration must not run again.
-    let may_roll_back = !update.state.is_rollback() && service.can_roll_back() && !state.is_one_off(service);
-    if may_roll_back && service.active_config().failure_action == FailureAction::Rollback {
+///
+/// A rollback to a revision that is down could give up the only one that works. The update pauses instead, and
+/// keeps the `reason` for the rollback that follows once that revision works.
+pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: ErrorText, now: Timestamp) -> Command {
+    let rolls_back = may_roll_back(state, service);
+    let is_serving_down = service.has_candidate() && state.serving_down_since(service, now).is_some();
+    let has_volume = service.serving_spec().has_exclusive_volume();
+    // With volumes, the serving revision may have no slot left in which to show that it works.
+    let must_wait = is_serving_down && !has_volume || state.depends_on_candidate(service, now);
+    if rolls_back && !must_wait {
         let expected_version = service.meta.version;
         return Command::RollbackService { service: service.id, failed: Some(reason), expected_version };
     }
 
-    let mut new = state.tasks_of(service.id).filter(|it| it.is_live() && it.spec_version == service.spec_version);
-    let has_new_replica = new.any(|task| is_available(state, task) && task.status.restart_count() == 0);
+    let has_old_replica = state.replicas_of(service, service.serving_version()).next().is_some();
+    let next = if rolls_back {
+        "; it rolls back once the previous version works again".to_owned()
+    } else if is_serving_down && has_volume && has_old_replica {
+        let name = &service.spec.name;
+        format!(
+            "; the previous version is down too (if the new one needs all replicas, run `orca service update \
+             --update-parallelism 0 {name}`)"
+        )
+    } else {
+        String::new()
+    };
 
     let (state, what) = if update.state.is_rollback() {
         (UpdateState::RollbackPaused, "rollback")
     } else {
         (UpdateState::Paused, "update")
     };
-    let message = reason.quote(|reason| format!("{what} paused due to {reason}"));
-    let repair = Repair { has_ended_outage: update.repair.was_outage && has_new_replica, ..update.repair.clone() };
-    set_status(service, UpdateStatus { state, message, reason: None, repair, ..update.clone() })
+    let message = reason.quote(|reason| format!("{what} paused due to {reason}{next}"));
+    set_status(service, UpdateStatus { state, message, reason: rolls_back.then_some(reason), ..update.clone() })
 }
 
 /// Returns the command that completes the update, with which the candidate becomes the serving revision.

@@ -1,8 +1,13 @@
 //! Queries for whether a task runs, and whether it may be interrupted.
 
+use std::time::Duration;
+
 use model::{ContainerPhase, Service, ServiceMode, Task, TaskState, Timestamp};
 
 use super::State;
+
+/// How long a task must serve to show that its revision works.
+pub const STEADY_AFTER: Duration = Duration::from_secs(10);
 
 /// Returns whether the task's container may be running, or may start without a further command.
 pub fn may_run(task: &Task) -> bool {
@@ -13,6 +18,34 @@ impl State {
     /// Returns whether the task serves, and not only between two crashes.
     pub(crate) fn is_steady(&self, task: &Task, now: Timestamp) -> bool {
         task.is_available(task.node.and_then(|node| self.nodes.get(&node))) && !task.status.is_crash_looping(now)
+    }
+
+    /// Returns since when none of the serving revision's replicas has worked, if it has had any on a node.
+    pub(crate) fn serving_down_since(&self, service: &Service, now: Timestamp) -> Option<Timestamp> {
+        let own = || self.replicas_of(service, service.serving_version());
+        let known =
+            service.update.as_ref().filter(|_| service.has_candidate()).and_then(|it| it.repair.serving_down_since);
+
+        let since = known.or_else(|| own().any(|task| task.node.is_some()).then_some(now));
+        since.filter(|_| !own().any(|task| self.is_steady(task, now)))
+    }
+
+    /// Returns whether the serving revision is down, and the candidate works, or has worked for a while since.
+    pub(crate) fn depends_on_candidate(&self, service: &Service, now: Timestamp) -> bool {
+        let Some(down_since) = self.serving_down_since(service, now).filter(|_| service.has_candidate()) else {
+            return false;
+        };
+        let outage_since = service.update.as_ref().and_then(|update| update.repair.outage_since);
+        let has_outlasted = outage_since.is_some_and(|since| since.since(down_since) >= STEADY_AFTER);
+
+        has_outlasted && service.proven_version == service.spec_version
+            || self.replicas_of(service, service.spec_version).any(|task| self.is_steady(task, now))
+    }
+
+    /// Returns the live tasks of the service that have the spec `version`, except canaries.
+    pub(crate) fn replicas_of(&self, service: &Service, version: u64) -> impl Iterator<Item = &Task> {
+        self.tasks_of(service.id)
+            .filter(move |task| task.is_live() && !task.is_canary() && task.spec_version == version)
     }
 }
 

@@ -27,7 +27,7 @@ messages! {
         repair: OrDefault,
     }
 
-    Repair as "repair" { down_slots: List<Same>, was_outage, has_ended_outage }
+    Repair as "repair" { down_slots: List<Same>, serving_down_since: Optional<Time>, outage_since: Optional<Time> }
 
     Endpoint as "endpoint" { vips: List<Message>, ports: List<Message> }
 
@@ -88,6 +88,7 @@ impl From<model::Service> for types::Service {
             interim_routes,
             is_candidate,
             started_version,
+            proven_version,
             revised_at,
             quarantine,
             scaling,
@@ -122,6 +123,7 @@ impl From<model::Service> for types::Service {
             interim_routes: interim_routes.into_iter().map(Into::into).collect(),
             is_candidate,
             started_version,
+            proven_version,
             revised_at: revised_at.0,
             quarantine: quarantine.map(Into::into),
             scaling: (scaling != model::Scaling::default()).then(|| scaling.into()),
@@ -163,6 +165,7 @@ impl TryFrom<types::Service> for model::Service {
             interim_routes,
             is_candidate,
             started_version,
+            proven_version,
             revised_at,
             quarantine,
             scaling,
@@ -201,6 +204,7 @@ impl TryFrom<types::Service> for model::Service {
             former_routes: former_routes.into_iter().map(model::RouteSpec::try_from).collect::<Result<_, _>>()?,
             is_candidate,
             started_version,
+            proven_version,
             revised_at: model::Timestamp(revised_at),
             quarantine: quarantine.map(TryInto::try_into).transpose()?,
             scaling: or_default(scaling)?,

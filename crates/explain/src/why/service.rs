@@ -117,6 +117,17 @@ impl Explainer<'_> {
             let image = &serving.spec.container.image;
             let name = &service.spec.name;
             lines.push(format!("The previous revision ({image}) is the fallback until the new one has succeeded."));
+            let down_since = service.update.as_ref().and_then(|update| update.repair.serving_down_since);
+            if let Some(since) = down_since.filter(|_| service.is_paused()) {
+                let next = match service.takes_turns() {
+                    true => "While no replica serves, the two revisions take turns",
+                    false => "The new revision gets no further replicas until you deploy again",
+                };
+                lines.push(format!(
+                    "The previous revision has no working replica (noticed {}). {next}.",
+                    self.ago(since)
+                ));
+            }
             if service.is_paused() && serving.spec.has_exclusive_volume() {
                 lines.push(format!(
                     "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."

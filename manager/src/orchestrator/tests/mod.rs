@@ -11,6 +11,7 @@ mod fallback;
 mod global;
 mod groups;
 mod handover;
+mod healing;
 mod interim_rules;
 mod jobs;
 mod one_off;

@@ -11,6 +11,7 @@ use model::{
 
 use super::scale_down::slots_after;
 use super::{ApplyError, Draft};
+use crate::state::running::STEADY_AFTER;
 use crate::state::{Event, Recreate};
 
 impl Draft<'_> {
@@ -36,11 +37,17 @@ impl Draft<'_> {
             || may_lose_volume(&before.spec, &spec) && !self.state.is_one_off(&before);
         // Submitting a spec resumes a paused update, except that no replicas cannot prove a candidate.
         let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
-        let update = if is_new || before.is_paused() && !is_unprovable {
+        let mut update = if is_new || before.is_paused() && !is_unprovable {
             Some(self.start_update(before.id, UpdateState::Updating))
         } else {
             before.update.clone()
         };
+        if is_new && self.is_better_fallback(&before, &spec) {
+            before.is_candidate = false;
+            before.started_version = before.spec_version;
+            update.iter_mut().for_each(|update| update.repair.serving_down_since = None);
+        }
+
         let mut after = Service {
             slots: slots_after(&self.state, &before, &spec),
             update: update.filter(|_| !spec.mode.is_job()),
@@ -72,6 +79,15 @@ impl Draft<'_> {
 
         after.former = (after.previous_spec() != Some(&before.spec)).then(|| Box::new(before.spec));
         after
+    }
+
+    /// Returns whether the candidate that `next` replaces becomes the serving revision, because only it works. With
+    /// volumes, each slot keeps the revision that has written them instead.
+    fn is_better_fallback(&self, service: &Service, next: &ServiceSpec) -> bool {
+        let serving = service.serving_spec();
+        self.state.depends_on_candidate(service, self.now)
+            && !serving.has_exclusive_volume()
+            && serving.needs_recreate(next)
     }
 
     fn with_compose_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
@@ -240,12 +256,27 @@ impl Draft<'_> {
             BTreeSet::from_iter(replicas().filter(|it| self.state.is_steady(it, self.now)).map(Task::slot_key));
         let down = replicas().filter(|task| !working.contains(&task.slot_key())).map(|task| task.slot);
         let down = BTreeSet::from_iter(down);
-        let was_outage = working.is_empty() && !down.is_empty();
+        let serving_down_since =
+            self.state.services.get(&service).and_then(|it| self.state.serving_down_since(it, self.now));
 
-        // A majority is enough for a quorum. At least one replica keeps its revision, in case the candidate is worse.
-        let count = working.len() + down.len();
-        let limit = (count / 2 + 1).min(count.saturating_sub(1)).min(Repair::MAX_SLOTS);
-        Repair { down_slots: down.into_iter().take(limit).collect(), was_outage, has_ended_outage: false }
+        let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
+        Repair { down_slots: down.into_iter().take(limit).collect(), serving_down_since, outage_since: None }
+    }
+
+    /// Records that a candidate has worked, before the change to its `task` erases the evidence.
+    pub(super) fn record_proof(&mut self, task: &Task) {
+        let is_candidate = |it: &Service| it.has_candidate() && it.spec_version == task.spec_version;
+        let has_served = |it: &Task| it.status.is_serving() && self.now.since(it.meta.updated_at) >= STEADY_AFTER;
+
+        if self
+            .state
+            .services
+            .get(&task.service)
+            .is_some_and(|it| is_candidate(it) && it.proven_version != it.spec_version)
+            && self.state.tasks.get(&task.id).is_some_and(|before| !before.is_canary() && has_served(before))
+        {
+            self.amend_service(task.service, |it| it.proven_version = task.spec_version);
+        }
     }
 
     /// Records that the revision of a swarm service has got past its dependencies, with which a scheduled job's

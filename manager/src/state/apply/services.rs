@@ -217,7 +217,11 @@ impl Draft<'_> {
         expected_version: u64,
     ) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
-        if service.update.as_ref() != Some(status) {
+        // The leader's observations come at any time, and must not invalidate a client's concurrent update.
+        let is_same = |old: &UpdateStatus| *old == UpdateStatus { repair: old.repair.clone(), ..status.clone() };
+        if service.update.as_ref().is_some_and(is_same) {
+            self.amend_service(id, |it| it.update = Some(status.clone()));
+        } else {
             let mut service = Service { update: Some(status.clone()), ..service };
             if service.is_candidate && status.state.is_finished() {
                 service.is_candidate = false;

@@ -52,6 +52,7 @@ impl Draft<'_> {
 
     pub(super) fn put_task(&mut self, mut task: Task) {
         self.record_installation(&task);
+        self.record_proof(&task);
         task.meta = self.updated_meta(task.meta);
         self.events.insert(Event::Task(task.id));
         self.state.put_task(task);

@@ -110,6 +110,7 @@ prop_compose! {
             interim_routes: spec.routes.clone(),
             former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
+            proven_version: started_version / 2,
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             scaling: model::Scaling {
@@ -133,8 +134,8 @@ prop_compose! {
         reason in maybe(super::error_text()),
         canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
-        let was_outage = reason.is_some();
-        let repair = model::Repair { down_slots: [1, 3].into(), was_outage, has_ended_outage: canary.is_some() };
+        let outage_since = canary.is_some().then_some(started_at);
+        let repair = model::Repair { down_slots: [1, 3].into(), serving_down_since: reason.is_some().then_some(completed_at), outage_since };
         UpdateStatus { state, started_at, completed_at, message, reason, canary, repair }
     }
 }

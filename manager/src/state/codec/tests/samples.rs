@@ -219,6 +219,7 @@ pub fn state() -> State {
         spec_version: 14,
         removing: true,
         started_version: 1,
+        proven_version: 0,
         revised_at: Timestamp::default(),
         endpoint: endpoint(),
         ..Service::new(id, meta, service_spec(), false)

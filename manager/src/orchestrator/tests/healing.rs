@@ -1,0 +1,193 @@
+//! Tests that a failed update heals from whichever revision works.
+
+use std::time::Duration;
+
+use model::{Availability, FailureAction, Health, ServiceSpec, TaskState, UpdateOrder, UpdateState};
+
+use super::placement::{running, set_availability, web};
+use super::revisions::{images, serving, status, with_volume};
+use crate::test_fixture::TestCluster;
+
+const OLD: &str = "orca/demo";
+const NEW: &str = "new";
+
+/// Lets `seconds` pass, in which only the tasks with one of the `working` images are ready.
+fn run(world: &mut TestCluster, seconds: u64, working: &[&str]) {
+    for _ in 0..seconds {
+        world.now = world.now.plus(Duration::from_secs(1));
+        world.reconcile();
+
+        for task in world.tasks("web").iter().filter(|it| it.node.is_some() && !it.status.state.is_terminal()) {
+            let health = if working.contains(&&*task.spec.container.image) { Health::Healthy } else { Health::Unready };
+            let reported = task.status.container.as_ref().map(|container| container.health);
+            match task.desired {
+                TaskState::Ready if task.status.state < TaskState::Ready => {
+                    world.report(task, TaskState::Ready, |_| ())
+                }
+                TaskState::Ready => {}
+                TaskState::Running if reported == Some(health) && task.status.state == TaskState::Running => {}
+                TaskState::Running => world.run(task, health),
+                _ => world.exit(task, TaskState::Shutdown, 0),
+            }
+        }
+    }
+}
+
+fn deploy(world: &mut TestCluster, image: &str) {
+    world.update("web", |spec| spec.container.image = image.into());
+}
+
+/// Returns a service whose update gives one replica to the candidate, and then waits.
+fn slow(count: u32, failure_action: FailureAction) -> ServiceSpec {
+    let mut spec = web(count, UpdateOrder::StopFirst);
+    let config = spec.update_config_mut().unwrap();
+    config.delay = Duration::from_secs(3600);
+    config.monitor = Duration::from_secs(3600);
+    config.failure_action = failure_action;
+    spec
+}
+
+/// Fails the update through a task of the candidate, which its node then restarts.
+fn fail(world: &mut TestCluster) {
+    let task = world.live("web").into_iter().find(|task| task.spec.container.image == NEW).unwrap();
+    world.run(&task, Health::Unhealthy);
+    world.reconcile();
+    assert_ne!(status(world, "web").state, UpdateState::Updating);
+}
+
+/// Returns a cluster whose update has failed after the candidate had served, while the `working` images worked.
+fn failed(spec: ServiceSpec, working: &[&str]) -> TestCluster {
+    let mut world = running(3, spec);
+    deploy(&mut world, NEW);
+    run(&mut world, 20, &[OLD, NEW]);
+    run(&mut world, 20, working);
+    fail(&mut world);
+    world
+}
+
+fn live_images(world: &TestCluster) -> Vec<String> {
+    let mut images = Vec::from_iter(world.live("web").iter().map(|task| task.spec.container.image.clone()));
+    images.sort();
+    images
+}
+
+#[test]
+fn candidate_keeps_its_slot_while_the_serving_revision_works_nowhere() {
+    for action in [FailureAction::Pause, FailureAction::Rollback] {
+        let mut world = failed(slow(3, action), &[NEW]);
+        run(&mut world, 5, &[]);
+        run(&mut world, 100, &[NEW]);
+        assert_eq!(images(&world), [NEW]);
+
+        let node = serving(&world)[0].node.unwrap();
+        set_availability(&mut world, node, Availability::Drain);
+        run(&mut world, 700, &[NEW]);
+        assert_eq!(images(&world), [NEW]);
+        assert_ne!(serving(&world)[0].node, Some(node));
+
+        world.exit(&serving(&world)[0], TaskState::Shutdown, 0);
+        run(&mut world, 10, &[NEW]);
+        assert_eq!(images(&world), [NEW]);
+    }
+}
+
+#[test]
+fn rollback_waits_until_the_serving_revision_works() {
+    let mut world = failed(slow(3, FailureAction::Rollback), &[NEW]);
+    run(&mut world, 100, &[NEW]);
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+
+    run(&mut world, 30, &[OLD, NEW]);
+    assert_eq!(images(&world), [OLD; 3]);
+}
+
+#[test]
+fn revisions_take_turns_until_one_works() {
+    for (count, outage, survivor) in [1, 3].into_iter().flat_map(|count| {
+        [0, 100, 2000].into_iter().flat_map(move |outage| [(count, outage, OLD), (count, outage, NEW)])
+    }) {
+        let mut world = failed(slow(count, FailureAction::Pause), &[OLD, NEW]);
+        run(&mut world, 20, &[OLD]);
+        assert_eq!(images(&world), vec![OLD; count as usize]);
+
+        run(&mut world, outage, &[]);
+        run(&mut world, 1500, &[survivor]);
+        let least = if survivor == OLD { count as usize } else { 1 };
+        assert!(images(&world).len() >= least, "{survivor} in {count} replicas, after {outage} seconds");
+    }
+}
+
+#[test]
+fn turns_give_all_slots_only_to_a_revision_that_has_worked() {
+    let mut world = running(3, slow(3, FailureAction::Pause));
+    deploy(&mut world, NEW);
+    run(&mut world, 20, &[OLD]);
+    fail(&mut world);
+    run(&mut world, 20, &[OLD]);
+
+    for (seconds, expected) in
+        [(80, [OLD, OLD, OLD]), (30, [NEW, NEW, OLD]), (60, [OLD, OLD, OLD]), (120, [NEW, NEW, OLD])]
+    {
+        run(&mut world, seconds, &[]);
+        assert_eq!(live_images(&world), expected);
+    }
+    run(&mut world, 20, &[OLD]);
+    assert_eq!(images(&world), [OLD; 3]);
+}
+
+#[test]
+fn turn_gives_a_candidate_that_adds_a_volume_only_the_slots_that_it_has_had() {
+    let mut spec = with_volume(slow(3, FailureAction::Pause));
+    let volume = spec.container.mounts.pop().unwrap();
+    let mut world = running(1, spec);
+    world.update("web", |spec| {
+        spec.container.image = NEW.into();
+        spec.container.mounts.push(volume);
+    });
+    run(&mut world, 20, &[OLD]);
+    fail(&mut world);
+    run(&mut world, 20, &[OLD]);
+
+    run(&mut world, 110, &[]);
+    assert_eq!(live_images(&world), [NEW, OLD, OLD]);
+}
+
+#[test]
+fn turn_never_starts_the_candidate_on_a_volume() {
+    let mut world = running(1, with_volume(slow(1, FailureAction::Pause)));
+    world.update("web", |spec| {
+        spec.container.image = NEW.into();
+        spec.placement.constraints.push("node.labels.typo==1".parse().unwrap());
+    });
+    run(&mut world, 5000, &[OLD]);
+    assert!(world.service("web").is_paused());
+
+    for _ in 0..200 {
+        run(&mut world, 10, &[]);
+        assert_eq!(live_images(&world), [OLD]);
+    }
+}
+
+#[test]
+fn observations_of_an_outage_keep_the_version_of_the_service() {
+    let mut world = failed(slow(3, FailureAction::Pause), &[OLD, NEW]);
+    let version = world.service("web").meta.version;
+
+    run(&mut world, 5, &[]);
+    assert!(status(&world, "web").repair.outage_since.is_some());
+    assert_eq!(world.service("web").meta.version, version);
+}
+
+#[test]
+fn next_deployment_falls_back_to_the_revision_that_worked_last() {
+    for (last, expected) in [(&[NEW][..], NEW), (&[OLD, NEW], OLD)] {
+        for outage in [0, 8] {
+            let mut world = failed(slow(3, FailureAction::Pause), last);
+            run(&mut world, 70, last);
+            run(&mut world, outage, &[]);
+
+            deploy(&mut world, "bad");
+            assert_eq!(world.service("web").serving_spec().container.image, expected);
+        }
+    }
+}
