@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{
     ContainerPhase, ErrorText, FailureAction, Health, NodeState, Repair, Service, SlotKey, Task, TaskState, Timestamp,
-    UpdateState, UpdateStatus,
+    UpdateOrder, UpdateState, UpdateStatus,
 };
 
 use super::Plan;
@@ -100,7 +100,7 @@ pub fn advance(
         // Outdated tasks that appear late, such as on a returning node, are limited only by the availability budget.
         return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
-    if let Some(reason) = failure(service, slots, dependencies) {
+    if let Some(reason) = failure(state, service, slots, dependencies) {
         plan.commands.push(fail(state, service, update, reason, now));
         return None;
     }
@@ -139,7 +139,7 @@ pub fn advance(
 }
 
 /// Returns the reason why the running update has failed, if it has.
-fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<ErrorText> {
+fn failure(state: &State, service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<ErrorText> {
     let config = service.active_config();
     if config.failure_action == FailureAction::Continue {
         return None;
@@ -154,8 +154,30 @@ fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatu
             Some(reason.quote(|reason| format!("failure or early termination of task {}: {reason}", task.id)))
         }
         (_, DependencyStatus::Failed(reason)) if !slots.is_empty() || service.has_candidate() => Some(reason.clone()),
-        _ => None,
+        _ => removed_attempt(state, service).map(|task| {
+            ErrorText::public(format!(
+                "scaling down before task {} served, which would put the last replicas at risk",
+                task.id
+            ))
+        }),
     }
+}
+
+/// Returns the candidate's task that scaling down removes before any has served, if the next attempt would stop every
+/// replica that is left.
+fn removed_attempt<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
+    let count = service.spec.mode.slots().filter(|count| *count > 0)? as usize;
+    let stops_all = service.active_config().order == UpdateOrder::StopFirst && service.max_unavailable(count) >= count;
+    service.serving().filter(|_| stops_all)?;
+
+    let replicas = || state.tasks_of(service.id).filter(|task| task.is_live() && !task.is_canary());
+    let new = || replicas().filter(|task| task.spec_version == service.spec_version);
+    let is_at_risk = |task: &Task| service.has_slot(task.slot) && is_available(state, task);
+
+    let is_unproven = !new().any(|task| is_available(state, task));
+    new()
+        .find(|task| may_run(task) && !service.has_slot(task.slot))
+        .filter(|_| is_unproven && replicas().any(is_at_risk))
 }
 
 /// Returns the slot's current task if the running update has created it.

@@ -6,7 +6,7 @@ use model::{Availability, FailureAction, Health, ServiceSpec, TaskState, UpdateO
 
 use super::placement::{running, set_availability, web};
 use super::revisions::{images, serving, status, with_volume};
-use crate::test_fixture::TestCluster;
+use crate::test_fixture::{TestCluster, replicas};
 
 const OLD: &str = "orca/demo";
 const NEW: &str = "new";
@@ -190,4 +190,17 @@ fn next_deployment_falls_back_to_the_revision_that_worked_last() {
             assert_eq!(world.service("web").serving_spec().container.image, expected);
         }
     }
+}
+
+#[test]
+fn scaling_down_does_not_give_a_stuck_release_the_last_replica() {
+    let mut world = running(2, ServiceSpec { ordered: true, ..web(2, UpdateOrder::StopFirst) });
+    deploy(&mut world, NEW);
+    run(&mut world, 20, &[OLD]);
+    let last = serving(&world);
+
+    world.update("web", |spec| spec.mode = replicas(1));
+    run(&mut world, 20, &[OLD]);
+    assert_eq!(serving(&world), last);
+    assert!(world.service("web").is_paused());
 }
