@@ -193,8 +193,8 @@ impl Rollout<'_> {
             && check_next_fit(state, serving, slot, now).is_ok()
     }
 
-    /// Returns the task that has to keep the slot running, because the candidate's task fits on no node or is still
-    /// starting.
+    /// Returns the task that has to keep the slot running, because the candidate's task fits on no node, is still
+    /// starting, or was lost before it could take over.
     fn incumbent<'t>(&self, serving: &Service, slot: &Slot<'t>) -> Option<&'t Task> {
         let current = slot.current?;
         let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version)?;
@@ -202,7 +202,8 @@ impl Rollout<'_> {
         let is_unplaced = current.node.is_none() && !self.replacer.in_the_way.contains(&old.id);
         let is_awaited = !slot.is_failing || update::tolerated_task(self.service, slot).is_some();
         let is_starting = may_run(current) && !slot.is_available && is_awaited;
-        (is_unplaced || is_starting && !may_run(old)).then_some(old)
+        let is_lost = |task: &Task| task.desired == TaskState::Running && task.status.state == TaskState::Orphaned;
+        (is_unplaced || is_starting && !may_run(old) || is_lost(current) && is_lost(old)).then_some(old)
     }
 }
 

@@ -6,6 +6,7 @@ use model::{Availability, FailureAction, Health, ServiceSpec, TaskState, UpdateO
 
 use super::placement::{running, set_availability, web};
 use super::revisions::{images, serving, status, with_volume};
+use crate::state::Command;
 use crate::test_fixture::{TestCluster, replicas};
 
 const OLD: &str = "orca/demo";
@@ -203,4 +204,17 @@ fn scaling_down_does_not_give_a_stuck_release_the_last_replica() {
     run(&mut world, 20, &[OLD]);
     assert_eq!(serving(&world), last);
     assert!(world.service("web").is_paused());
+}
+
+#[test]
+fn lost_node_of_a_stuck_start_first_update_brings_back_the_serving_revision() {
+    let mut world = running(1, web(1, UpdateOrder::StartFirst));
+    deploy(&mut world, NEW);
+    run(&mut world, 20, &[OLD]);
+
+    for task in world.live("web") {
+        world.apply([Command::OrphanTask { task: task.id, expected_version: task.meta.version }]);
+    }
+    run(&mut world, 10, &[OLD]);
+    assert_eq!(images(&world), [OLD]);
 }
