@@ -47,6 +47,74 @@ pub fn simulate_groups(run: RunConfig) -> Result<Summary, Failure> {
     })
 }
 
+/// Runs an update that fails after its first replicas have worked. Then each revision in turn stops working.
+///
+/// # Errors
+/// Returns the violated invariant or the reason for not converging, with the last events.
+pub fn simulate_fallback(run: RunConfig) -> Result<Summary, Failure> {
+    simulate_with(Some("fallback"), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
+        world.disable_chaos();
+        world.run_until(Duration::from_secs(1));
+        crate::malicious::init_swarm(world);
+
+        let stack = stateless_application(&mut world.random);
+        deploy(world, stack.clone());
+        converge(world, World::divergence)?;
+        deploy(world, release(&stack, 1));
+        world.run_until(world.now() + Duration::from_secs(40));
+
+        world.broken_image = world.random.chance(50).then(|| "image:0".into());
+        world.run_until(world.now() + Duration::from_secs(20));
+        world.fail_health_checks(Duration::from_secs(60));
+        if let Some(service) = world.state().services.values().find(|service| !service.is_paused()) {
+            return Err(format!("the update of {} has not paused: {:?}", service.spec.name, service.update));
+        }
+
+        for image in ["image:0", "image:1", "image:0"] {
+            world.broken_image = Some(image.into());
+            for _ in 0..3 {
+                let mut backup = world.state().clone();
+                disturb(world, &mut backup);
+                let pause = world.random.millis(200, 60_000);
+                world.run_until(world.now() + pause);
+            }
+            world.heal();
+            converge(world, self_healing::total_outage)?;
+        }
+
+        world.broken_image = None;
+        converge(world, self_healing::outage)?;
+        deploy(world, release(&with_short_updates(&stack), 2));
+        run_phases(world)
+    })
+}
+
+/// Generates services without volumes, whose updates are monitored until a fault pauses them.
+fn stateless_application(random: &mut Random) -> Stack {
+    let mut stack = application(random);
+    stack.services.retain(|service| ["web", "worker"].contains(&service.key()));
+
+    for service in &mut stack.services {
+        service.depends_on.clear();
+        service.container.mounts.clear();
+        if let Some(config) = service.update_config_mut() {
+            config.failure_action = FailureAction::Pause;
+            config.monitor = Duration::from_secs(600);
+            config.delay = if random.chance(50) { config.monitor } else { Duration::ZERO };
+        }
+    }
+    stack
+}
+
+fn with_short_updates(stack: &Stack) -> Stack {
+    let mut stack = stack.clone();
+    for config in stack.services.iter_mut().filter_map(ServiceSpec::update_config_mut) {
+        config.monitor = Duration::from_secs(1);
+        config.delay = Duration::ZERO;
+    }
+    stack
+}
+
 fn simulate_stack(name: &'static str, run: RunConfig, generate: fn(&mut Random) -> Stack) -> Result<Summary, Failure> {
     simulate_with(Some(name), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
         world.disable_chaos();

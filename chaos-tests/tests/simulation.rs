@@ -190,6 +190,18 @@ fn last_good_release_comes_back_without_an_operator() {
 }
 
 #[test]
+fn paused_update_heals_from_the_revision_that_works() {
+    use chaos_tests::mutant::recovery::Bug;
+
+    let run = |seed, mutant| chaos_tests::recovery::simulate_fallback(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(8, |seed| run(seed, None)));
+
+    let failures = (0..4).filter_map(|seed| run(seed, Some(Mutant::Recovery(Bug::AlwaysFallsBack))));
+    let reasons = Vec::from_iter(failures.map(|failure| failure.reason));
+    assert!(reasons.iter().any(|reason| reason.contains("no revision of")), "{reasons:?}");
+}
+
+#[test]
 fn groups_start_in_order_and_recover_without_an_operator() {
     let run = |seed| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant: None }).err();
     assert_no_failures(parallel_filter_map(12, run));

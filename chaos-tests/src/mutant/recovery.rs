@@ -26,6 +26,8 @@ pub enum Bug {
     RestartsUnready,
     /// The leader replaces unready tasks.
     ReplacesUnready,
+    /// A paused update never creates a task of its candidate.
+    AlwaysFallsBack,
 }
 
 impl Bug {
@@ -34,6 +36,18 @@ impl Bug {
             Self::PausesHealing => {
                 let is_paused = |id| state.services.get(&id).is_some_and(|service| service.is_paused());
                 if commands.iter().any(|it| matches!(it, Command::CreateTask { task, .. } if is_paused(task.service))) {
+                    commands.clear();
+                }
+            }
+            Self::AlwaysFallsBack => {
+                let is_of_paused_candidate = |task: &Task| {
+                    let service = state.services.get(&task.service);
+                    service.is_some_and(|it| it.is_paused() && task.spec_version != it.serving_version())
+                };
+                if commands
+                    .iter()
+                    .any(|it| matches!(it, Command::CreateTask { task, .. } if is_of_paused_candidate(task)))
+                {
                     commands.clear();
                 }
             }

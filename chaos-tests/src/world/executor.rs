@@ -214,7 +214,9 @@ impl World {
         let works = self.behaviour(node, id) != Behaviour::Unhealthy;
         // Faults spare liveness probes, so that a working container with probes is never unhealthy.
         let is_liveness = kind == Some(model::ProbeKind::Liveness);
-        let passes = works && (is_liveness || runs && !self.fails_health_checks && !self.inject_failure(10));
+        let image = self.nodes[node].containers.get(&id).map(|record| &record.spec.image);
+        let is_broken = self.fails_health_checks || image.is_some() && image == self.broken_image.as_ref();
+        let passes = works && (is_liveness || runs && !is_broken && !self.inject_failure(10));
         if passes && !is_liveness {
             self.check_invariants(&Observation::HealthCheckPassed { node, container: id });
         }

@@ -75,6 +75,8 @@ pub struct World {
     pub(crate) chaos: bool,
     /// Whether every health check fails, as when a database is unreachable.
     fails_health_checks: bool,
+    /// An image whose health checks and readiness probes fail, as after a change to a service that it needs.
+    pub(crate) broken_image: Option<String>,
     /// The image of the process that last wrote to a volume of each name.
     last_writers: BTreeMap<String, String>,
     pub(crate) session_count: u64,
@@ -104,6 +106,7 @@ impl World {
             invariants: invariants::all(),
             chaos: true,
             fails_health_checks: false,
+            broken_image: None,
             last_writers: BTreeMap::new(),
             session_count: 0,
             entries: 0,

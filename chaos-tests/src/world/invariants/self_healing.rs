@@ -18,6 +18,13 @@ pub fn outage(world: &World) -> Option<String> {
     })
 }
 
+/// Describes a service in which no replica serves, although its serving revision or its candidate would work.
+pub fn total_outage(world: &World) -> Option<String> {
+    let works = |task: &Task| serves(world, task) && world.broken_image.as_ref() != Some(&task.spec.container.image);
+    let down = world.state().services.values().find(|it| !world.state().tasks_of(it.id).any(works))?;
+    Some(format!("no revision of {} serves: {:?}; {}", down.spec.name, down.update, world.describe_tasks(down)))
+}
+
 fn problem(world: &World, service: &Service) -> Option<String> {
     let slots: Vec<SlotKey> = match service.spec.mode.slots() {
         Some(count) => service.slots.numbers(count).map(SlotKey::Slot).collect(),
