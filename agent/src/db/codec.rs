@@ -422,7 +422,7 @@ pub fn read_protected_routes(wire: wire::ProtectedRoutesRecord) -> DecodeResult<
     let mut routes = ProtectedRoutes::default();
     for wire::ProtectedRoute { route, is_of_project, ended_at } in wire.routes {
         let route = model::RouteSpec::try_from(route.ok_or_else(|| missing("route"))?)?;
-        routes.0.insert(route.name(), ProtectedRoute { route, is_of_project, ended_at: ended_at.map(Timestamp) });
+        routes.insert(ProtectedRoute { route, is_of_project, ended_at: ended_at.map(Timestamp) });
     }
     Ok(routes)
 }

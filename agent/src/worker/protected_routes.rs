@@ -32,11 +32,16 @@ pub struct ProtectedRoute {
     pub ended_at: Option<Timestamp>,
 }
 
-/// The protected routes that a node knows, by `HOST[/PATH]`.
+/// The protected routes that a node knows, by `HOST[/PATH]` and [`ProtectedRoute::is_of_project`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ProtectedRoutes(pub BTreeMap<String, ProtectedRoute>);
+pub struct ProtectedRoutes(pub BTreeMap<(String, bool), ProtectedRoute>);
 
 impl ProtectedRoutes {
+    /// Adds a record, or replaces that of the same name and side.
+    pub fn insert(&mut self, record: ProtectedRoute) {
+        self.0.insert((record.route.name(), record.is_of_project), record);
+    }
+
     /// Returns the records after a change. `served` has the routes of both managers, and `projects` also has those
     /// whose host the swarm has taken. Unless both managers have responded, no route counts as ended.
     pub fn updated(&self, served: &Assignments, projects: &Assignments, is_complete: bool, now: Timestamp) -> Self {
@@ -48,10 +53,12 @@ impl ProtectedRoutes {
             next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
         }
 
-        for (name, (service, route)) in served.iter().chain(&of_projects).filter(|(_, (_, it))| it.is_protected()) {
-            let route = RouteSpec::clone(route);
-            next.0
-                .insert(name.clone(), ProtectedRoute { route, is_of_project: is_of_project(service), ended_at: None });
+        for (service, route) in served.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
+            next.insert(ProtectedRoute {
+                route: RouteSpec::clone(route),
+                is_of_project: is_of_project(service),
+                ended_at: None,
+            });
         }
         next.forget_oldest(&served);
         next
@@ -62,14 +69,14 @@ impl ProtectedRoutes {
         let mut ended = Vec::from_iter(self.0.iter().filter(|(_, it)| it.ended_at.is_some()));
         let Some(excess) = ended.len().checked_sub(ENDED_MAX) else { return };
 
-        ended.sort_by_cached_key(|(name, it)| (it.exposed_by(name, served).is_some(), it.ended_at));
-        let oldest = BTreeSet::from_iter(ended[..excess].iter().map(|(name, _)| String::clone(name)));
-        self.0.retain(|name, _| !oldest.contains(name));
+        ended.sort_by_cached_key(|((name, _), it)| (it.exposed_by(name, served).is_some(), it.ended_at));
+        let oldest = BTreeSet::from_iter(ended[..excess].iter().map(|(key, _)| (*key).clone()));
+        self.0.retain(|key, _| !oldest.contains(key));
     }
 
     /// Returns `config`, which follows from `served`, with a route that admits nobody for each exposed path.
     pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
-        for (name, heir, wider) in self.exposed(&table(served.endpoints.values())) {
+        for (name, (heir, wider)) in self.exposed(&table(served.endpoints.values())) {
             let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };
             let closed = wider.closed(name);
 
@@ -108,7 +115,8 @@ impl ProtectedRoutes {
             )
         });
 
-        let closed = BTreeMap::from_iter(self.exposed(&served).map(|(name, heir, _)| (name.to_owned(), heir)));
+        let closed =
+            BTreeMap::from_iter(self.exposed(&served).into_iter().map(|(name, (heir, _))| (name.to_owned(), heir)));
         warnings.extend(by_service(closed.clone().into_iter(), |names, service| {
             format!(
                 "keeps {names} closed, because service {service} lacks the access rules of a project or stack that was \
@@ -137,18 +145,12 @@ impl ProtectedRoutes {
         let ended = self.0.iter().filter(|(_, it)| it.is_of_project == of_projects && is_recent(it));
 
         let declared = declared.iter().map(|(name, (_, route))| (name.clone(), *route));
-        ended.map(|(name, it)| (name.clone(), &it.route)).chain(declared).collect()
+        ended.map(|((name, _), it)| (name.clone(), &it.route)).chain(declared).collect()
     }
 
     /// Returns each name that must be closed, with the service and the route that would get its requests.
-    fn exposed<'a>(
-        &'a self,
-        served: &Table<'a>,
-    ) -> impl Iterator<Item = (&'a str, &'a ServiceEndpoint, &'a RouteSpec)> {
-        self.0.iter().filter_map(move |(name, record)| {
-            let (heir, wider) = record.exposed_by(name, served)?;
-            Some((name.as_str(), heir, wider))
-        })
+    fn exposed<'a>(&'a self, served: &Table<'a>) -> BTreeMap<&'a str, Entry<'a>> {
+        self.0.iter().filter_map(|((name, _), it)| Some((name.as_str(), it.exposed_by(name, served)?))).collect()
     }
 }
 

@@ -127,6 +127,7 @@ fn ended_route_is_a_reason_to_warn_for_a_day() {
         (["", "a.test!"], ["a.test", ""]),
         (["", "*.test *.test/x!"], ["a.test", ""]),
         (["*.test!", ""], ["", "a.test"]),
+        (["", "a.test!"], ["a.test! a.test/api", ""]),
     ] {
         let mut node = Node::default();
         node.assign(before[0], before[1]);
