@@ -1,6 +1,6 @@
 //! Decides which revision heals the slots of a paused update (ADR 83).
 //!
-//! That is the serving revision, unless it works nowhere. Nothing tells a broken revision from a broken database, so
+//! That is the serving revision, unless it works nowhere. A broken revision looks like a broken database, so
 //! the revisions then take turns until one works.
 
 use std::collections::BTreeSet;
@@ -26,7 +26,8 @@ const RECOVERED_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 struct Turn {
     is_of_candidate: bool,
-    is_first: bool,
+    /// An index into [`TURNS`].
+    number: usize,
 }
 
 /// The slots that do not fall back to the serving revision.
@@ -137,10 +138,10 @@ fn turn_after(elapsed: Duration) -> (Option<Turn>, Duration) {
     let round = 2 * TURNS.iter().sum::<Duration>().as_secs();
     let mut position = Duration::new(elapsed.as_secs() % round, elapsed.subsec_nanos());
 
-    let turns = TURNS.into_iter().flat_map(|length| {
-        [false, true].map(|is_of_candidate| (Turn { is_of_candidate, is_first: length == TURNS[0] }, length))
-    });
-    for (turn, length) in turns {
+    let turns =
+        (0..TURNS.len()).flat_map(|number| [false, true].map(|is_of_candidate| Turn { is_of_candidate, number }));
+    for turn in turns {
+        let length = TURNS[turn.number];
         match position.checked_sub(length) {
             Some(rest) => position = rest,
             None => return (Some(turn), length - position),
@@ -170,7 +171,9 @@ fn assign(
     {
         let taker = Some(if turn.is_of_candidate { service.spec_version } else { serving });
         let has_worked = !turn.is_of_candidate || service.proven_version == service.spec_version;
-        let share = if has_worked && !turn.is_first { slots.len() } else { Repair::majority(slots.len()).max(1) };
+        // A candidate that has never worked may need all replicas too, but must not keep the other out for long.
+        let takes_all = turn.number == 1 || turn.number > 1 && has_worked;
+        let share = if takes_all { slots.len() } else { Repair::majority(slots.len()).max(1) };
 
         let missing = share.saturating_sub(versions.iter().filter(|it| **it == taker).count());
         let is_free = |slot: &Slot<'_>| !(slot.is_available || turn.is_of_candidate && reaches_new_data(service, slot));

@@ -119,16 +119,20 @@ fn revisions_take_turns_until_one_works() {
 }
 
 #[test]
-fn turns_give_all_slots_only_to_a_revision_that_has_worked() {
+fn candidate_that_has_never_worked_gets_all_slots_only_in_its_second_turn() {
     let mut world = running(3, slow(3, FailureAction::Pause));
     deploy(&mut world, NEW);
     run(&mut world, 20, &[OLD]);
     fail(&mut world);
     run(&mut world, 20, &[OLD]);
 
-    for (seconds, expected) in
-        [(80, [OLD, OLD, OLD]), (30, [NEW, NEW, OLD]), (60, [OLD, OLD, OLD]), (120, [NEW, NEW, OLD])]
-    {
+    for (seconds, expected) in [
+        (80, [OLD, OLD, OLD]),
+        (30, [NEW, NEW, OLD]),
+        (60, [OLD, OLD, OLD]),
+        (120, [NEW, NEW, NEW]),
+        (400, [NEW, NEW, OLD]),
+    ] {
         run(&mut world, seconds, &[]);
         assert_eq!(live_images(&world), expected);
     }
