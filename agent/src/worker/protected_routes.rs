@@ -74,7 +74,7 @@ impl ProtectedRoutes {
         self.0.retain(|key, _| !oldest.contains(key));
     }
 
-    /// Returns `config`, which follows from `served`, with a route that admits nobody for each exposed path.
+    /// Returns `config`, which follows from `served`, with a route that answers 403 for each exposed path.
     pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
         for (name, (heir, wider)) in self.exposed(&table(served.endpoints.values())) {
             let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };

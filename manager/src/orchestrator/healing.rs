@@ -108,7 +108,7 @@ impl<'a> Replicas<'a> {
         self.others.iter().any(|task| is_available(self.state, task))
     }
 
-    /// Returns whether the candidate has worked. Crashes do not count if the serving revision has them too.
+    /// Returns whether the candidate has worked, another revision serves, or the serving revision has failed too.
     fn candidate_may_work(&self) -> bool {
         self.service.proven_version == self.service.spec_version
             || self.other_serves()
