@@ -99,6 +99,7 @@ fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>)
 
     RelayConfig {
         hosts: shared.map(|route| route.host.clone()).collect(),
+        closed: BTreeSet::new(),
         terminators: terminators.collect(),
         // Without peers, the node has no rules that protect this address.
         trusted_source: (!zones.is_empty()).then_some(TRANSIT_SOURCE),

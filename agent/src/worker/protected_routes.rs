@@ -80,12 +80,9 @@ impl ProtectedRoutes {
             let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };
             let closed = wider.closed(name);
 
-            // Without the key, this node would pass the connections to another one, where the path is open.
-            let has_key = config.hosts.get(&wider.host).is_some_and(|host| host.certificate.is_some());
-            if has_key && config.relay.hosts.contains(&wider.host) {
+            if config.relay.hosts.contains(&wider.host) {
                 config.relay.hosts.insert(closed.host.clone());
-            } else {
-                config.relay.hosts.remove(&closed.host);
+                config.relay.closed.insert(name.to_owned());
             }
             service.routes.push(closed);
         }
@@ -119,9 +116,8 @@ impl ProtectedRoutes {
             BTreeMap::from_iter(self.exposed(&served).into_iter().map(|(name, (heir, _))| (name.to_owned(), heir)));
         warnings.extend(by_service(closed.clone().into_iter(), |names, service| {
             format!(
-                "keeps {names} closed, because service {service} lacks the access rules of a project or stack that was \
-                 there before, but no other node does: declare each as a route, with or without rules. Until then, a \
-                 worker without TLS keys refuses HTTPS for the whole host"
+                "keeps {names} closed, because service {service} lacks the access rules that a project or stack had \
+                 there. Other nodes do not close it: declare each as a route, with or without rules"
             )
         }));
 

@@ -143,10 +143,11 @@ fn ended_route_is_a_reason_to_warn_for_a_day() {
 }
 
 #[test]
-fn node_without_the_key_does_not_relay_a_host_with_a_closed_path() {
+fn relayed_connections_name_the_closed_paths() {
     let mut node = Node::default();
-    node.assign("a.test", "a.test/x!");
-    assert!(node.config.relay.hosts.is_empty());
+    node.assign("a.test b.test", "a.test/x! b.test/x!");
+    assert_eq!(node.config.relay.hosts, ["a.test".into()].into());
+    assert_eq!(node.config.relay.closed, ["a.test/x".into()].into());
 }
 
 #[test]

@@ -270,6 +270,34 @@ fn protected_path_stays_closed_between_a_project_and_a_stack() {
 }
 
 #[test]
+fn worker_without_keys_serves_https_next_to_a_closed_path() {
+    let cluster = start(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    let public = whoami_service("app.localhost").replace(", tls: off", "");
+    let protected = "}, {host: app.localhost, path: /admin, target: 80, allow: [192.0.2.1]}]";
+    std::fs::write(path, public.replace("}]", protected)).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+
+    let wait_for = |host: usize, path: &str, status: &str| {
+        cluster.wait_for(&format!("host{host} answers {path} with {status}"), || {
+            let mut curl = cluster.outside_command("curl");
+            curl.args(["-sk", "--noproxy", "*", "-m", "2", "-w", "%{http_code}", "--connect-to"]);
+            curl.args([format!("::{}:", cluster.host(host).address()), format!("https://app.localhost{path}")]);
+            curl.output().unwrap().stdout.ends_with(status.as_bytes())
+        });
+    };
+    wait_for(2, "/admin", "403");
+
+    std::fs::write(path, public).unwrap();
+    run(cluster.host(1), "stack deploy shop -c", path);
+    run(cluster.host(2), "down -p", "mine");
+    wait_for(2, "/cgi-bin/who", "200");
+    wait_for(2, "/admin", "403");
+    wait_for(3, "/admin", "404");
+}
+
+#[test]
 fn no_routed_request_is_lost_in_an_update_or_a_node_drain() {
     let cluster = start(1);
     let first = cluster.host(1);

@@ -24,9 +24,9 @@ use tokio_rustls::server::StartHandshake;
 
 use crate::counts::GaugeGuard;
 use crate::handler::Handler;
-use crate::memory::Reservation;
+use crate::memory::{Allowance, Reservation};
 use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX, Scheme};
-use crate::proxy_protocol::{self, Ends};
+use crate::proxy_protocol::{self, Ends, Header, Sender};
 use crate::relay::Relay;
 use crate::source::Source;
 use crate::state::{Client, Local};
@@ -61,13 +61,13 @@ pub struct Accepted {
 pub async fn serve(local: Rc<Local>, accepted: Accepted) {
     let limit = local.shared.limits.header_timeout;
     let negotiated = Box::pin(timeout(limit, negotiate(local, accepted))).await;
-    if let Ok(Ok(session)) = negotiated {
+    if let Ok(Ok((session, _memory))) = negotiated {
         session.await;
     }
 }
 
-/// Determines the protocol, and returns the future that serves it.
-async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<LocalBoxFuture<'static, ()>> {
+/// Determines the protocol. Returns the future that serves it, and the memory that the PROXY protocol header occupies.
+async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(LocalBoxFuture<'static, ()>, Allowance)> {
     let mut stream = TcpStream::from_std(accepted.stream)?;
     transport::set_options(&stream)?;
     let server = stream.local_addr()?;
@@ -79,7 +79,9 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
         (is_relayed, is_relayed || table.edge.accepts_protocol_from(accepted.address))
     };
 
-    let named = if may_name_client { proxy_protocol::read(&mut stream).await? } else { None };
+    let sender = if is_relayed { Sender::Node } else { Sender::Balancer };
+    let header = if may_name_client { proxy_protocol::read(&mut stream, sender).await? } else { None };
+    let named = header.as_ref().map(|header| header.ends);
     if let Some(ends) = named {
         accepted.address = ends.client.ip().to_canonical();
         accepted.source = shared.admit(accepted.address, accepted.others).ok_or(io::ErrorKind::QuotaExceeded)?;
@@ -98,21 +100,27 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
         is_tls: accepted.scheme == Scheme::Https,
         server_name: None,
         is_relayed,
+        closed_paths: header.filter(|header| !header.closed.is_empty()).map(|header| header.closed.into()),
         is_behind_balancer: may_name_client && !is_relayed,
         accepted: Instant::now(),
         activity: Rc::default(),
         _open: Rc::new(accepted.open),
     };
+    let mut memory = Allowance::for_input(&client);
+    if client.closed_paths.as_ref().is_some_and(|names| !memory.grow(names.len())) {
+        return Err(io::ErrorKind::QuotaExceeded.into());
+    }
 
     let mut start = [0; 4];
     if stream.peek(&mut start).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if client.scheme == Scheme::Http {
-        return Ok(session(Box::new(stream), client, &start == b"PRI "));
+        return Ok((session(Box::new(stream), client, &start == b"PRI "), memory));
     }
 
-    Box::pin(negotiate_tls(stream, client, ends)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
+    let session = Box::pin(negotiate_tls(stream, client, ends)).await;
+    Ok((session.inspect_err(|_| _ = shared.failed_handshakes.add(1))?, memory))
 }
 
 /// Performs the TLS handshake, or finds a node that can. A relayed connection is not relayed again.
@@ -132,7 +140,9 @@ async fn negotiate_tls(
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     if !client.is_relayed && allows_relay && !has_key {
-        let opening = [proxy_protocol::header(ends), received].concat();
+        let closed = client.local.shared.table.read().closed_paths.clone();
+        let header = Header { ends, closed }.encode().ok_or(io::ErrorKind::QuotaExceeded)?;
+        let opening = [header, received].concat();
         let relay = Relay::open(&client, &opening).await;
         if let Some(relay) = relay {
             return Ok(Box::pin(relay.serve(stream, client)));

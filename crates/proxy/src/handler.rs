@@ -23,7 +23,7 @@ use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::{Host, Route, Table};
-use crate::{forwarded, headers, maintenance, request_buffer, tunnel, upload};
+use crate::{closed_paths, forwarded, headers, maintenance, request_buffer, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -251,6 +251,12 @@ fn find_route(
     let allows = |range: &model::IpSubnet| range.contains(client.address) && !client.address.is_unspecified();
     if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(allows) {
         return Err(Rejection::Forbidden);
+    }
+    if let Some(closed) = &client.closed_paths {
+        let name = if table.host(name).is_some() { name } else { &table.edge.default_host };
+        if closed_paths::deny(closed, name, head.uri.path(), &route.spec) {
+            return Err(Rejection::Forbidden);
+        }
     }
 
     if client.scheme == Scheme::Http && route.spec.requires_https() {

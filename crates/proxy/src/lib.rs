@@ -17,6 +17,7 @@ mod access_log;
 mod auth;
 mod backend_tls;
 mod balancer;
+mod closed_paths;
 mod compress;
 mod connection;
 mod counts;

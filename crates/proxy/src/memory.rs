@@ -65,7 +65,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// The memory of a route option. It is refused well before the totals make the proxy close connections.
+/// The memory of an optional feature. It is refused well before the totals make the proxy close connections.
 pub struct Allowance {
     shared: Arc<Shared>,
     source: Arc<Source>,
@@ -74,8 +74,8 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// Returns an empty allowance for a request body.
-    pub fn for_upload(client: &Client) -> Self {
+    /// Returns an empty allowance for a request body or a PROXY protocol header.
+    pub fn for_input(client: &Client) -> Self {
         Self::new(client, client.local.shared.limits.max_buffered_bytes / 2)
     }
 
@@ -100,7 +100,9 @@ impl Allowance {
 
 impl Drop for Allowance {
     fn drop(&mut self) {
-        self.source.buffered_bytes.fetch_sub(self.bytes, Relaxed);
-        self.shared.buffered_bytes.fetch_sub(self.bytes, Relaxed);
+        if self.bytes != 0 {
+            self.source.buffered_bytes.fetch_sub(self.bytes, Relaxed);
+            self.shared.buffered_bytes.fetch_sub(self.bytes, Relaxed);
+        }
     }
 }

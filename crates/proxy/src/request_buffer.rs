@@ -19,7 +19,7 @@ pub async fn fill(request: &mut Outbound, limit: u64, client: &Client) -> Result
     }
 
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let mut buffer = Buffer { data: Vec::new(), allowance: Allowance::for_upload(client) };
+    let mut buffer = Buffer { data: Vec::new(), allowance: Allowance::for_input(client) };
     let mut is_complete = false;
     while !is_complete && buffer.data.len() <= limit {
         let frame = poll_fn(|context| Pin::new(&mut request.body).poll_frame(context)).await.transpose()?;

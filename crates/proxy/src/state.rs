@@ -82,6 +82,8 @@ pub struct Client {
     pub server_name: Option<String>,
     /// Whether another node's proxy reported `address`.
     pub is_relayed: bool,
+    /// The paths that this other node has closed, one on each line.
+    pub closed_paths: Option<Rc<str>>,
     /// Whether the client connected to a balancer, whose ports may differ from the proxy's.
     pub is_behind_balancer: bool,
     pub accepted: Instant,

@@ -44,6 +44,9 @@ pub enum Outage {
 pub struct RelayConfig {
     /// The hosts whose connections may be relayed, from or to this node.
     pub hosts: BTreeSet<String>,
+    /// Each `HOST[/PATH]` that only this node closes. It asks the terminator to close them for what it relays.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub closed: BTreeSet<String>,
     pub terminators: Vec<TlsTerminator>,
     /// The address from which the proxies of other nodes connect to a loopback address. They name their clients.
     pub trusted_source: Option<IpAddr>,

@@ -33,6 +33,8 @@ pub struct Table {
     pub outage: Option<Outage>,
     /// The address from which the proxies of other nodes connect.
     pub trusted_source: Option<IpAddr>,
+    /// What this node [closes](crate::closed_paths) for the connections that it relays.
+    pub closed_paths: String,
     terminators: HashMap<TlsTerminator, Arc<Terminator>>,
     pub backends: HashMap<BackendKey, Arc<Backend>>,
     /// The load of each autoscaled service.

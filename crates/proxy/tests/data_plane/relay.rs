@@ -141,6 +141,44 @@ async fn relayed_connection_cannot_be_reused_for_the_host_of_a_project() {
 }
 
 #[tokio::test]
+async fn closed_paths_of_a_worker_apply_only_to_the_connections_that_it_relays() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    for (host, path) in [("a.test", "/admin/public"), ("*.b.test", ""), ("own.b.test", "")] {
+        manager.add(host, path, 2).tls = RouteTls::Auto;
+        manager.host(host).certificate = Some(certificate.clone());
+        manager.config.relay.hosts.insert(host.into());
+    }
+    manager.apply();
+
+    let mut worker = worker(&manager, NO_LIMITS).await;
+    let closed = ["a.test/admin", "a.test/admin/public", "one.b.test", "*.b.test/x"];
+    worker.config.relay.closed.extend(closed.map(String::from));
+    worker.config.relay.closed.extend((0..1000).map(|number| format!("a.test/{number}")));
+    worker.apply();
+
+    let mut relayed = visit(7, &worker, &certificate).await.unwrap();
+    let mut direct = visit(7, &manager, &certificate).await.unwrap();
+    for (host, path, status) in [
+        ("a.test", "/", 200),
+        ("a.test", "/administrator", 200),
+        ("a.test", "/admin/public", 200),
+        ("a.test", "/admin", 403),
+        ("a.test", "/admin/users", 403),
+        ("a.test", "/ADMIN", 403),
+        ("a.test", "//%61dmin;x", 403),
+        ("a.test", "/999", 403),
+        ("one.b.test", "/", 403),
+        ("two.b.test", "/", 200),
+        ("two.b.test", "/x", 403),
+        ("two.b.test", "/y/../x", 403),
+        ("own.b.test", "/x", 200),
+    ] {
+        assert_eq!(relayed.get(host, path).await.status, status, "{host}{path}");
+        assert_eq!(direct.get(host, path).await.status, 200, "{host}{path}");
+    }
+}
+
+#[tokio::test]
 async fn acme_challenge_is_relayed_before_the_first_certificate() {
     let (mut manager, challenge) = terminator(NO_LIMITS).await;
     manager.host("a.test").certificate = None;
