@@ -118,11 +118,11 @@ test-dashboard: web ## Test the dashboard in Chromium on a cluster of three node
 screenshots: ## Capture every dashboard page into target/dashboard-tests, and update the README's image (needs root)
 	ORCA_TEST_SCREENSHOTS=1 $(MAKE) test-dashboard
 
-test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and compare its flags with Orca's (needs root)
+test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and compare its flags with Orca's (needs root): make test-docker-cli [AREAS="dns swarm"]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(CLIPPY) cargo test --workspace --locked --no-run --quiet
 	chaos-tests/compat/run --exec $(QUICK_ORCA) "$(CURDIR)/chaos-tests/compat/flags"
-	ls chaos-tests/compat/scenarios | xargs -P 3 -I AREA chaos-tests/compat/run --docker-cli $(QUICK_ORCA) AREA/
+	printf '%s\n' $(or $(AREAS),$$(ls chaos-tests/compat/scenarios)) | xargs -P 3 -I AREA chaos-tests/compat/run --docker-cli $(QUICK_ORCA) AREA/
 
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server passt python3-venv uidmap

@@ -14,10 +14,8 @@ const TEXT_SIGNATURE: &[u8] = b"PROXY ";
 const BINARY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest line of version 1.
 const TEXT_MAX: usize = 107;
-/// The most bytes of addresses and extensions in version 2, unless a node sends them.
+/// The most bytes of addresses and extensions in version 2.
 const BINARY_MAX: usize = 4096;
-/// The type of Orca's own extension, from the range for applications. Its value is [`Header::closed`].
-const CLOSED_PATHS: u8 = 0xe0;
 /// The pause before an incomplete header is examined again. A socket with unread bytes is always ready.
 const PEEK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -27,6 +25,9 @@ const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
 
+/// The signature, the version and command, the protocol, and the length of the rest.
+const PREFIX: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24";
+
 /// The two ends of a client's connection.
 #[derive(Clone, Copy)]
 pub struct Ends {
@@ -34,47 +35,24 @@ pub struct Ends {
     pub server: SocketAddr,
 }
 
-/// What a header says about a connection.
-pub struct Header {
-    pub ends: Ends,
-    /// The [closed paths](crate::closed_paths) of the relaying node.
-    pub closed: String,
-}
-
-/// Who sends a header.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Sender {
-    /// Its extensions are ignored, because it may use the same types for other things.
-    Balancer,
-    Node,
-}
-
-impl Header {
-    /// Returns the bytes that a node sends, or `None` if the closed paths exceed the protocol's 64 KiB.
-    pub fn encode(&self) -> Option<Vec<u8>> {
-        let Ends { client, server } = self.ends;
-        let mut rest = Vec::new();
-        for end in [client, server] {
-            rest.extend(match end.ip() {
-                IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
-                IpAddr::V6(address) => address.octets(),
-            });
-        }
-        rest.extend(client.port().to_be_bytes());
-        rest.extend(server.port().to_be_bytes());
-
-        if !self.closed.is_empty() {
-            rest.push(CLOSED_PATHS);
-            rest.extend(u16::try_from(self.closed.len()).ok()?.to_be_bytes());
-            rest.extend(self.closed.as_bytes());
-        }
-        Some([BINARY_SIGNATURE, &[PROXY, TCP6], &u16::try_from(rest.len()).ok()?.to_be_bytes(), &rest].concat())
+/// Returns the header for a connection from `client` to `server`.
+pub fn header(Ends { client, server }: Ends) -> Vec<u8> {
+    let mut header = PREFIX.to_vec();
+    for end in [client, server] {
+        header.extend(match end.ip() {
+            IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+            IpAddr::V6(address) => address.octets(),
+        });
     }
+
+    header.extend(client.port().to_be_bytes());
+    header.extend(server.port().to_be_bytes());
+    header
 }
 
 /// Reads at most one header, and nothing after it. Returns `None` if there is no header, or if it names no client, as
 /// in a health check.
-pub async fn read(stream: &mut TcpStream, sender: Sender) -> io::Result<Option<Header>> {
+pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
     let mut buffer = [0; TEXT_MAX];
     loop {
         let length = stream.peek(&mut buffer).await?;
@@ -82,7 +60,7 @@ pub async fn read(stream: &mut TcpStream, sender: Sender) -> io::Result<Option<H
         let may_be = |signature: &[u8]| start.starts_with(signature) || signature.starts_with(start);
 
         if start.starts_with(BINARY_SIGNATURE) {
-            return read_binary(stream, sender).await;
+            return read_binary(stream).await;
         }
         if start.is_empty() || ![TEXT_SIGNATURE, BINARY_SIGNATURE].into_iter().any(may_be) {
             return Ok(None);
@@ -92,8 +70,7 @@ pub async fn read(stream: &mut TcpStream, sender: Sender) -> io::Result<Option<H
             && let Some(end) = start.windows(2).position(|pair| pair == b"\r\n")
         {
             stream.read_exact(&mut buffer[..end + 2]).await?;
-            let ends = parse_text(&String::from_utf8_lossy(&buffer[..end]))?;
-            return Ok(ends.map(|ends| Header { ends, closed: String::new() }));
+            return parse_text(&String::from_utf8_lossy(&buffer[..end]));
         }
         if length == TEXT_MAX {
             return Err(invalid());
@@ -117,52 +94,38 @@ fn parse_text(line: &str) -> io::Result<Option<Ends>> {
     }
 }
 
-async fn read_binary(stream: &mut TcpStream, sender: Sender) -> io::Result<Option<Header>> {
+async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
     let [.., command, protocol, high, low] = stream.read_u128().await?.to_be_bytes();
     let length = usize::from(u16::from_be_bytes([high, low]));
-    if length > BINARY_MAX && sender == Sender::Balancer {
+    if length > BINARY_MAX {
         return Err(invalid());
     }
 
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await?;
 
-    let (ends, extensions) = match (command, protocol) {
-        (PROXY, TCP4) => parse_binary::<4>(&rest).ok_or_else(invalid)?,
-        (PROXY, TCP6) => parse_binary::<16>(&rest).ok_or_else(invalid)?,
-        (LOCAL | PROXY, _) => return Ok(None),
-        _ => return Err(invalid()),
-    };
-    let closed = if sender == Sender::Node { parse_closed(extensions).ok_or_else(invalid)? } else { String::new() };
-    Ok(Some(Header { ends, closed }))
+    match (command, protocol) {
+        (PROXY, TCP4) => parse_binary::<4>(&rest).map(Some).ok_or_else(invalid),
+        (PROXY, TCP6) => parse_binary::<16>(&rest).map(Some).ok_or_else(invalid),
+        (LOCAL | PROXY, _) => Ok(None),
+        _ => Err(invalid()),
+    }
 }
 
-/// Parses two addresses of `N` bytes and their ports, and returns them with the extensions (TLVs) after them.
-fn parse_binary<const N: usize>(bytes: &[u8]) -> Option<(Ends, &[u8])>
+/// Parses two addresses of `N` bytes and their ports, and ignores the extensions (TLVs) after them.
+fn parse_binary<const N: usize>(bytes: &[u8]) -> Option<Ends>
 where
     [u8; N]: Into<IpAddr>,
 {
     let (&client, rest) = bytes.split_first_chunk::<N>()?;
     let (&server, rest) = rest.split_first_chunk::<N>()?;
     let (&client_port, rest) = rest.split_first_chunk::<2>()?;
-    let (&server_port, extensions) = rest.split_first_chunk::<2>()?;
+    let server_port = *rest.first_chunk::<2>()?;
 
-    let ends = Ends {
+    Some(Ends {
         client: SocketAddr::new(client.into(), u16::from_be_bytes(client_port)),
         server: SocketAddr::new(server.into(), u16::from_be_bytes(server_port)),
-    };
-    Some((ends, extensions))
-}
-
-/// Parses the extensions of a node. One that is unknown might restrict the connection, so it is an error.
-fn parse_closed(extensions: &[u8]) -> Option<String> {
-    match extensions {
-        [] => Some(String::new()),
-        [CLOSED_PATHS, high, low, value @ ..] if value.len() == usize::from(u16::from_be_bytes([*high, *low])) => {
-            String::from_utf8(value.to_vec()).ok()
-        }
-        _ => None,
-    }
+    })
 }
 
 fn invalid() -> io::Error {
