@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use model::proxy::{Outage, ProxyBackend, ProxyConfig, RelayConfig, RoutedService, TlsTerminator};
-use model::{Assignments, Attachment, Backend, NodeId, RouteTls, ServiceEndpoint, Task, TaskId, TaskStatus};
+use model::{Assignments, Attachment, Backend, NodeId, RouteSpec, RouteTls, ServiceEndpoint, Task, TaskId, TaskStatus};
 use net::peers::{ConntrackZone, TRANSIT_SOURCE, assign_zones};
 use net::plan::Family;
 
@@ -54,8 +54,11 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
     // Two services have a route while one hands it over to the other. It goes to one that can answer.
     services.sort_by_key(|service| service.backends.is_empty().then_some(!service.route_state.holds_requests));
     let mut taken = BTreeSet::new();
+    // A project that declares a path opens it, also if the swarm has closed it.
+    let of_projects = assigned.endpoints.values().filter(|it| is_of_project(it)).flat_map(|it| &it.routes);
+    let opened = BTreeSet::from_iter(of_projects.filter(|route| !route.is_closed()).map(RouteSpec::name));
     for service in &mut services {
-        service.routes.retain(|route| taken.insert(route.name()));
+        service.routes.retain(|it| !(it.is_closed() && opened.contains(&it.name())) && taken.insert(it.name()));
     }
 
     let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &zones) };
@@ -64,7 +67,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
         ingress_device,
         services,
         hosts: assigned.hosts.clone(),
-        relay,
+        relay: Box::new(relay),
         edge: Box::new(assigned.edge.clone()),
         firewall: if enforces_firewall { assigned.firewall.clone() } else { model::Firewall::default() },
         outage: None,
@@ -100,6 +103,7 @@ fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>)
     RelayConfig {
         hosts: shared.map(|route| route.host.clone()).collect(),
         closed: BTreeSet::new(),
+        project_routes: routes(true).map(RouteSpec::name).collect(),
         terminators: terminators.collect(),
         // Without peers, the node has no rules that protect this address.
         trusted_source: (!zones.is_empty()).then_some(TRANSIT_SOURCE),
@@ -154,7 +158,7 @@ fn task_address(endpoint: &ServiceEndpoint, attachments: &[Attachment]) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use model::{ContainerId, ContainerPhase, ContainerStatus, EndpointMode, Health, RouteSpec, TaskState, Timestamp};
+    use model::{ContainerId, ContainerPhase, ContainerStatus, EndpointMode, Health, TaskState, Timestamp};
 
     use super::*;
     use crate::network::tests::endpoint;

@@ -75,7 +75,8 @@ fn services_of_other_manager<'a>(
 /// Returns a finding if one of the `swarm`'s services has a route for a host of the project's service.
 fn taken_host(spec: &ServiceSpec, swarm: &[&model::ServiceEndpoint]) -> Option<wire::SettingFinding> {
     spec.routes.iter().find_map(|route| {
-        let holder = swarm.iter().find(|service| service.routes.iter().any(|other| other.host == route.host))?;
+        let claims = |other: &model::RouteSpec| other.host == route.host && !other.is_closed();
+        let holder = swarm.iter().find(|service| service.routes.iter().any(claims))?;
         let reason =
             format!("host {} belongs to service {} of the swarm; choose another host", route.host, holder.name);
         Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))

@@ -19,7 +19,8 @@ fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
     let state = &endpoint.route_state;
     let can_answer =
         state.holds_requests || state.maintenance.is_some() || endpoint.backends.iter().any(Backend::accepts_requests);
-    endpoint.routes.iter().filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
+    let open = endpoint.routes.iter().filter(|route| !route.is_closed());
+    open.filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
 }
 
 /// Returns `swarm` with exactly the projects that `local` has. `node` is this node's ID in the swarm, which the project
@@ -47,8 +48,10 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
     let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
     let of_swarm = all.endpoints.values().flat_map(|it| &it.routes);
     let of_swarm = BTreeMap::from_iter(of_swarm.map(|route| (route.name(), route.clone())));
-    let is_protected =
-        |own: &RouteSpec| find_route(&of_swarm, &own.name()).is_some_and(|it| it.host == own.host && it.is_protected());
+    let is_protected = |own: &RouteSpec| {
+        let covering = find_route(&of_swarm, &own.name()).filter(|it| it.host == own.host);
+        covering.is_some_and(|it| it.is_protected() && !(it.is_closed() && it.has_same_name(own)))
+    };
 
     for mut endpoint in local.endpoints.values().filter(|endpoint| is_of_project(endpoint)).cloned() {
         endpoint.backends.iter_mut().for_each(|backend| backend.node = node);

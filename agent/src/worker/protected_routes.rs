@@ -102,7 +102,7 @@ impl ProtectedRoutes {
         let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
 
         let shared = of_projects.values().map(|(_, it)| &it.host).filter_map(|host| {
-            let (service, _) = routes_of_host(&of_swarm, host).next()?;
+            let (service, _) = routes_of_host(&of_swarm, host).find(|(_, it)| !it.is_closed())?;
             Some((host.clone(), *service))
         });
         let mut warnings = by_service(shared, |hosts, service| {

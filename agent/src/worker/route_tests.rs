@@ -1,5 +1,6 @@
 //! Tests the routes of a node that has both projects and services of the swarm.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::proxy::{ProxyConfig, RelayConfig, RoutedService};
@@ -7,6 +8,7 @@ use model::{Assignments, EndpointMode, NodeId, RouteSpec, ServiceEndpoint, Servi
 
 use super::{ProtectedRoutes, with_projects};
 use crate::network::tests::endpoint;
+use crate::proxy::config::{LocalFacts, proxy_config};
 
 /// Returns the assignments of one service. A route whose name ends with `!` is protected.
 fn side(mode: EndpointMode, names: &str) -> Arc<Assignments> {
@@ -45,7 +47,7 @@ impl Node {
             backends: Vec::new(),
             canary: None,
         });
-        let relay = RelayConfig { hosts: ["a.test".into()].into(), ..RelayConfig::default() };
+        let relay = Box::new(RelayConfig { hosts: ["a.test".into()].into(), ..RelayConfig::default() });
         let config = ProxyConfig { services: services.collect(), relay, ..ProxyConfig::default() };
 
         self.config = self.records.close(&served, config);
@@ -169,4 +171,20 @@ fn outage_of_the_swarm_returns_no_protected_path_to_a_project() {
     let served = with_projects(&Arc::new(swarm), &projects, NodeId::from_random(1));
     let kept = served.endpoints[&ServiceId::from_random(2)].routes.iter().map(RouteSpec::name);
     assert_eq!(Vec::from_iter(kept), ["b.test", "c.test"]);
+}
+
+#[test]
+fn path_that_the_swarm_has_closed_takes_no_host_from_a_project() {
+    let mut swarm = Assignments::clone(&side(EndpointMode::Vip, "*.test"));
+    for service in swarm.endpoints.values_mut() {
+        service.routes.extend(["a.test/x", "a.test/y", "a.test/z"].map(|name| service.routes[0].closed(name)));
+    }
+    let node = NodeId::from_random(1);
+    let served = with_projects(&Arc::new(swarm), &side(EndpointMode::Container, "a.test a.test/x! a.test/y"), node);
+
+    let local = LocalFacts { node, ingress_device: String::new(), enforces_firewall: false, statuses: [].into() };
+    let routes = proxy_config(&served, local).services.into_iter().flat_map(|service| service.routes);
+    let routes = BTreeMap::from_iter(routes.map(|route| (route.name(), route.is_closed())));
+    let expected = ["*.test", "a.test", "a.test/x", "a.test/y", "a.test/z"];
+    assert_eq!(routes, expected.map(|name| (name.to_owned(), name == "a.test/z")).into());
 }

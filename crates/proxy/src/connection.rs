@@ -26,7 +26,7 @@ use crate::counts::GaugeGuard;
 use crate::handler::Handler;
 use crate::memory::{Allowance, Reservation};
 use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX, Scheme};
-use crate::proxy_protocol::{self, Ends, Header, Sender};
+use crate::proxy_protocol::{self, Ends};
 use crate::relay::Relay;
 use crate::source::Source;
 use crate::state::{Client, Local};
@@ -66,7 +66,7 @@ pub async fn serve(local: Rc<Local>, accepted: Accepted) {
     }
 }
 
-/// Determines the protocol. Returns the future that serves it, and the memory that the PROXY protocol header occupies.
+/// Determines the protocol. Returns the future that serves it, and the memory of a relaying node's list.
 async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(LocalBoxFuture<'static, ()>, Allowance)> {
     let mut stream = TcpStream::from_std(accepted.stream)?;
     transport::set_options(&stream)?;
@@ -79,8 +79,7 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(Loca
         (is_relayed, is_relayed || table.edge.accepts_protocol_from(accepted.address))
     };
 
-    let sender = if is_relayed { Sender::Node } else { Sender::Balancer };
-    let header = if may_name_client { proxy_protocol::read(&mut stream, sender).await? } else { None };
+    let header = if may_name_client { proxy_protocol::read(&mut stream).await? } else { None };
     let named = header.as_ref().map(|header| header.ends);
     if let Some(ends) = named {
         accepted.address = ends.client.ip().to_canonical();
@@ -90,7 +89,7 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(Loca
     }
     let ends = named.unwrap_or(Ends { client: (accepted.address, 0).into(), server });
 
-    let client = Client {
+    let mut client = Client {
         local,
         source: accepted.source,
         address: accepted.address,
@@ -100,15 +99,16 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(Loca
         is_tls: accepted.scheme == Scheme::Https,
         server_name: None,
         is_relayed,
-        closed_paths: header.filter(|header| !header.closed.is_empty()).map(|header| header.closed.into()),
+        overrides: None,
         is_behind_balancer: may_name_client && !is_relayed,
         accepted: Instant::now(),
         activity: Rc::default(),
         _open: Rc::new(accepted.open),
     };
+
     let mut memory = Allowance::for_input(&client);
-    if client.closed_paths.as_ref().is_some_and(|names| !memory.grow(names.len())) {
-        return Err(io::ErrorKind::QuotaExceeded.into());
+    if let Some(bytes) = header.map(|header| header.trailer_bytes).filter(|bytes| is_relayed && *bytes > 0) {
+        client.overrides = Some(read_overrides(&mut stream, bytes, &mut memory).await?);
     }
 
     let mut start = [0; 4];
@@ -123,6 +123,15 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(Loca
     Ok((session.inspect_err(|_| _ = shared.failed_handshakes.add(1))?, memory))
 }
 
+async fn read_overrides(stream: &mut TcpStream, bytes: usize, memory: &mut Allowance) -> io::Result<Rc<str>> {
+    if !memory.grow(bytes) {
+        return Err(io::ErrorKind::QuotaExceeded.into());
+    }
+    let mut list = vec![0; bytes];
+    stream.read_exact(&mut list).await?;
+    Ok(str::from_utf8(&list).map_err(io::Error::other)?.into())
+}
+
 /// Performs the TLS handshake, or finds a node that can. A relayed connection is not relayed again.
 async fn negotiate_tls(
     mut stream: TcpStream,
@@ -130,6 +139,7 @@ async fn negotiate_tls(
     ends: Ends,
 ) -> io::Result<LocalBoxFuture<'static, ()>> {
     let (hello, received) = tls::read_hello(&mut stream).await?;
+    client.server_name = hello.client_hello().server_name().map(|name| name.trim_end_matches('.').to_owned());
     let (allows_relay, has_key) = {
         let table = client.local.shared.table.read();
         let hello = hello.client_hello();
@@ -140,9 +150,7 @@ async fn negotiate_tls(
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     if !client.is_relayed && allows_relay && !has_key {
-        let closed = client.local.shared.table.read().closed_paths.clone();
-        let header = Header { ends, closed }.encode().ok_or(io::ErrorKind::QuotaExceeded)?;
-        let opening = [header, received].concat();
+        let opening = [proxy_protocol::header(ends, &client.local.shared.table.read().overrides), received].concat();
         let relay = Relay::open(&client, &opening).await;
         if let Some(relay) = relay {
             return Ok(Box::pin(relay.serve(stream, client)));
@@ -156,7 +164,6 @@ async fn negotiate_tls(
         return Ok(Box::pin(linger(Box::new(stream), Rc::new(client))));
     }
 
-    client.server_name = tls.server_name().map(|name| name.trim_end_matches('.').to_owned());
     let is_http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
     Ok(session(Box::new(stream), client, is_http2))
 }
@@ -237,13 +244,15 @@ async fn supervise<C: Future + Unpin>(
             }
         }
 
-        let ended = poll_fn(|context| {
+        let is_open = matches!(watchdog.phase, Phase::Open);
+        let polled = poll_fn(|context| {
             if client.activity.cancellations.get() > CANCELLATIONS_MAX {
-                return Poll::Ready(false);
+                return Poll::Ready(Some(Verdict::Abort));
             }
             match Pin::new(&mut *connection).poll(context) {
-                Poll::Pending if !memory.update() => Poll::Ready(false),
-                polled => polled.map(|_| true),
+                Poll::Pending if !memory.update() => Poll::Ready(Some(Verdict::Abort)),
+                Poll::Pending if is_open && client.activity.is_outdated.get() => Poll::Ready(Some(Verdict::Close)),
+                polled => polled.map(|_| None),
             }
         });
 
@@ -251,8 +260,11 @@ async fn supervise<C: Future + Unpin>(
         verdict = tokio::select! {
             biased;
             () = &mut timer => watchdog.check(),
-            () = &mut drain, if matches!(watchdog.phase, Phase::Open) => watchdog.drain(grace),
-            has_ended = ended => return has_ended,
+            () = &mut drain, if is_open => watchdog.drain(grace),
+            verdict = polled => match verdict {
+                Some(verdict) => verdict,
+                None => return true,
+            },
         };
     }
 }

@@ -23,7 +23,7 @@ use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::{Host, Route, Table};
-use crate::{closed_paths, forwarded, headers, maintenance, request_buffer, tunnel, upload};
+use crate::{forwarded, headers, maintenance, overrides, request_buffer, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -232,7 +232,7 @@ fn find_route(
     }
 
     let client = &exchange.client;
-    let host = table.host(name).or_else(|| table.default_host()).ok_or(Rejection::NoRoute)?;
+    let host = table.host_or_default(Some(name)).ok_or(Rejection::NoRoute)?;
     if client.is_tls && client.server_name.as_deref() != Some(name) && !may_reuse(client, &table, host) {
         return Err(Rejection::Misdirected);
     }
@@ -252,10 +252,18 @@ fn find_route(
     if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(allows) {
         return Err(Rejection::Forbidden);
     }
-    if let Some(closed) = &client.closed_paths {
-        let name = if table.host(name).is_some() { name } else { &table.edge.default_host };
-        if closed_paths::deny(closed, name, head.uri.path(), &route.spec) {
-            return Err(Rejection::Forbidden);
+    if let Some(list) = &client.overrides {
+        let default_host = table.host(name).is_none().then_some(table.edge.default_host.as_str());
+        for name in [name].into_iter().chain(default_host) {
+            overrides::check(list, name, head.uri.path(), &route.spec)?;
+        }
+    }
+
+    // This node has lost the key since the handshake, and the password files with it.
+    if client.is_tls && host.allows_relay && host.certificate.is_none() {
+        client.activity.is_outdated.set(true);
+        if route.spec.basic_auth.is_some() && route.users.is_none() {
+            return Err(Rejection::Misdirected);
         }
     }
 
@@ -298,8 +306,15 @@ fn finish(
         return response.map(|_| ResponseBody::upgraded());
     }
 
+    // The list of the relaying node may be outdated.
+    let client = &exchange.client;
+    if client.overrides.is_some() && exchange.error == Some(Rejection::Misdirected) {
+        client.activity.is_outdated.set(true);
+    }
+
+    let is_closing = client.activity.is_outdated.get() || *client.local.is_draining.borrow();
     let is_malformed = matches!(exchange.error, Some(Rejection::TransferEncoding | Rejection::Connect));
-    if exchange.version != Version::HTTP_2 && (is_malformed || *exchange.client.local.is_draining.borrow()) {
+    if exchange.version != Version::HTTP_2 && (is_malformed || is_closing) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         // hyper would add `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client.
         *response.version_mut() = exchange.version;

@@ -74,7 +74,7 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// Returns an empty allowance for a request body or a PROXY protocol header.
+    /// Returns an empty allowance for a request body, or for the list of a relaying node.
     pub fn for_input(client: &Client) -> Self {
         Self::new(client, client.local.shared.limits.max_buffered_bytes / 2)
     }

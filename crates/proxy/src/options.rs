@@ -60,8 +60,8 @@ pub struct Limits {
     pub stall_timeout: Duration,
     /// How long a task may take to send a response header if its route sets no limit. It does not apply to gRPC.
     pub response_timeout: Duration,
-    /// How long an idle HTTP/1 connection stays open during a graceful shutdown, and an unread HTTP/2 upload after its
-    /// response.
+    /// How long an idle HTTP/1 connection stays open during a graceful shutdown, an unread HTTP/2 upload after its
+    /// response, and a relayed connection after its host has ended.
     pub shutdown_grace: Duration,
     /// How long an unused connection to a task stays open.
     pub pool_timeout: Duration,

@@ -25,8 +25,8 @@ const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
 
-/// The signature, the version and command, the protocol, and the length of the rest.
-const PREFIX: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24";
+/// The type, from the range for applications, and the size of the one extension that nodes send.
+const TRAILER: [u8; 3] = [0xe0, 0, 4];
 
 /// The two ends of a client's connection.
 #[derive(Clone, Copy)]
@@ -35,9 +35,16 @@ pub struct Ends {
     pub server: SocketAddr,
 }
 
-/// Returns the header for a connection from `client` to `server`.
-pub fn header(Ends { client, server }: Ends) -> Vec<u8> {
-    let mut header = PREFIX.to_vec();
+/// What a header says about a connection.
+pub struct Header {
+    pub ends: Ends,
+    /// The length of the text that a node sends after the header. A balancer may use that extension for other things.
+    pub trailer_bytes: usize,
+}
+
+/// Returns the header for a connection from `client` to `server`, and the `trailer`, which may exceed a header's size.
+pub fn header(Ends { client, server }: Ends, trailer: &str) -> Vec<u8> {
+    let mut header = [BINARY_SIGNATURE, &[PROXY, TCP6, 0, 43]].concat();
     for end in [client, server] {
         header.extend(match end.ip() {
             IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
@@ -47,12 +54,15 @@ pub fn header(Ends { client, server }: Ends) -> Vec<u8> {
 
     header.extend(client.port().to_be_bytes());
     header.extend(server.port().to_be_bytes());
+    header.extend(TRAILER);
+    header.extend(u32::try_from(trailer.len()).unwrap_or(u32::MAX).to_be_bytes());
+    header.extend(trailer.as_bytes());
     header
 }
 
 /// Reads at most one header, and nothing after it. Returns `None` if there is no header, or if it names no client, as
 /// in a health check.
-pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
+pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Header>> {
     let mut buffer = [0; TEXT_MAX];
     loop {
         let length = stream.peek(&mut buffer).await?;
@@ -70,7 +80,8 @@ pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
             && let Some(end) = start.windows(2).position(|pair| pair == b"\r\n")
         {
             stream.read_exact(&mut buffer[..end + 2]).await?;
-            return parse_text(&String::from_utf8_lossy(&buffer[..end]));
+            let ends = parse_text(&String::from_utf8_lossy(&buffer[..end]))?;
+            return Ok(ends.map(|ends| Header { ends, trailer_bytes: 0 }));
         }
         if length == TEXT_MAX {
             return Err(invalid());
@@ -94,7 +105,7 @@ fn parse_text(line: &str) -> io::Result<Option<Ends>> {
     }
 }
 
-async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
+async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Header>> {
     let [.., command, protocol, high, low] = stream.read_u128().await?.to_be_bytes();
     let length = usize::from(u16::from_be_bytes([high, low]));
     if length > BINARY_MAX {
@@ -112,20 +123,22 @@ async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
     }
 }
 
-/// Parses two addresses of `N` bytes and their ports, and ignores the extensions (TLVs) after them.
-fn parse_binary<const N: usize>(bytes: &[u8]) -> Option<Ends>
+/// Parses two addresses of `N` bytes and their ports, and ignores any extension (TLV) but that of nodes.
+fn parse_binary<const N: usize>(bytes: &[u8]) -> Option<Header>
 where
     [u8; N]: Into<IpAddr>,
 {
     let (&client, rest) = bytes.split_first_chunk::<N>()?;
     let (&server, rest) = rest.split_first_chunk::<N>()?;
     let (&client_port, rest) = rest.split_first_chunk::<2>()?;
-    let server_port = *rest.first_chunk::<2>()?;
+    let (&server_port, extensions) = rest.split_first_chunk::<2>()?;
 
-    Some(Ends {
+    let ends = Ends {
         client: SocketAddr::new(client.into(), u16::from_be_bytes(client_port)),
         server: SocketAddr::new(server.into(), u16::from_be_bytes(server_port)),
-    })
+    };
+    let length = extensions.strip_prefix(&TRAILER).and_then(<[u8]>::first_chunk);
+    Some(Header { ends, trailer_bytes: length.map_or(0, |length| u32::from_be_bytes(*length) as usize) })
 }
 
 fn invalid() -> io::Error {

@@ -78,9 +78,34 @@ impl Relay {
         Ok(Self { stream, _counted: counted })
     }
 
-    /// Copies in both directions until the connection ends. The other node enforces the header and idle timeouts.
+    /// Copies in both directions until the connection ends, or the host that the client has named is no longer relayed.
+    /// The other node enforces the header and idle timeouts.
     pub async fn serve(mut self, stream: TcpStream, client: Client) {
-        tunnel::copy_both(stream, &mut self.stream, client.local.shared.limits.stall_timeout, |_| {}).await;
+        tokio::select! {
+            () = tunnel::copy_both(stream, &mut self.stream, client.local.shared.limits.stall_timeout, |_| {}) => {}
+            () = until_outdated(&client) => {}
+        }
+    }
+}
+
+/// Waits until a project has had the client's host, or nobody has, for long enough that requests could finish.
+async fn until_outdated(client: &Client) {
+    let shared = &client.local.shared;
+    let mut changes = shared.table_changes.subscribe();
+    let is_relayed = || {
+        let table = shared.table.read();
+        table.host_or_default(client.server_name.as_deref()).is_some_and(|host| host.allows_relay)
+    };
+
+    loop {
+        if is_relayed() {
+            _ = changes.changed().await;
+            continue;
+        }
+        sleep(shared.limits.shutdown_grace).await;
+        if !is_relayed() {
+            return;
+        }
     }
 }
 

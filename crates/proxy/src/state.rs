@@ -82,8 +82,8 @@ pub struct Client {
     pub server_name: Option<String>,
     /// Whether another node's proxy reported `address`.
     pub is_relayed: bool,
-    /// The paths that this other node has closed, one on each line.
-    pub closed_paths: Option<Rc<str>>,
+    /// The routes that only this other node has, in the format of the `overrides` module.
+    pub overrides: Option<Rc<str>>,
     /// Whether the client connected to a balancer, whose ports may differ from the proxy's.
     pub is_behind_balancer: bool,
     pub accepted: Instant,
@@ -104,4 +104,6 @@ pub struct Activity {
     pub last_progress: Cell<Option<Instant>>,
     /// Rises with each request that the client cancels before its response, and falls with each other request.
     pub cancellations: Cell<u32>,
+    /// Whether a new connection might be served elsewhere, so that this one closes after its requests.
+    pub is_outdated: Cell<bool>,
 }

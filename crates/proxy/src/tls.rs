@@ -59,7 +59,7 @@ pub async fn read_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<u8>
 
 /// Returns the host that a client asks for, or else the default host.
 pub fn host<'a>(table: &'a Table, hello: &ClientHello<'_>) -> Option<&'a Host> {
-    hello.server_name().and_then(|name| table.host(name.trim_end_matches('.'))).or_else(|| table.default_host())
+    table.host_or_default(hello.server_name().map(|name| name.trim_end_matches('.')))
 }
 
 /// Returns the certificate and key for a handshake, if this node has them.

@@ -17,7 +17,7 @@ pub struct ProxyConfig {
     pub services: Vec<RoutedService>,
     /// The credentials of each host, keyed by [`RouteSpec::host`].
     pub hosts: BTreeMap<String, HostCredentials>,
-    pub relay: RelayConfig,
+    pub relay: Box<RelayConfig>,
     pub edge: Box<EdgeSettings>,
     /// The rules for clients, if nftables does not apply them.
     #[serde(skip_serializing_if = "Firewall::is_empty")]
@@ -47,6 +47,9 @@ pub struct RelayConfig {
     /// Each `HOST[/PATH]` that only this node closes. It asks the terminator to close them for what it relays.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closed: BTreeSet<String>,
+    /// The `HOST[/PATH]` of each route of this node's projects. The terminator must not answer in their place.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub project_routes: BTreeSet<String>,
     pub terminators: Vec<TlsTerminator>,
     /// The address from which the proxies of other nodes connect to a loopback address. They name their clients.
     pub trusted_source: Option<IpAddr>,

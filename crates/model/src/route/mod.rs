@@ -188,6 +188,11 @@ impl RouteSpec {
         self
     }
 
+    /// Returns whether the route is [for nobody](Self::for_nobody), and so gives its service no claim to the host.
+    pub fn is_closed(&self) -> bool {
+        self.allow.iter().copied().eq(IpSubnet::new(Ipv4Addr::UNSPECIFIED.into(), 32))
+    }
+
     /// Returns a route that denies the requests for `name`, which this route would otherwise get.
     pub fn closed(&self, name: &str) -> Self {
         Self { tls: self.tls.clone(), redirect: self.redirect.clone(), ..Self::named(name) }.for_nobody(self)

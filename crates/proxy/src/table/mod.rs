@@ -33,8 +33,8 @@ pub struct Table {
     pub outage: Option<Outage>,
     /// The address from which the proxies of other nodes connect.
     pub trusted_source: Option<IpAddr>,
-    /// What this node [closes](crate::closed_paths) for the connections that it relays.
-    pub closed_paths: String,
+    /// The [list](crate::overrides) for the connections that this node relays.
+    pub overrides: String,
     terminators: HashMap<TlsTerminator, Arc<Terminator>>,
     pub backends: HashMap<BackendKey, Arc<Backend>>,
     /// The load of each autoscaled service.
@@ -117,6 +117,11 @@ impl Table {
     /// Returns the host that serves unknown names, if one is set and has a route.
     pub fn default_host(&self) -> Option<&Host> {
         self.host(&self.edge.default_host)
+    }
+
+    /// Returns the host that serves `name`, or a client that sends none.
+    pub fn host_or_default(&self, name: Option<&str>) -> Option<&Host> {
+        name.and_then(|name| self.host(name)).or_else(|| self.default_host())
     }
 
     /// Returns the current version of a route that may belong to an earlier table. If another service has taken it

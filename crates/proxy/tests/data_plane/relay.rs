@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
 
 use model::RouteTls;
 use model::proxy::{AcmeChallenge, KeyedCertificate, TlsTerminator};
@@ -153,7 +154,7 @@ async fn closed_paths_of_a_worker_apply_only_to_the_connections_that_it_relays()
     let mut worker = worker(&manager, NO_LIMITS).await;
     let closed = ["a.test/admin", "a.test/admin/public", "one.b.test", "*.b.test/x"];
     worker.config.relay.closed.extend(closed.map(String::from));
-    worker.config.relay.closed.extend((0..1000).map(|number| format!("a.test/{number}")));
+    worker.config.relay.closed.extend((0..1000).map(|number| format!("a.test/{number:0100}")));
     worker.apply();
 
     let mut relayed = visit(7, &worker, &certificate).await.unwrap();
@@ -166,7 +167,7 @@ async fn closed_paths_of_a_worker_apply_only_to_the_connections_that_it_relays()
         ("a.test", "/admin/users", 403),
         ("a.test", "/ADMIN", 403),
         ("a.test", "//%61dmin;x", 403),
-        ("a.test", "/999", 403),
+        ("a.test", &format!("/{:0100}", 999), 403),
         ("one.b.test", "/", 403),
         ("two.b.test", "/", 200),
         ("two.b.test", "/x", 403),
@@ -176,6 +177,55 @@ async fn closed_paths_of_a_worker_apply_only_to_the_connections_that_it_relays()
         assert_eq!(relayed.get(host, path).await.status, status, "{host}{path}");
         assert_eq!(direct.get(host, path).await.status, 200, "{host}{path}");
     }
+}
+
+#[tokio::test]
+async fn terminator_does_not_answer_for_the_project_of_a_worker() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    for host in ["*.b.test", "stack.c.test"] {
+        manager.add(host, "", 2).tls = RouteTls::Auto;
+        manager.host(host).certificate = Some(certificate.clone());
+        manager.config.relay.hosts.insert(host.into());
+    }
+    manager.config.edge.default_host = "a.test".into();
+    manager.apply();
+
+    let mut worker = worker(&manager, NO_LIMITS).await;
+    worker.config.relay.project_routes.extend(["own.b.test/x", "*.c.test", "own.test"].map(String::from));
+    worker.apply();
+
+    for (host, path, status) in [
+        ("own.b.test", "/x", 421),
+        ("own.b.test", "/", 200),
+        ("own.c.test", "/", 421),
+        ("stack.c.test", "/", 200),
+        ("own.test", "/", 421),
+        ("unknown.test", "/", 200),
+    ] {
+        let response = visit(7, &worker, &certificate).await.unwrap().get(host, path).await;
+        assert_eq!(response.status, status, "{host}{path}");
+    }
+}
+
+#[tokio::test]
+async fn connection_closes_when_another_node_should_serve_its_host() {
+    let (mut site, certificate) = terminator(NO_LIMITS).await;
+    let mut worker = worker(&site, Limits { shutdown_grace: Duration::ZERO, ..NO_LIMITS }).await;
+    let mut relayed = visit(7, &worker, &certificate).await.unwrap();
+    let mut direct = visit(7, &site, &certificate).await.unwrap();
+
+    worker.apply();
+    assert_eq!(relayed.get("a.test", "/").await.status, 200);
+
+    site.host("a.test").certificate = None;
+    site.route().basic_auth = Some("users".into());
+    site.apply();
+    assert_eq!(direct.get("a.test", "/").await.status, 421);
+    eventually(|| site.proxy.counters().open_connections == 1).await;
+
+    worker.config.relay.hosts.clear();
+    worker.apply();
+    eventually(|| site.proxy.counters().open_connections == 0).await;
 }
 
 #[tokio::test]
