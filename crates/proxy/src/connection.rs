@@ -150,10 +150,11 @@ async fn negotiate_tls(
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     if !client.is_relayed && allows_relay && !has_key {
-        let opening = [proxy_protocol::header(ends, &client.local.shared.table.read().overrides), received].concat();
+        let overrides = Arc::clone(&client.local.shared.table.read().overrides);
+        let opening = [proxy_protocol::header(ends, &overrides), received].concat();
         let relay = Relay::open(&client, &opening).await;
         if let Some(relay) = relay {
-            return Ok(Box::pin(relay.serve(stream, client)));
+            return Ok(Box::pin(relay.serve(stream, client, overrides)));
         }
     }
 

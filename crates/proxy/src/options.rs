@@ -61,7 +61,7 @@ pub struct Limits {
     /// How long a task may take to send a response header if its route sets no limit. It does not apply to gRPC.
     pub response_timeout: Duration,
     /// How long an idle HTTP/1 connection stays open during a graceful shutdown, an unread HTTP/2 upload after its
-    /// response, and a relayed connection after its host has ended.
+    /// response, and a relayed connection after its routes have moved.
     pub shutdown_grace: Duration,
     /// How long an unused connection to a task stays open.
     pub pool_timeout: Duration,

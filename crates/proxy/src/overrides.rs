@@ -3,6 +3,8 @@
 //! That node cannot see requests, so it sends the list before the ClientHello. The list applies to one connection, so a
 //! node can deny only requests that it could also drop.
 
+use std::collections::BTreeSet;
+
 use model::proxy::RelayConfig;
 use model::{RouteSpec, host_covers};
 
@@ -16,6 +18,13 @@ const CLOSED: &str = "!";
 pub fn encode(relay: &RelayConfig) -> String {
     let closed = relay.closed.iter().flat_map(|name| [CLOSED, name, "\n"]);
     closed.chain(relay.project_routes.iter().flat_map(|name| [name, "\n"])).collect()
+}
+
+/// Returns the hosts of the entries that `list` has and `earlier` lacks.
+pub fn added_hosts<'a>(earlier: &'a str, list: &'a str) -> impl Iterator<Item = &'a str> {
+    let known = BTreeSet::from_iter(earlier.lines());
+    let added = list.lines().filter(move |line| !known.contains(line));
+    added.filter_map(|line| line.trim_start_matches(CLOSED).split('/').next())
 }
 
 /// Rejects a request that an entry of the `list` takes from `route`, or would take for a lenient server.

@@ -78,24 +78,21 @@ impl Relay {
         Ok(Self { stream, _counted: counted })
     }
 
-    /// Copies in both directions until the connection ends, or the host that the client has named is no longer relayed.
-    /// The other node enforces the header and idle timeouts.
-    pub async fn serve(mut self, stream: TcpStream, client: Client) {
+    /// Copies in both directions until the connection ends, or this node has gained a route for it that is not in the
+    /// list `sent`. The other node enforces the header and idle timeouts.
+    pub async fn serve(mut self, stream: TcpStream, client: Client, sent: Arc<str>) {
         tokio::select! {
             () = tunnel::copy_both(stream, &mut self.stream, client.local.shared.limits.stall_timeout, |_| {}) => {}
-            () = until_outdated(&client) => {}
+            () = until_outdated(&client, &sent) => {}
         }
     }
 }
 
-/// Waits until a project has had the client's host, or nobody has, for long enough that requests could finish.
-async fn until_outdated(client: &Client) {
+/// Waits until the connection may not stay relayed, and its requests have had time to finish.
+async fn until_outdated(client: &Client, sent: &str) {
     let shared = &client.local.shared;
     let mut changes = shared.table_changes.subscribe();
-    let is_relayed = || {
-        let table = shared.table.read();
-        table.host_or_default(client.server_name.as_deref()).is_some_and(|host| host.allows_relay)
-    };
+    let is_relayed = || shared.table.read().may_stay_relayed(client.server_name.as_deref(), sent);
 
     loop {
         if is_relayed() {

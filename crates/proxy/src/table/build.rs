@@ -94,7 +94,7 @@ impl Builder<'_> {
     fn add_relay(&mut self) {
         let relay = &self.config.relay;
         self.table.trusted_source = relay.trusted_source;
-        self.table.overrides = crate::overrides::encode(relay);
+        self.table.overrides = crate::overrides::encode(relay).into();
         for (name, host) in &mut self.table.hosts {
             host.allows_relay = relay.hosts.contains(name);
         }

@@ -34,7 +34,7 @@ pub struct Table {
     /// The address from which the proxies of other nodes connect.
     pub trusted_source: Option<IpAddr>,
     /// The [list](crate::overrides) for the connections that this node relays.
-    pub overrides: String,
+    pub overrides: Arc<str>,
     terminators: HashMap<TlsTerminator, Arc<Terminator>>,
     pub backends: HashMap<BackendKey, Arc<Backend>>,
     /// The load of each autoscaled service.
@@ -122,6 +122,21 @@ impl Table {
     /// Returns the host that serves `name`, or a client that sends none.
     pub fn host_or_default(&self, name: Option<&str>) -> Option<&Host> {
         name.and_then(|name| self.host(name)).or_else(|| self.default_host())
+    }
+
+    /// Returns whether a connection for the server `name` may stay with another node, which has got the list `sent`.
+    pub fn may_stay_relayed(&self, name: Option<&str>, sent: &str) -> bool {
+        let Some(host) = self.host_or_default(name).filter(|host| host.allows_relay) else { return false };
+        if *self.overrides == *sent {
+            return true;
+        }
+
+        // The client may send requests for every name that the same certificate or the default host serves.
+        let name = name.unwrap_or_default();
+        let is_default = self.default_host().is_some_and(|default| std::ptr::eq(default, host));
+        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        let covering = wildcard.filter(|it| self.hosts.contains_key(it)).unwrap_or_else(|| name.to_owned());
+        !crate::overrides::added_hosts(sent, &self.overrides).any(|it| is_default || model::host_covers(&covering, it))
     }
 
     /// Returns the current version of a route that may belong to an earlier table. If another service has taken it

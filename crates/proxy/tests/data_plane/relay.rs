@@ -229,6 +229,23 @@ async fn connection_closes_when_another_node_should_serve_its_host() {
 }
 
 #[tokio::test]
+async fn relayed_connection_ends_only_for_a_new_project_that_it_could_reach() {
+    let (manager, certificate) = terminator(NO_LIMITS).await;
+    let mut worker = worker(&manager, Limits { shutdown_grace: Duration::ZERO, ..NO_LIMITS }).await;
+    let mut relayed = visit(7, &worker, &certificate).await.unwrap();
+
+    worker.config.relay.project_routes.insert("own.test".into());
+    worker.apply();
+    for _ in 0..20 {
+        assert_eq!(relayed.get("a.test", "/").await.status, 200);
+    }
+
+    worker.add("*.test", "", 2).tls = RouteTls::Auto;
+    worker.apply();
+    eventually(|| manager.proxy.counters().open_connections == 0).await;
+}
+
+#[tokio::test]
 async fn acme_challenge_is_relayed_before_the_first_certificate() {
     let (mut manager, challenge) = terminator(NO_LIMITS).await;
     manager.host("a.test").certificate = None;
