@@ -29,6 +29,7 @@ mod node;
 mod port_forward;
 mod preflight;
 mod reset;
+mod shared_hosts;
 mod stats;
 pub mod status;
 mod stdio;

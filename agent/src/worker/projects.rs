@@ -46,12 +46,10 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
     }
 
     let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
-    let of_swarm = all.endpoints.values().flat_map(|it| &it.routes);
+    let of_swarm = all.endpoints.values().flat_map(|it| &it.routes).filter(|route| !route.is_closed());
     let of_swarm = BTreeMap::from_iter(of_swarm.map(|route| (route.name(), route.clone())));
-    let is_protected = |own: &RouteSpec| {
-        let covering = find_route(&of_swarm, &own.name()).filter(|it| it.host == own.host);
-        covering.is_some_and(|it| it.is_protected() && !(it.is_closed() && it.has_same_name(own)))
-    };
+    let is_protected =
+        |own: &RouteSpec| find_route(&of_swarm, &own.name()).is_some_and(|it| it.host == own.host && it.is_protected());
 
     for mut endpoint in local.endpoints.values().filter(|endpoint| is_of_project(endpoint)).cloned() {
         endpoint.backends.iter_mut().for_each(|backend| backend.node = node);

@@ -180,11 +180,12 @@ fn path_that_the_swarm_has_closed_takes_no_host_from_a_project() {
         service.routes.extend(["a.test/x", "a.test/y", "a.test/z"].map(|name| service.routes[0].closed(name)));
     }
     let node = NodeId::from_random(1);
-    let served = with_projects(&Arc::new(swarm), &side(EndpointMode::Container, "a.test a.test/x! a.test/y"), node);
+    let served =
+        with_projects(&Arc::new(swarm), &side(EndpointMode::Container, "a.test a.test/x! a.test/y a.test/z/1"), node);
 
     let local = LocalFacts { node, ingress_device: String::new(), enforces_firewall: false, statuses: [].into() };
     let routes = proxy_config(&served, local).services.into_iter().flat_map(|service| service.routes);
     let routes = BTreeMap::from_iter(routes.map(|route| (route.name(), route.is_closed())));
-    let expected = ["*.test", "a.test", "a.test/x", "a.test/y", "a.test/z"];
+    let expected = ["*.test", "a.test", "a.test/x", "a.test/y", "a.test/z", "a.test/z/1"];
     assert_eq!(routes, expected.map(|name| (name.to_owned(), name == "a.test/z")).into());
 }
