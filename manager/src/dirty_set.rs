@@ -204,7 +204,7 @@ impl DirtySet {
                     claims(old) == claims(new)
                         && old.quarantine == new.quarantine
                         && old.spec == new.spec
-                        && old.previous == new.previous
+                        && old.earlier_revisions().eq(new.earlier_revisions())
                         && old.interim_routes == new.interim_routes
                         && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)
                 }

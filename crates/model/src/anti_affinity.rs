@@ -119,9 +119,10 @@ impl From<AntiAffinity> for String {
 }
 
 impl Service {
-    /// Returns the anti-affinity rules of the newest and of the serving revision.
+    /// Returns the anti-affinity rules of the newest and the serving revision, and of the reserve.
     pub fn anti_affinity(&self) -> impl Iterator<Item = &AntiAffinity> {
-        let serving = self.serving().into_iter().flat_map(|it| &it.spec.placement.anti_affinity);
+        let serving =
+            self.serving().into_iter().chain(self.usable_reserve()).flat_map(|it| &it.spec.placement.anti_affinity);
         self.spec.placement.anti_affinity.iter().chain(serving)
     }
 }

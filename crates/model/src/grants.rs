@@ -282,8 +282,9 @@ pub struct GrantChange {
 impl Service {
     /// Returns the stack whose grants bind the service, because a deployer wrote a revision that may run.
     pub fn confined_to(&self) -> Option<&str> {
-        let fallback = self.fallback().and_then(|revision| revision.spec.labels.get(CONFINED_LABEL));
-        self.spec.labels.get(CONFINED_LABEL).or(fallback).map(String::as_str)
+        let mut others = self.fallback().into_iter().chain(self.reserve.as_deref());
+        let of_others = others.find_map(|revision| revision.spec.labels.get(CONFINED_LABEL));
+        self.spec.labels.get(CONFINED_LABEL).or(of_others).map(String::as_str)
     }
 
     /// Returns the first constraint of the stack's node grant that `node` does not meet.

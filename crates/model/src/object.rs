@@ -104,6 +104,9 @@ pub struct Service {
     pub endpoint: Endpoint,
     /// The spec before the last update that replaced the service's tasks.
     pub previous: Option<Box<Revision>>,
+    /// A third revision, for an outage in which no other works: the last release that completed, after one that did
+    /// not has become the serving revision, or else a release that was recently rolled back automatically.
+    pub reserve: Option<Box<Revision>>,
     /// The spec before the latest update, if it is not that of `previous`. See [`Self::former_spec`].
     pub former: Option<Box<ServiceSpec>>,
     /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
@@ -147,6 +150,7 @@ impl Service {
             create_only,
             endpoint,
             previous,
+            reserve: None,
             former: None,
             retiring: false,
             incoming: crate::Traffic::default(),
@@ -184,8 +188,8 @@ impl Service {
 
     /// Returns the highest `spec_version` that a task of this service can have.
     pub fn newest_version(&self) -> u64 {
-        let previous = self.previous.as_ref().map_or(0, |previous| previous.spec_version);
-        self.spec_version.max(self.started_version).max(self.proven_version).max(previous)
+        let earlier = self.earlier_revisions().map(|revision| revision.spec_version);
+        earlier.chain([self.started_version, self.proven_version]).fold(self.spec_version, u64::max)
     }
 
     /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.

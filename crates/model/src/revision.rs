@@ -1,8 +1,9 @@
-//! The revisions of a service: the one that serves, and at most one candidate to succeed it (ADR 83).
+//! The revisions of a service: the one that serves, at most one candidate to succeed it, and a reserve (ADR 83).
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AttachmentSpec, MountSource, Placement, RouteSpec, Service, ServiceSpec};
+use crate::route_lookup::loses_protection;
+use crate::{AttachmentSpec, MountSource, Placement, PortSpec, RouteSpec, Service, ServiceSpec};
 
 /// An earlier definition of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +62,43 @@ impl Service {
         self.previous.as_deref().filter(|previous| self.is_candidate || previous.outcome == RevisionOutcome::Standby)
     }
 
+    /// Returns the stored revisions besides `spec`. They may run again, so what they use must stay.
+    pub fn earlier_revisions(&self) -> impl Iterator<Item = &Revision> {
+        self.previous.as_deref().into_iter().chain(self.reserve.as_deref())
+    }
+
+    /// Returns the specs of all stored revisions, beginning with `spec`.
+    pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
+        [&self.spec].into_iter().chain(self.earlier_revisions().map(|revision| &revision.spec))
+    }
+
+    /// Returns the reserve if it may get slots. Only a rollback lets revisions alternate on a volume.
+    pub fn usable_reserve(&self) -> Option<&Revision> {
+        self.reserve.as_deref().filter(|reserve| {
+            let Revision { spec, spec_version, .. } = reserve;
+            let has_volume = self.serving_spec().has_exclusive_volume() || spec.has_exclusive_volume();
+            let is_unsafe = self.would_expose(reserve) || has_volume && self.has_candidate();
+
+            let is_other = ![self.spec_version, self.serving_version()].contains(spec_version);
+            is_other && !is_unsafe && spec.container.restart.condition != crate::RestartCondition::No
+        })
+    }
+
+    /// Returns whether the routes and ports in force would admit clients to `revision` that its own do not.
+    pub fn would_expose(&self, revision: &Revision) -> bool {
+        let Revision { spec, spec_version, .. } = revision;
+        let is_declared = |route: &RouteSpec| spec.routes.iter().any(|own| own.has_same_name(route));
+        let is_kept =
+            |own: &RouteSpec| self.active_routes().any(|it| it.has_same_name(own) && !loses_protection(own, it));
+        let is_published =
+            |port: &PortSpec| spec.ports.iter().any(|own| *own == PortSpec { target: own.target, ..port.clone() });
+
+        let is_same_or_less = self.active_routes().all(is_declared)
+            && spec.routes.iter().filter(|own| own.is_protected()).all(is_kept)
+            && self.serving_spec().ports.iter().all(is_published);
+        !is_same_or_less || self.withholds_requests(*spec_version)
+    }
+
     /// Returns whether there is a revision that a rollback may restore.
     pub fn can_roll_back(&self) -> bool {
         self.previous.as_ref().is_some_and(|previous| previous.outcome != RevisionOutcome::Rejected)
@@ -102,34 +140,50 @@ impl Service {
     /// that say how many tasks run, when they run, how they are replaced and how their volumes are protected are
     /// always the newest.
     pub fn without_candidate(&self) -> Option<Self> {
-        let serving = self.serving()?;
-        let policies = self.volume_policies().filter(|(name, _)| serving.spec.mounts_volume(name));
+        self.serving().map(|serving| self.with_only(serving))
+    }
+
+    /// Like [`without_candidate`](Self::without_candidate), for the [usable reserve](Self::usable_reserve).
+    pub fn as_reserve(&self) -> Option<Self> {
+        self.usable_reserve().map(|reserve| self.with_only(reserve))
+    }
+
+    fn with_only(&self, revision: &Revision) -> Self {
+        let policies = self.volume_policies().filter(|(name, _)| revision.spec.mounts_volume(name));
         let spec = ServiceSpec {
             mode: self.spec.mode,
             autoscale: self.spec.autoscale,
-            placement: self.placement_for(serving.spec_version).clone(),
+            placement: self.placement_for(revision.spec_version).clone(),
             schedule: self.spec.schedule.clone(),
             kind: self.spec.kind,
             min_available: self.spec.min_available,
             ordered: self.spec.ordered,
             volume_policies: policies.map(|(name, policy)| (name.clone(), policy.clone())).collect(),
-            ..serving.spec.clone()
+            ..revision.spec.clone()
         };
 
-        Some(Self {
+        Self {
             spec,
-            spec_version: serving.spec_version,
-            started_version: serving.spec_version,
+            spec_version: revision.spec_version,
+            started_version: revision.spec_version,
             is_candidate: false,
             previous: None,
+            reserve: None,
             update: None,
             ..self.clone()
-        })
+        }
+    }
+
+    /// Returns whether `spec_version` is that of a revision whose tasks may still be created.
+    pub fn has_revision(&self, spec_version: u64) -> bool {
+        [self.spec_version, self.serving_version()].contains(&spec_version)
+            || self.usable_reserve().is_some_and(|reserve| reserve.spec_version == spec_version)
     }
 
     /// Returns the spec that governs the tasks of `spec_version`.
     pub fn spec_for(&self, spec_version: u64) -> &ServiceSpec {
-        if spec_version == self.serving_version() { self.serving_spec() } else { &self.spec }
+        let mut others = self.serving().into_iter().chain(self.usable_reserve());
+        others.find(|revision| revision.spec_version == spec_version).map_or(&self.spec, |revision| &revision.spec)
     }
 
     /// Returns the placement that governs the tasks of `spec_version`. For a global service it says how many tasks run,

@@ -134,7 +134,7 @@ impl<'a> SlotVolume<'a> {
 
     /// Like [`of_slot`](Self::of_slot), with the volumes of the older revision that a rollback would restore.
     pub fn needed_by(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
-        let older = service.previous.iter().filter(|previous| previous.spec_version < service.spec_version);
+        let older = service.earlier_revisions().filter(|earlier| earlier.spec_version < service.spec_version);
         let older = older.flat_map(move |it| Self::mounted(service, &it.spec, it.spec.mounts(), slot));
         Self::of_slot(service, slot).chain(older)
     }

@@ -22,13 +22,13 @@ pub(super) fn needed(state: &State) -> BTreeMap<String, String> {
     needed
 }
 
-/// Returns the images of both revisions of `service`, each with the service's name. The previous revision either serves
-/// or is the target of a rollback.
+/// Returns the images of all revisions of `service`, each with the service's name. An earlier revision serves, is the
+/// target of a rollback, or is the reserve.
 pub(super) fn of_service(service: &Service) -> BTreeSet<(&str, &str)> {
     if !keeps_images(service) {
         return BTreeSet::new();
     }
-    service.previous_spec().into_iter().chain([&service.spec]).flat_map(of_spec).collect()
+    service.specs().flat_map(of_spec).collect()
 }
 
 /// Returns the images of the newest earlier release of `stack` that converged, each with its service's name.

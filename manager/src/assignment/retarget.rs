@@ -2,6 +2,8 @@
 //!
 //! A route or a port has one target, so it leads to the revision that has more serving tasks.
 
+use std::cmp::Reverse;
+
 use model::{PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
 use crate::state::State;
@@ -11,8 +13,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let is_rolling = service.update.as_ref().is_some_and(|update| !update.state.is_finished());
     // A canary release divides the traffic itself.
     let has_canary = service.stable().is_some() || service.is_promoting();
-    let Some(old) = service.previous.as_deref().filter(|_| is_rolling && !has_canary) else { return };
-    if !has_other_targets(&old.spec, &service.spec) {
+    if !is_rolling || has_canary || !service.earlier_revisions().any(|it| has_other_targets(&it.spec, &service.spec)) {
         return;
     }
 
@@ -20,6 +21,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let serving = |version| {
         endpoint.backends.iter().filter(|it| it.is_serving && !it.is_unready && version_of(it) == Some(version)).count()
     };
+    let Some(old) = service.earlier_revisions().min_by_key(|it| Reverse(serving(it.spec_version))) else { return };
     let old_tasks = serving(old.spec_version);
     let new_tasks = serving(service.spec_version);
     let stays = old_tasks > new_tasks || old_tasks == new_tasks && service.is_paused() && service.has_candidate();

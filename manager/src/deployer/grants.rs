@@ -26,12 +26,13 @@ pub fn sharing(object: &str, stack: &str) -> String {
     }
 }
 
-/// Returns the specs that `service` may run without another request: the newest, and the one that still serves or that
-/// a failed update would restore.
+/// Returns the specs that `service` may run without another request: the newest, the one that still serves or that a
+/// failed update would restore, and the reserve.
 pub fn active_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let state = service.update.as_ref().map(|update| update.state);
     let may_return = service.fallback().is_some() || matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
-    let specs = [Some(&service.spec), service.previous_spec().filter(|_| may_return)];
+    let reserve = service.reserve.as_ref().map(|reserve| &reserve.spec);
+    let specs = [Some(&service.spec), service.previous_spec().filter(|_| may_return), reserve];
     specs.into_iter().flatten().filter(move |_| !service.removing)
 }
 

@@ -264,15 +264,15 @@ impl<'a> Change<'a> {
         }
 
         let stack = self.scope.stack_of(&after.spec)?;
-        // A deployer can make an update fail, and the managers would then restore the previous spec.
-        for spec in [before, after.previous_spec(), Some(&after.spec)].into_iter().flatten() {
+        // A deployer can make an update fail, and the managers would then restore an earlier spec.
+        for spec in before.into_iter().chain(after.specs()) {
             service::check_settings(spec, stack)
                 .map_err(|setting| Refusal::AdminService { object: spec.describe(), setting })?;
         }
 
         service::check_references(self.before, self.after, &after.spec, stack)?;
         identity::check(self.after, before, &after.spec, stack).map_err(|setting| after.spec.forbids(setting))?;
-        after.previous_spec().map_or(Ok(()), |spec| service::check_rollback_target(self.before, spec, stack))
+        after.earlier_revisions().try_for_each(|it| service::check_rollback_target(self.before, &it.spec, stack))
     }
 
     fn check_task(&self, id: TaskId) -> Result<(), Refusal> {

@@ -1,12 +1,14 @@
-//! Decides which revision heals the slots of a paused update (ADR 83).
+//! Decides which revision heals the slots after an update has failed (ADR 83).
 //!
 //! That is the serving revision, unless it works nowhere. A broken revision looks like a broken database, so
 //! the revisions then take turns until one works.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{ContainerPhase, Repair, Service, SlotKey, Task, Timestamp, UpdateStatus};
+use model::{
+    ContainerPhase, Repair, RevisionOutcome, Service, ServiceSpec, SlotKey, Task, Timestamp, UpdateState, UpdateStatus,
+};
 
 use super::slots::Slot;
 use super::task::{has_failed_before, is_available, is_complete};
@@ -21,25 +23,32 @@ const TURNS: [Duration; 4] =
     [Duration::from_secs(60), Duration::from_secs(120), Duration::from_secs(240), Duration::from_secs(480)];
 /// How long another revision must serve to end an outage. One that keeps failing sooner must not stop the turns.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);
+/// How long after a rollback the rejected revision stays in reserve, unless the restored one is down.
+const RESERVE_FOR: Duration = Duration::from_secs(600);
 
-/// A period of an outage in which one revision takes slots from the other.
+/// The revision that a slot heals with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    Serving,
+    /// See [`Service::reserve`].
+    Reserve,
+    Candidate,
+    /// A revision that is gone. Its task stays while its node restarts it.
+    Leftover,
+}
+
+/// The owners of the slots that do not fall back to the serving revision.
+pub type Healing = BTreeMap<SlotKey, Owner>;
+
+/// A period of an outage in which one revision takes slots from the others.
 #[derive(Debug, Clone, Copy)]
 struct Turn {
-    is_of_candidate: bool,
+    taker: Owner,
     /// An index into [`TURNS`].
     number: usize,
 }
 
-/// The slots that do not fall back to the serving revision.
-#[derive(Debug, Default)]
-pub struct Healing {
-    /// They get the candidate.
-    pub of_candidate: BTreeSet<SlotKey>,
-    /// Their tasks belong to a revision that is gone, and stay while their nodes restart them.
-    pub leftovers: BTreeSet<SlotKey>,
-}
-
-/// Returns how the service heals now, or `None` if the status of its update changes first.
+/// Returns how the service heals now, or `None` if the service or the status of its update changes first.
 pub fn choose(
     state: &State,
     service: &Service,
@@ -47,43 +56,43 @@ pub fn choose(
     now: Timestamp,
     plan: &mut Plan,
 ) -> Option<Healing> {
-    let has_failed = service.is_paused() && service.stable().is_none();
-    let Some(update) = service.update.as_ref().filter(|_| has_failed && !slots.is_empty()) else {
-        return Some(Healing::default());
+    let is_watched = |update: &&UpdateStatus| {
+        update.state.is_paused() && service.stable().is_none()
+            || update.state.is_finished() && service.reserve.is_some()
     };
+    let Some(update) = service.update.as_ref().filter(is_watched) else { return Some(Healing::new()) };
 
     let replicas = Replicas::new(state, service, slots);
-    let serving_works = replicas.serving_works(now, plan);
-    if let Some(reason) = update.reason.clone().filter(|_| serving_works && update::may_roll_back(state, service)) {
-        let expected_version = service.meta.version;
-        plan.commands.push(Command::RollbackService { service: service.id, failed: Some(reason), expected_version });
+    if let Some(command) = replicas.next_step(update, now, plan) {
+        plan.commands.push(command);
         return None;
     }
-
-    let repair = replicas.observe(&update.repair, serving_works, now, plan);
-    if repair != update.repair {
-        plan.commands.push(update::set_status(service, UpdateStatus { repair, ..update.clone() }));
-        return None;
-    }
-    if repair.serving_down_since.is_none() {
-        return Some(Healing::default());
+    if update.repair.serving_down_since.is_none() || !update.state.is_paused() || slots.is_empty() {
+        return Some(Healing::new());
     }
 
-    let has_leftovers = replicas.others.iter().any(|task| task.spec_version != service.spec_version);
-    let needs_turns = (service.takes_turns() || has_leftovers) && !replicas.other_serves();
-    let turn = repair.outage_since.filter(|_| needs_turns).and_then(|since| {
-        let (turn, left) = turn_after(now.since(since));
+    let outage_since = update.repair.outage_since.filter(|_| replicas.need_turns());
+    let turn = outage_since.and_then(|since| {
+        let (turn, left) = turn_after(now.since(since), &takers(service));
         plan.wake(now.plus(left));
         turn
     });
-    let keeps_candidate = turn.is_some() || replicas.candidate_may_work();
-    Some(assign(service, slots, turn, keeps_candidate, now, plan))
+
+    let mut owners = Vec::from_iter(slots.iter().map(|slot| owner_of(service, slot)));
+    if let Some(turn) = turn.filter(|it| it.taker == Owner::Serving || !is_still_starting(service, slots, now, plan)) {
+        take_slots(service, slots, turn, &mut owners);
+    }
+
+    let keeps_candidate = service.takes_turns() && (turn.is_some() || replicas.candidate_may_work());
+    let is_kept = |owner: &Owner| *owner != Owner::Serving && (*owner != Owner::Candidate || keeps_candidate);
+    Some(slots.iter().zip(owners).filter_map(|(slot, owner)| Some((slot.key, owner.filter(is_kept)?))).collect())
 }
 
-/// The live tasks of a service whose update is paused.
+/// The live tasks of a service whose update has failed.
 struct Replicas<'a> {
     state: &'a State,
     service: &'a Service,
+    has_slots: bool,
     /// Those of the serving revision.
     own: Vec<&'a Task>,
     others: Vec<&'a Task>,
@@ -93,7 +102,51 @@ impl<'a> Replicas<'a> {
     fn new(state: &'a State, service: &'a Service, slots: &[Slot<'a>]) -> Self {
         let tasks = slots.iter().flat_map(Slot::live);
         let (own, others) = tasks.partition(|task| task.spec_version == service.serving_version());
-        Self { state, service, own, others }
+        Self { state, service, has_slots: !slots.is_empty(), own, others }
+    }
+
+    /// Returns the command that the state of these replicas calls for.
+    fn next_step(&self, update: &UpdateStatus, now: Timestamp, plan: &mut Plan) -> Option<Command> {
+        let Self { state, service, .. } = *self;
+        let expected_version = service.meta.version;
+        let serving_works = self.serving_works(now, plan);
+
+        if serving_works && update.reason.is_some() && update::may_roll_back(state, service) {
+            return Some(Command::RollbackService {
+                service: service.id,
+                failed: update.reason.clone(),
+                expected_version,
+            });
+        }
+
+        let is_rolled_back = service.reserve.is_some() && !service.has_candidate();
+        let was_down = update.repair.serving_down_since.is_some_and(|since| now.since(since) >= GRACE);
+        if is_rolled_back && serving_works && was_down && update.state == UpdateState::RollbackPaused {
+            let resumed = UpdateStatus::started(UpdateState::RollbackStarted, state.next_update_time(service.id, now));
+            return Some(update::set_status(service, resumed));
+        }
+
+        let last_change = update.started_at.max(update.completed_at);
+        if is_rolled_back && (serving_works || !self.has_slots) && plan.has_elapsed(last_change, RESERVE_FOR, now) {
+            return Some(Command::DropReserve { service: service.id, expected_version });
+        }
+
+        let repair = self.has_slots.then(|| self.observe(&update.repair, serving_works, now, plan))?;
+        if repair != update.repair {
+            return Some(update::set_status(service, UpdateStatus { repair, ..update.clone() }));
+        }
+
+        let outage_since = repair.outage_since.filter(|_| update.state.is_finished() && self.need_turns())?;
+        plan.has_elapsed(outage_since, GRACE, now).then(|| {
+            let paused = UpdateStatus {
+                state: UpdateState::RollbackPaused,
+                completed_at: Timestamp::NEVER,
+                message: "rollback paused because the restored version works nowhere".into(),
+                reason: None,
+                ..update.clone()
+            };
+            update::set_status(service, paused)
+        })
     }
 
     fn has_served(&self, tasks: &[&Task], period: Duration, now: Timestamp, plan: &mut Plan) -> bool {
@@ -108,6 +161,13 @@ impl<'a> Replicas<'a> {
         self.others.iter().any(|task| is_available(self.state, task))
     }
 
+    /// Returns whether no other revision serves, and a turn could change which revision has a slot.
+    fn need_turns(&self) -> bool {
+        let service = self.service;
+        let has_leftovers = self.others.iter().any(|task| task.spec_version != service.spec_version);
+        (service.takes_turns() || service.usable_reserve().is_some() || has_leftovers) && !self.other_serves()
+    }
+
     /// Returns whether the candidate has worked, another revision serves, or the serving revision has failed too.
     fn candidate_may_work(&self) -> bool {
         self.service.proven_version == self.service.spec_version
@@ -117,7 +177,7 @@ impl<'a> Replicas<'a> {
 
     /// Returns `repair` with the times that apply now.
     fn observe(&self, repair: &Repair, serving_works: bool, now: Timestamp, plan: &mut Plan) -> Repair {
-        let has_alternative = self.service.has_candidate() || !self.others.is_empty();
+        let has_alternative = self.service.has_candidate() || self.service.reserve.is_some() || !self.others.is_empty();
         // A replica that finds no node might get one in place of another revision.
         let is_tried = self.own.iter().any(|task| task.node.is_some() || self.others.is_empty());
         let serving_down_since = repair.serving_down_since.or(is_tried.then_some(now));
@@ -132,15 +192,19 @@ impl<'a> Replicas<'a> {
     }
 }
 
+/// Returns the revisions that take turns, in their order.
+fn takers(service: &Service) -> Vec<Owner> {
+    let others = [service.usable_reserve().map(|_| Owner::Reserve), service.takes_turns().then_some(Owner::Candidate)];
+    [Owner::Serving].into_iter().chain(others.into_iter().flatten()).collect()
+}
+
 /// Returns the turn that is due when an outage has lasted for `elapsed`, if any has begun, and the time until the next.
-fn turn_after(elapsed: Duration) -> (Option<Turn>, Duration) {
+fn turn_after(elapsed: Duration, takers: &[Owner]) -> (Option<Turn>, Duration) {
     let Some(elapsed) = elapsed.checked_sub(GRACE) else { return (None, GRACE - elapsed) };
-    let round = 2 * TURNS.iter().sum::<Duration>().as_secs();
+    let round = takers.len() as u64 * TURNS.iter().sum::<Duration>().as_secs();
     let mut position = Duration::new(elapsed.as_secs() % round, elapsed.subsec_nanos());
 
-    let turns =
-        (0..TURNS.len()).flat_map(|number| [false, true].map(|is_of_candidate| Turn { is_of_candidate, number }));
-    for turn in turns {
+    for turn in (0..TURNS.len()).flat_map(|number| takers.iter().map(move |&taker| Turn { taker, number })) {
         let length = TURNS[turn.number];
         match position.checked_sub(length) {
             Some(rest) => position = rest,
@@ -150,60 +214,69 @@ fn turn_after(elapsed: Duration) -> (Option<Turn>, Duration) {
     (None, GRACE)
 }
 
-/// Leaves each slot to the revision of its newest task, except for those that the revision with the `turn` takes.
-fn assign(
-    service: &Service,
-    slots: &[Slot<'_>],
-    turn: Option<Turn>,
-    keeps_candidate: bool,
-    now: Timestamp,
-    plan: &mut Plan,
-) -> Healing {
-    let serving = service.serving_version();
-    let mut versions = Vec::from_iter(slots.iter().map(|slot| {
-        let newest = slot.live().max_by_key(|task| (task.meta.created_at, task.id));
-        newest.map(|task| task.spec_version)
-    }));
-
-    let may_start = service.takes_turns();
-    if let Some(turn) =
-        turn.filter(|it| !it.is_of_candidate || may_start && !is_still_starting(service, slots, now, plan))
-    {
-        let taker = Some(if turn.is_of_candidate { service.spec_version } else { serving });
-        let has_worked = !turn.is_of_candidate || service.proven_version == service.spec_version;
-        // A candidate that has never worked may need all replicas too, but must not keep the other out for long.
-        let takes_all = turn.number == 1 || turn.number > 1 && has_worked;
-        let share = if takes_all { slots.len() } else { Repair::majority(slots.len()).max(1) };
-
-        let missing = share.saturating_sub(versions.iter().filter(|it| **it == taker).count());
-        let is_free = |slot: &Slot<'_>| !(slot.is_available || turn.is_of_candidate && reaches_new_data(service, slot));
-        let free = versions.iter_mut().zip(slots).filter(|(version, slot)| **version != taker && is_free(slot));
-        free.take(missing).for_each(|(version, _)| *version = taker);
-    }
-
-    let mut healing = Healing::default();
-    for (slot, version) in slots.iter().zip(versions) {
-        match version.filter(|version| *version != serving) {
-            Some(version) if version != service.spec_version => drop(healing.leftovers.insert(slot.key)),
-            Some(_) if may_start && keeps_candidate => drop(healing.of_candidate.insert(slot.key)),
-            Some(_) | None => {}
-        }
-    }
-    healing
+/// Returns the revision of the slot's newest live task.
+fn owner_of(service: &Service, slot: &Slot<'_>) -> Option<Owner> {
+    let version = slot.live().max_by_key(|task| (task.meta.created_at, task.id))?.spec_version;
+    Some(match version {
+        _ if version == service.serving_version() => Owner::Serving,
+        _ if version == service.spec_version => Owner::Candidate,
+        _ if service.usable_reserve().is_some_and(|reserve| reserve.spec_version == version) => Owner::Reserve,
+        _ => Owner::Leftover,
+    })
 }
 
-/// Returns whether the candidate can write to a volume or to the host, and has never run in the slot.
-fn reaches_new_data(service: &Service, slot: &Slot<'_>) -> bool {
-    service.spec.mounts().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some())
-        && !slot.tasks.iter().any(|task| task.spec_version == service.spec_version && task.status.has_run())
+/// Gives the revision with the `turn` its share of the slots that are down.
+fn take_slots(service: &Service, slots: &[Slot<'_>], Turn { taker, number }: Turn, owners: &mut [Option<Owner>]) {
+    let unreleased = match taker {
+        Owner::Candidate => Some((&service.spec, service.spec_version)),
+        Owner::Reserve => rejected_reserve(service),
+        Owner::Serving | Owner::Leftover => None,
+    };
+    let has_worked = unreleased.is_none_or(|(_, version)| service.proven_version == version);
+    // A revision that has never worked may need all replicas too, but must not keep the others out for long.
+    let takes_all = number == 1 || number > 1 && has_worked;
+    let share = if takes_all { slots.len() } else { Repair::majority(slots.len()).max(1) };
+
+    // A release that has failed must not reach further data.
+    let writer = unreleased.filter(|(spec, _)| can_write(spec)).map(|(_, version)| version);
+    let is_free = |slot: &Slot<'_>| {
+        !slot.is_available && writer.is_none_or(|version| slot.tasks.iter().any(|task| has_run(task, version)))
+    };
+
+    let missing = share.saturating_sub(owners.iter().filter(|it| **it == Some(taker)).count());
+    let free = owners.iter_mut().zip(slots).filter(|(owner, slot)| **owner != Some(taker) && is_free(slot));
+    free.take(missing).for_each(|(owner, _)| *owner = Some(taker));
 }
 
-/// Returns whether the service's only replica is in a run that may still serve before the progress deadline.
+/// Returns the tasks in a slot's `history`, which is newest first, that allow a failed release to get the slot again.
+pub fn evidence<'a>(service: &Service, history: &[&'a Task]) -> Vec<&'a Task> {
+    let candidate = service.takes_turns().then_some((&service.spec, service.spec_version));
+    let writers = candidate.into_iter().chain(rejected_reserve(service)).filter(|(spec, _)| can_write(spec));
+    writers.filter_map(|(_, version)| history.iter().copied().find(|task| has_run(task, version))).collect()
+}
+
+fn rejected_reserve(service: &Service) -> Option<(&ServiceSpec, u64)> {
+    let reserve = service.usable_reserve().filter(|it| it.outcome == RevisionOutcome::Rejected)?;
+    Some((&reserve.spec, reserve.spec_version))
+}
+
+/// Returns whether the revision can write to a volume or to the host.
+fn can_write(spec: &ServiceSpec) -> bool {
+    spec.mounts().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some())
+}
+
+fn has_run(task: &Task, version: u64) -> bool {
+    task.spec_version == version && task.status.has_run()
+}
+
+/// Returns whether the service's only replica is in a run of the serving revision that may still serve before the
+/// progress deadline.
 fn is_still_starting(service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
     let [only] = slots else { return false };
     let deadline = service.active_config().progress_deadline;
     let has_exited = |task: &Task| {
         task.status.state.is_terminal() || task.status.containers().any(|it| it.phase == ContainerPhase::Restarting)
     };
-    only.live().any(|task| !has_exited(task) && !plan.has_elapsed(task.meta.updated_at, deadline, now))
+    let mut own = only.live().filter(|task| task.spec_version == service.serving_version());
+    own.any(|task| !has_exited(task) && !plan.has_elapsed(task.meta.updated_at, deadline, now))
 }

@@ -35,7 +35,8 @@ pub fn reconcile(
     let has_canary = service.unfinished_canary().is_some() || tasks.iter().any(|task| task.is_canary());
     // Only a full pass sets the time at which traffic moves.
     let is_in_handover = service.awaits_traffic() || service.retiring;
-    if has_canary || is_in_handover || service.is_paused() || !plan.may_start(state, service) {
+    let has_failed = service.is_paused() || service.reserve.is_some() && update::running(service).is_none();
+    if has_canary || is_in_handover || has_failed || !plan.may_start(state, service) {
         return false;
     }
     let nodes = keys().filter_map(|key| if let SlotKey::Node(id) = key { state.nodes.get(&id) } else { None });

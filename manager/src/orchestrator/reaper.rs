@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Task, TaskState, Timestamp};
 
-use super::Plan;
 use super::task::{is_terminated, last_writer};
+use super::{Plan, healing};
 use crate::state::{Command, State};
 
 /// Deletes the removed tasks and the excess history among `tasks`, which must be all tasks of their slots.
@@ -35,7 +35,8 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
         // The last writer shows whether the slot may go back to the serving revision.
         let writer = service.fallback().and_then(|serving| last_writer(&serving.spec, tasks.iter().copied()));
-        let excess = tasks.iter().skip(history_limit).filter(|task| writer.is_none_or(|writer| writer.id != task.id));
+        let needed = Vec::from_iter(healing::evidence(service, tasks).into_iter().chain(writer).map(|task| task.id));
+        let excess = tasks.iter().skip(history_limit).filter(|task| !needed.contains(&task.id));
         plan.commands.extend(excess.map(|task| delete(task)));
     }
 }

@@ -11,7 +11,7 @@ use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
-use super::healing::{self, Healing};
+use super::healing::{self, Healing, Owner};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
 use super::task::{last_writer, may_run, new_task};
@@ -64,7 +64,9 @@ pub fn reconcile_slots(
     let is_crashing =
         |slot: &&Slot<'_>| slot.is_available && slot.old.is_empty() && update::is_broken(service, slot, now, plan);
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_crashing).map(|slot| slot.key));
+    let reserve = service.as_reserve();
     let mut rollout = Rollout {
+        reserve: reserve.as_ref(),
         healing,
         service,
         serving: serving.as_ref(),
@@ -96,6 +98,7 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
+    reserve: Option<&'a Service>,
     healing: Healing,
     /// The slot of a serving revision that must not run twice.
     only_slot: Option<SlotKey>,
@@ -107,13 +110,14 @@ struct Rollout<'a> {
 
 impl Rollout<'_> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
-        if self.is_left_to_its_node(slot) {
-            return;
-        }
-
         let service = self.service;
-        if self.may_start && self.healing.of_candidate.contains(&slot.key) {
-            return self.replacer.converge(service, slot);
+        match (self.healing.get(&slot.key), self.reserve) {
+            (Some(Owner::Leftover), _) if is_left_to_its_node(slot) => return,
+            (Some(Owner::Candidate), _) if self.may_start => return self.replacer.converge(service, slot),
+            (Some(Owner::Reserve), Some(reserve)) if self.has_room_for(reserve, slot) => {
+                return self.converge_on(reserve, slot);
+            }
+            _ => {}
         }
 
         let is_working = slot.is_available && !slot.is_evicted;
@@ -132,13 +136,7 @@ impl Rollout<'_> {
                 None => self.replacer.converge(service, slot),
             },
             Some(_) if is_working && slot.live().count() == 1 && !slot.is_separating => {}
-            Some(serving) => {
-                let mut own = Slot::new(self.replacer.state, serving, slot.key, slot.tasks.clone());
-                if slot.is_separating {
-                    own.separate();
-                }
-                self.replacer.converge(serving, &own);
-            }
+            Some(serving) => self.converge_on(serving, slot),
             None if slot.is_outdated(service) && !self.turns.take(self.service, slot) && is_working => {
                 self.replacer.keep_one_old(slot);
             }
@@ -146,10 +144,19 @@ impl Rollout<'_> {
         }
     }
 
-    /// Returns whether the slot's only task stays, because its node may still restart it, and its revision is gone.
-    fn is_left_to_its_node(&self, slot: &Slot<'_>) -> bool {
-        let stays = slot.live().count() == 1 && slot.live().all(may_run) && !slot.is_evicted && !slot.is_separating;
-        stays && self.healing.leftovers.contains(&slot.key)
+    /// Brings the slot to a `revision` other than the newest.
+    fn converge_on(&mut self, revision: &Service, slot: &Slot<'_>) {
+        let mut own = Slot::new(self.replacer.state, revision, slot.key, slot.tasks.clone());
+        if slot.is_separating {
+            own.separate();
+        }
+        self.replacer.converge(revision, &own);
+    }
+
+    /// Returns whether the `reserve` may run in the slot. One that must not run twice has only the first.
+    fn has_room_for(&self, reserve: &Service, slot: &Slot<'_>) -> bool {
+        let mut slots = self.healing.iter().filter(|(_, owner)| **owner == Owner::Reserve);
+        !reserve.spec.has_exclusive_container() || slots.next().is_some_and(|(first, _)| *first == slot.key)
     }
 
     /// Returns whether the slot belongs to the candidate, and gives it a turn in the update if one is free.
@@ -205,6 +212,11 @@ impl Rollout<'_> {
         let is_lost = |task: &Task| task.desired == TaskState::Running && task.status.state == TaskState::Orphaned;
         (is_unplaced || is_starting && !may_run(old) || is_lost(current) && is_lost(old)).then_some(old)
     }
+}
+
+/// Returns whether the slot has only one task, which its node may still restart.
+fn is_left_to_its_node(slot: &Slot<'_>) -> bool {
+    slot.live().count() == 1 && slot.live().all(may_run) && !slot.is_evicted && !slot.is_separating
 }
 
 /// Returns the one slot in which a serving singleton, or a revision with a fixed name or address, may run. Its

@@ -204,7 +204,7 @@ pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
     let placement = service.placement_for(task.spec_version);
-    let is_governed = [service.spec_version, service.serving_version()].contains(&task.spec_version);
+    let is_governed = service.has_revision(task.spec_version);
     let is_ineligible = |node: &model::Node| match state.availability_for(task, node) {
         Availability::Drain => true,
         _ if service.unmet_grant(node).is_some() => true,

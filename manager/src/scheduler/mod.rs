@@ -571,9 +571,7 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
 
     let service = state.services.get(&task.service);
     // The constraints of such a revision are gone too. Only the run of a scheduled job outlives its revision.
-    let is_dropped =
-        |service: &Service| ![service.spec_version, service.serving_version()].contains(&task.spec_version);
-    if task.run.is_none() && service.is_some_and(is_dropped) {
+    if task.run.is_none() && service.is_some_and(|service| !service.has_revision(task.spec_version)) {
         return Err("its revision has been replaced".into());
     }
 

@@ -231,6 +231,8 @@ pub enum Command {
     SetUpdate { service: ServiceId, status: UpdateStatus, expected_version: u64 },
     /// Gives a service the routes and ports that a release has moved to it.
     TakeOverTraffic { service: ServiceId, expected_version: u64 },
+    /// Forgets the [reserve](model::Service::reserve) of a service whose rollback has worked.
+    DropReserve { service: ServiceId, expected_version: u64 },
     /// Starts or stops moving a service's tasks to less loaded nodes.
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Starts the maintenance of services, or ends it with `None`.

@@ -148,9 +148,9 @@ fn is_attached(mode: &model::NetworkMode, network: &Network) -> bool {
 }
 
 impl State {
-    /// Returns the current spec of every service, and the previous spec that it can roll back to.
+    /// Returns the current spec of every service, and the earlier ones to which it can return.
     pub fn service_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
-        self.services.values().flat_map(|service| [Some(&service.spec), service.previous_spec()]).flatten()
+        self.services.values().flat_map(Service::specs)
     }
 
     /// Returns the service specs stored in stack releases. Rolling back to a release restores that release's configs.

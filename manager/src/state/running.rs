@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Service, ServiceMode, Task, TaskState, Timestamp};
+use model::{ContainerPhase, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
 use super::State;
 
@@ -23,8 +23,8 @@ impl State {
     /// Returns since when none of the serving revision's replicas has worked, if it has had any on a node.
     pub(crate) fn serving_down_since(&self, service: &Service, now: Timestamp) -> Option<Timestamp> {
         let own = || self.replicas_of(service, service.serving_version());
-        let known =
-            service.update.as_ref().filter(|_| service.has_candidate()).and_then(|it| it.repair.serving_down_since);
+        let is_observed = service.has_candidate() || service.reserve.is_some();
+        let known = service.update.as_ref().filter(|_| is_observed).and_then(|it| it.repair.serving_down_since);
 
         let since = known.or_else(|| own().any(|task| task.node.is_some()).then_some(now));
         since.filter(|_| !own().any(|task| self.is_steady(task, now)))
@@ -40,6 +40,13 @@ impl State {
 
         has_outlasted && service.proven_version == service.spec_version
             || self.replicas_of(service, service.spec_version).any(|task| self.is_steady(task, now))
+    }
+
+    /// Returns the start time of an update that begins `now`. It is later than the creation time of every task of the
+    /// service, regardless of clock skew between managers.
+    pub(crate) fn next_update_time(&self, service: ServiceId, now: Timestamp) -> Timestamp {
+        let created = self.tasks_of(service).map(|task| task.meta.created_at);
+        created.max().map_or(now, |newest| now.max(newest.plus(Duration::from_nanos(1))))
     }
 
     /// Returns the live tasks of the service that have the spec `version`, except canaries.

@@ -148,7 +148,7 @@ impl Redact for types::Service {
         self.spec.iter_mut().chain(&mut self.former).for_each(|spec| spec.redact(reader));
         // A digest would confirm a guess of the environment.
         self.served_before.clear();
-        self.previous.iter_mut().for_each(|previous| previous.redact(reader));
+        self.previous.iter_mut().chain(&mut self.reserve).for_each(|revision| revision.redact(reader));
     }
 }
 

@@ -123,7 +123,14 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
         Some(message!(types::UpdateStatus { message: probe.clone(), reason: Some(probe.clone()), canary: failed }));
     let run = message!(types::JobRun { status: Some(message!(types::RunStatus { message: probe.clone() })) });
     let runs = Some(message!(types::JobRuns { history: vec![run] }));
-    let services = vec![message!(types::Service { former: spec.clone(), spec, previous, update, runs })];
+    let services = vec![message!(types::Service {
+        former: spec.clone(),
+        spec,
+        reserve: previous.clone(),
+        previous,
+        update,
+        runs
+    })];
     let status = Some(message!(types::TaskStatus { error: error.clone() }));
     let spec = Some(message!(types::TaskSpec { container: container.clone(), group }));
     let tasks = vec![message!(types::Task { spec, status })];

@@ -14,6 +14,7 @@ impl Explainer<'_> {
                 _ if task.spec_version == service.spec_version => "",
                 Some(stable) if task.spec_version == stable.spec_version => " (stable version)",
                 _ if task.spec_version == service.serving_version() => " (serving revision)",
+                _ if service.usable_reserve().is_some_and(|it| it.spec_version == task.spec_version) => " (reserve)",
                 _ => " (outdated spec)",
             };
             (task.id, self.task(task) + old)
@@ -120,7 +121,7 @@ impl Explainer<'_> {
             let down_since = service.update.as_ref().and_then(|update| update.repair.serving_down_since);
             if let Some(since) = down_since.filter(|_| service.is_paused()) {
                 let next = match service.takes_turns() {
-                    true => "While no replica serves, the two revisions take turns",
+                    true => "While no replica serves, the revisions take turns",
                     false => "The new revision gets no further replicas until you deploy again",
                 };
                 lines.push(format!(
@@ -133,6 +134,28 @@ impl Explainer<'_> {
                     "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."
                 ));
             }
+        }
+
+        if let Some(reserve) = service.usable_reserve() {
+            let image = &reserve.spec.container.image;
+            let which = match reserve.outcome {
+                model::RevisionOutcome::Rejected => "The revision that was rolled back",
+                _ => "The last revision that completed its update",
+            };
+            let replicas = self.state.tasks_of(service.id).filter(|it| it.spec_version == reserve.spec_version);
+            let what = match replicas.filter(|task| task.is_live()).count() {
+                0 => "gets turns if no other works".to_owned(),
+                count => format!("has {count} of the replicas"),
+            };
+            lines.push(format!("{which} ({image}) is in reserve, and {what}."));
+        }
+
+        if let Some(reserve) = service.reserve.as_deref().filter(|it| service.is_paused() && service.would_expose(it)) {
+            lines.push(format!(
+                "The revision in reserve ({}) cannot stand in, because it declares stricter routes or ports. To use \
+                 it, deploy it again.",
+                reserve.spec.container.image
+            ));
         }
 
         lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));

@@ -222,3 +222,118 @@ fn lost_node_of_a_stuck_start_first_update_brings_back_the_serving_revision() {
     run(&mut world, 10, &[OLD]);
     assert_eq!(images(&world), [OLD]);
 }
+
+/// Returns a cluster whose automatic rollback has just completed.
+fn rolled_back(spec: ServiceSpec) -> TestCluster {
+    let mut world = failed(spec, &[OLD, NEW]);
+    run(&mut world, 30, &[OLD]);
+    assert_eq!(status(&world, "web").state, UpdateState::RollbackCompleted);
+    world
+}
+
+/// Like [`slow`], with a rollback that does not wait.
+fn rolls_back(count: u32) -> ServiceSpec {
+    ServiceSpec { rollback: Some(model::UpdateConfig::default()), ..slow(count, FailureAction::Rollback) }
+}
+
+#[test]
+fn rejected_release_serves_if_the_restored_one_breaks() {
+    for (spec, count) in [(rolls_back(1), 1), (rolls_back(3), 2), (with_volume(rolls_back(1)), 1)] {
+        let mut world = rolled_back(spec);
+        run(&mut world, 1500, &[NEW]);
+        assert_eq!(images(&world), vec![NEW; count]);
+        assert_eq!(status(&world, "web").state, UpdateState::RollbackPaused);
+
+        world.exit(&serving(&world)[0], TaskState::Shutdown, 0);
+        run(&mut world, 20, &[NEW]);
+        assert_eq!(images(&world), vec![NEW; count]);
+
+        run(&mut world, 300, &[OLD]);
+        assert_eq!(images(&world), live_images(&world));
+        assert_eq!(status(&world, "web").state, UpdateState::RollbackCompleted);
+    }
+}
+
+#[test]
+fn rejected_release_returns_to_its_data_without_a_task_history() {
+    let mut world = running(1, with_volume(rolls_back(1)));
+    std::sync::Arc::make_mut(world.state.cluster.as_mut().unwrap()).spec.task_history = 0;
+    deploy(&mut world, NEW);
+    run(&mut world, 20, &[OLD, NEW]);
+    fail(&mut world);
+
+    run(&mut world, 2000, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+}
+
+#[test]
+fn rejected_release_is_final_once_the_rollback_has_worked_or_a_person_asked_for_it() {
+    let mut proven = rolled_back(rolls_back(3));
+    run(&mut proven, 700, &[OLD]);
+
+    let mut asked = failed(ServiceSpec { rollback: rolls_back(3).rollback, ..slow(3, FailureAction::Pause) }, &[OLD]);
+    let service = asked.service("web").clone();
+    asked.apply([Command::RollbackService {
+        service: service.id,
+        failed: None,
+        expected_version: service.meta.version,
+    }]);
+    run(&mut asked, 30, &[OLD]);
+
+    for mut world in [proven, asked] {
+        assert_eq!(world.service("web").reserve, None);
+        run(&mut world, 1000, &[NEW]);
+        assert_eq!(live_images(&world), [OLD; 3]);
+    }
+}
+
+#[test]
+fn reserve_runs_only_where_it_gets_no_clients_that_it_has_not_declared() {
+    let mut service = rolled_back(rolls_back(1)).service("web").clone();
+    let routes = |names: &str| {
+        let route = |name: &str| model::RouteSpec {
+            basic_auth: name.ends_with('!').then(|| "users".into()),
+            ..model::RouteSpec::named(name.trim_end_matches('!'))
+        };
+        Vec::from_iter(names.split_whitespace().map(route))
+    };
+
+    for (in_force, own, is_usable) in [
+        ("a.test", "a.test!", false),
+        ("a.test", "a.test a.test/admin!", false),
+        ("a.test", "a.test/api", false),
+        ("a.test", "", false),
+        ("a.test!", "a.test", true),
+        ("a.test!", "a.test! b.test", true),
+    ] {
+        service.spec.routes = routes(in_force);
+        service.reserve.as_mut().unwrap().spec.routes = routes(own);
+        assert_eq!(service.usable_reserve().is_some(), is_usable, "{own:?} under {in_force:?}");
+    }
+
+    service.spec.ports.push(model::PortSpec { published: Some(8081), ..Default::default() });
+    assert_eq!(service.usable_reserve(), None);
+}
+
+#[test]
+fn each_revision_that_has_worked_survives_a_further_bad_release() {
+    let displaced: fn() -> TestCluster = || failed(slow(3, FailureAction::Pause), &[NEW]);
+    let rejected = || rolled_back(rolls_back(3));
+
+    for (prepare, survivor) in [displaced, rejected].into_iter().flat_map(|it| [(it, OLD), (it, NEW)]) {
+        let mut world = prepare();
+        run(&mut world, 200, &[NEW]);
+        deploy(&mut world, "bad");
+        run(&mut world, 5000, &[]);
+        assert!(world.service("web").is_paused());
+
+        run(&mut world, 2000, &[survivor]);
+        assert!(images(&world).contains(&survivor.to_owned()), "{survivor}: {:?}", world.service("web").update);
+
+        world.update("web", |spec| *spec = web(3, UpdateOrder::StopFirst));
+        deploy(&mut world, "fixed");
+        run(&mut world, 200, &["fixed"]);
+        assert_eq!(images(&world), ["fixed"; 3]);
+        assert_eq!(world.service("web").reserve, None);
+    }
+}

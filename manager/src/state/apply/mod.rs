@@ -237,6 +237,7 @@ impl Draft<'_> {
                 self.set_quarantine(*service, *quarantine, *expected_version)
             }
             Command::SetMaintenance { services, maintenance } => self.set_maintenance(services, maintenance.as_ref()),
+            Command::DropReserve { service, expected_version } => self.drop_reserve(*service, *expected_version),
             Command::SetRebalance { service, on, expected_version } => {
                 self.set_rebalance(*service, *on, *expected_version)
             }

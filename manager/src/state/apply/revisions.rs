@@ -1,7 +1,6 @@
 //! Moves a service from one revision to the next (ADR 83).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
@@ -42,7 +41,12 @@ impl Draft<'_> {
         } else {
             before.update.clone()
         };
+        if is_new && !before.has_candidate() && self.state.serving_down_since(&before, self.now).is_none() {
+            before.reserve = None;
+        }
         if is_new && self.is_better_fallback(&before, &spec) {
+            before.reserve.take_if(|reserve| reserve.outcome == RevisionOutcome::Rejected);
+            before.reserve = before.reserve.take().or_else(|| before.previous.clone());
             before.is_candidate = false;
             before.started_version = before.spec_version;
             update.iter_mut().for_each(|update| update.repair.serving_down_since = None);
@@ -77,6 +81,8 @@ impl Draft<'_> {
             self.keep_placed_tasks(&before, &mut after);
         }
 
+        let is_repeated = |reserve: &mut Box<Revision>| is_new && !reserve.spec.needs_recreate(&after.spec);
+        after.reserve.take_if(|reserve| is_repeated(reserve) || after.update.is_none());
         after.former = (after.previous_spec() != Some(&before.spec)).then(|| Box::new(before.spec));
         after
     }
@@ -242,12 +248,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
-    /// the service, regardless of clock skew between managers.
+    /// Returns the status of an update that starts now.
     pub(super) fn start_update(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
-        let created = self.state.tasks_of(service).map(|task| task.meta.created_at);
-        let newest = created.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
-        UpdateStatus { repair: self.broken_replicas(service), ..UpdateStatus::started(state, self.now.max(newest)) }
+        let started = UpdateStatus::started(state, self.state.next_update_time(service, self.now));
+        UpdateStatus { repair: self.broken_replicas(service), ..started }
     }
 
     fn broken_replicas(&self, service: ServiceId) -> Repair {
@@ -261,6 +265,12 @@ impl Draft<'_> {
 
         let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
         Repair { down_slots: down.into_iter().take(limit).collect(), serving_down_since, outage_since: None }
+    }
+
+    pub(super) fn drop_reserve(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+        self.service_at_version(id, expected_version)?;
+        self.amend_service(id, |service| service.reserve = None);
+        Ok(())
     }
 
     /// Records that a candidate has worked, before the change to its `task` erases the evidence.

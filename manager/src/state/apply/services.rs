@@ -161,7 +161,13 @@ impl Draft<'_> {
         let slots = slots_after(&self.state, &before, &spec);
         // Dropping a candidate returns to the serving revision. An older revision must prove itself again.
         let is_older = !before.has_candidate() && spec_version != before.spec_version;
+        // The rejected release may have changed a database so that nothing else works. A person's verdict is final, and
+        // so is a canary's, which health checks cannot repeat.
+        let may_be_needed =
+            failed.is_some() && before.has_candidate() && canary.is_none() && !before.spec.mode.is_job();
+        let reserve = before.reserve.clone().or_else(|| Some(Box::new(left.clone())));
         let mut after = Service {
+            reserve: reserve.filter(|_| may_be_needed),
             is_candidate: is_older && failed.is_none() && self.can_serve_until(&before, &spec),
             started_version: if before.has_candidate() { spec_version } else { before.started_version },
             spec,
@@ -223,6 +229,7 @@ impl Draft<'_> {
             self.amend_service(id, |it| it.update = Some(status.clone()));
         } else {
             let mut service = Service { update: Some(status.clone()), ..service };
+            service.reserve.take_if(|_| status.state == UpdateState::Completed);
             if service.is_candidate && status.state.is_finished() {
                 service.is_candidate = false;
                 service.started_version = service.spec_version;

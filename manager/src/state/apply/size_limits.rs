@@ -216,7 +216,7 @@ fn earlier_specs(state: &State, service: &Service) -> u64 {
     let mut by_version = BTreeMap::new();
     by_version.extend(sized_tasks(state, service.id).map(|(task, bytes)| (task.spec_version, charged(bytes))));
     by_version.remove(&service.spec_version);
-    by_version.extend(service.previous.iter().map(|it| (it.spec_version, size::of_service(&it.spec) as u64)));
+    by_version.extend(service.earlier_revisions().map(|it| (it.spec_version, size::of_service(&it.spec) as u64)));
     by_version.values().sum::<u64>() + service.former.as_deref().map_or(0, size::of_service) as u64
 }
 
@@ -229,7 +229,8 @@ fn worst_case(service: &Service, cost: impl Fn(&ServiceSpec, u64) -> u64) -> u64
     let previous = service.previous_spec().filter(|_| is_updating || service.fallback().is_some());
 
     let newest = replicas(&service.spec);
-    cost(&service.spec, newest).max(previous.map_or(0, |spec| cost(spec, newest.max(replicas(spec)))))
+    let reserve = service.reserve.as_ref().map_or(0, |reserve| cost(&reserve.spec, newest));
+    cost(&service.spec, newest).max(reserve).max(previous.map_or(0, |spec| cost(spec, newest.max(replicas(spec)))))
 }
 
 /// Returns the size of the copies that containers and lists of tasks have. A slot counts with the largest spec in its

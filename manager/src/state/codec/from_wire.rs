@@ -311,6 +311,10 @@ impl Command {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::ScaleService(crate::state::ScaleService { service, expected_version, from, to, reason })
             }
+            Wire::DropReserve(service) => {
+                let (service, expected_version) = object(service)?;
+                Self::DropReserve { service, expected_version }
+            }
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }

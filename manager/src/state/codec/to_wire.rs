@@ -239,6 +239,7 @@ impl Command {
                 let service = Some(object(service, expected_version));
                 Wire::ScaleService(wire::ScaleService { service, from, to, reason })
             }
+            Command::DropReserve { service, expected_version } => Wire::DropReserve(object(service, expected_version)),
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }

@@ -108,6 +108,7 @@ prop_compose! {
                 .map(|it| (it.name(), model::HeldRoute { spec_version, destination: retiring.then(|| it.clone()) }))
                 .collect(),
             interim_routes: spec.routes.clone(),
+            reserve: retiring.then(|| Box::new(model::Revision::new(spec.clone(), 1))),
             former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
             proven_version: started_version / 2,

@@ -220,6 +220,7 @@ pub fn state() -> State {
         removing: true,
         started_version: 1,
         proven_version: 0,
+        reserve: None,
         revised_at: Timestamp::default(),
         endpoint: endpoint(),
         ..Service::new(id, meta, service_spec(), false)
@@ -461,6 +462,7 @@ pub fn service_commands() -> Vec<Command> {
         Command::RollbackService { service: SERVICE, failed, expected_version },
         Command::RollbackService { service: SERVICE, failed: None, expected_version },
         Command::WithdrawService { service: SERVICE, expected_version },
+        Command::DropReserve { service: SERVICE, expected_version },
         Command::TakeOverTraffic { service: SERVICE, expected_version },
         Command::SetUpdate { service: SERVICE, status: update_status(), expected_version },
     ]
