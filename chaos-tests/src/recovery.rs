@@ -52,14 +52,8 @@ pub fn simulate_groups(run: RunConfig) -> Result<Summary, Failure> {
 /// # Errors
 /// Returns the violated invariant or the reason for not converging, with the last events.
 pub fn simulate_fallback(run: RunConfig) -> Result<Summary, Failure> {
-    simulate_with(Some("fallback"), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
-        world.disable_chaos();
-        world.run_until(Duration::from_secs(1));
-        crate::malicious::init_swarm(world);
-
-        let stack = stateless_application(&mut world.random);
-        deploy(world, stack.clone());
-        converge(world, World::divergence)?;
+    let generate = |random: &mut Random| stateless_application(random, FailureAction::Pause);
+    with_deployed_stack("fallback", run, generate, |world, stack| {
         deploy(world, release(&stack, 1));
         world.run_until(world.now() + Duration::from_secs(40));
 
@@ -70,27 +64,51 @@ pub fn simulate_fallback(run: RunConfig) -> Result<Summary, Failure> {
             return Err(format!("the update of {} has not paused: {:?}", service.spec.name, service.update));
         }
 
-        for image in ["image:0", "image:1", "image:0"] {
-            world.broken_image = Some(image.into());
-            for _ in 0..3 {
-                let mut backup = world.state().clone();
-                disturb(world, &mut backup);
-                let pause = world.random.millis(200, 60_000);
-                world.run_until(world.now() + pause);
-            }
-            world.heal();
-            converge(world, self_healing::total_outage)?;
-        }
-
-        world.broken_image = None;
-        converge(world, self_healing::outage)?;
-        deploy(world, release(&with_short_updates(&stack), 2));
-        run_phases(world)
+        break_in_turn(world, &stack)
     })
 }
 
-/// Generates services without volumes, whose updates are monitored until a fault pauses them.
-fn stateless_application(random: &mut Random) -> Stack {
+/// Runs an update that is rolled back automatically. Then each revision in turn stops working, the restored one first.
+///
+/// # Errors
+/// Returns the violated invariant or the reason for not converging, with the last events.
+pub fn simulate_reserve(run: RunConfig) -> Result<Summary, Failure> {
+    let generate = |random: &mut Random| stateless_application(random, FailureAction::Rollback);
+    with_deployed_stack("reserve", run, generate, |world, stack| {
+        deploy(world, release(&stack, 1));
+        world.run_until(world.now() + Duration::from_secs(40));
+
+        world.broken_image = Some("image:1".into());
+        world.run_until(world.now() + Duration::from_secs(60));
+        if let Some(service) = world.state().services.values().find(|service| service.reserve.is_none()) {
+            return Err(format!("the update of {} was not rolled back: {:?}", service.spec.name, service.update));
+        }
+        break_in_turn(world, &stack)
+    })
+}
+
+/// Breaks one of the first two releases at a time, and waits until the other one serves.
+fn break_in_turn(world: &mut World, stack: &Stack) -> Result<(), String> {
+    for image in ["image:0", "image:1", "image:0"] {
+        world.broken_image = Some(image.into());
+        for _ in 0..3 {
+            let mut backup = world.state().clone();
+            disturb(world, &mut backup);
+            let pause = world.random.millis(200, 60_000);
+            world.run_until(world.now() + pause);
+        }
+        world.heal();
+        converge(world, self_healing::total_outage)?;
+    }
+
+    world.broken_image = None;
+    converge(world, self_healing::outage)?;
+    deploy(world, release(&with_short_updates(stack), 2));
+    run_phases(world)
+}
+
+/// Generates services without volumes, whose updates are monitored until a fault makes them fail.
+fn stateless_application(random: &mut Random, failure_action: FailureAction) -> Stack {
     let mut stack = application(random);
     stack.services.retain(|service| ["web", "worker"].contains(&service.key()));
 
@@ -98,7 +116,7 @@ fn stateless_application(random: &mut Random) -> Stack {
         service.depends_on.clear();
         service.container.mounts.clear();
         if let Some(config) = service.update_config_mut() {
-            config.failure_action = FailureAction::Pause;
+            config.failure_action = failure_action;
             config.monitor = Duration::from_secs(600);
             config.delay = if random.chance(50) { config.monitor } else { Duration::ZERO };
         }
@@ -115,7 +133,13 @@ fn with_short_updates(stack: &Stack) -> Stack {
     stack
 }
 
-fn simulate_stack(name: &'static str, run: RunConfig, generate: fn(&mut Random) -> Stack) -> Result<Summary, Failure> {
+/// Runs `scenario` on a swarm in which the generated stack has converged.
+fn with_deployed_stack(
+    name: &'static str,
+    run: RunConfig,
+    generate: fn(&mut Random) -> Stack,
+    scenario: fn(&mut World, Stack) -> Result<(), String>,
+) -> Result<Summary, Failure> {
     simulate_with(Some(name), RunConfig { nodes: run.nodes.or(Some(3)), ..run }, |world| {
         world.disable_chaos();
         world.run_until(Duration::from_secs(1));
@@ -124,7 +148,12 @@ fn simulate_stack(name: &'static str, run: RunConfig, generate: fn(&mut Random) 
         let stack = generate(&mut world.random);
         deploy(world, stack.clone());
         converge(world, World::divergence)?;
+        scenario(world, stack)
+    })
+}
 
+fn simulate_stack(name: &'static str, run: RunConfig, generate: fn(&mut Random) -> Stack) -> Result<Summary, Failure> {
+    with_deployed_stack(name, run, generate, |world, stack| {
         let mut backup = world.state().clone();
         for number in 1..=STEPS {
             if number == 1 || world.random.chance(25) {

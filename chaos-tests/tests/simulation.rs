@@ -191,9 +191,19 @@ fn last_good_release_comes_back_without_an_operator() {
 
 #[test]
 fn paused_update_heals_from_the_revision_that_works() {
+    assert_heals(|seed, mutant| {
+        chaos_tests::recovery::simulate_fallback(RunConfig { seed, nodes: None, mutant }).err()
+    });
+}
+
+#[test]
+fn rolled_back_update_heals_from_the_revision_that_works() {
+    assert_heals(|seed, mutant| chaos_tests::recovery::simulate_reserve(RunConfig { seed, nodes: None, mutant }).err());
+}
+
+fn assert_heals(run: fn(u64, Option<Mutant>) -> Option<chaos_tests::Failure>) {
     use chaos_tests::mutant::recovery::Bug;
 
-    let run = |seed, mutant| chaos_tests::recovery::simulate_fallback(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(8, |seed| run(seed, None)));
 
     let failures = (0..4).filter_map(|seed| run(seed, Some(Mutant::Recovery(Bug::AlwaysFallsBack))));

@@ -86,6 +86,7 @@ fn peak_memory() -> Result<u64, String> {
 fn scenario_named(name: &str) -> Result<Scenario, String> {
     match name {
         "canary" => Ok(canary::simulate),
+        "reserve" => Ok(recovery::simulate_reserve),
         "fallback" => Ok(recovery::simulate_fallback),
         "groups" => Ok(recovery::simulate_groups),
         "recovery" => Ok(recovery::simulate),
@@ -96,8 +97,8 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "standby" => Ok(chaos_tests::standby::simulate),
         "tenants" => Ok(chaos_tests::tenants::simulate),
         _ => Err(format!(
-            "unknown scenario {name}; use canary, fallback, groups, quarantine, recovery, removal, schedules, \
-             shutdown, standby or tenants"
+            "unknown scenario {name}; use canary, fallback, groups, quarantine, recovery, removal, reserve, \
+             schedules, shutdown, standby or tenants"
         )),
     }
 }

@@ -26,7 +26,7 @@ pub enum Bug {
     RestartsUnready,
     /// The leader replaces unready tasks.
     ReplacesUnready,
-    /// A paused update never creates a task of its candidate.
+    /// A paused update creates only tasks of the serving revision.
     AlwaysFallsBack,
 }
 

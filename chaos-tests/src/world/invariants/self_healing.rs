@@ -18,7 +18,7 @@ pub fn outage(world: &World) -> Option<String> {
     })
 }
 
-/// Describes a service in which no replica serves, although its serving revision or its candidate would work.
+/// Describes a service in which no replica serves, although one of its revisions would work.
 pub fn total_outage(world: &World) -> Option<String> {
     let works = |task: &Task| serves(world, task) && world.broken_image.as_ref() != Some(&task.spec.container.image);
     let down = world.state().services.values().find(|it| !world.state().tasks_of(it.id).any(works))?;
