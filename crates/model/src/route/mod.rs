@@ -188,7 +188,7 @@ impl RouteSpec {
         self
     }
 
-    /// Returns whether the route is [for nobody](Self::for_nobody), and so gives its service no claim to the host.
+    /// Returns whether the route admits no client. Such a route does not reserve the host for its service.
     pub fn is_closed(&self) -> bool {
         self.allow.iter().copied().eq(IpSubnet::new(Ipv4Addr::UNSPECIFIED.into(), 32))
     }
