@@ -153,7 +153,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	chaos-tests/compat/run --record $(ARGS)
 
 test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
-	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
+	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s) ORCA_ALL_SEEDS=1 SEEDS=40
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]

@@ -1,4 +1,4 @@
-//! The simulator's long runs, for `make test-all`: searches for the seeds that detect mutants, and a large cluster.
+//! The simulator's long runs, for `make test-all`: searches for the seeds that detect mutants, and large clusters.
 
 use chaos_tests::mutant::Mutant;
 use chaos_tests::{RunConfig, simulate};
@@ -89,6 +89,11 @@ fn group_mutants_are_caught() {
         let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
         assert!(failures.any(|failure| failure.reason.contains(reason)), "{mutant:?} was not detected");
     }
+}
+
+#[test]
+fn forty_nodes_converge() {
+    assert_no_failures(Vec::from_iter(simulate(RunConfig { seed: 0, nodes: Some(40), mutant: None }).err()));
 }
 
 #[test]

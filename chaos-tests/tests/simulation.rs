@@ -6,8 +6,10 @@ use std::thread;
 use chaos_tests::mutant::Mutant;
 use chaos_tests::{Failure, RunConfig, scale, simulate};
 
-/// The number of seeds in a normal test run. `make sim` and `make test-all` run more.
-const SEEDS: u64 = 100;
+/// Returns how many of the `all` seeds of a slow scenario to run. `make test-all` sets `ORCA_ALL_SEEDS`.
+fn seeds(all: u64) -> u64 {
+    if std::env::var_os("ORCA_ALL_SEEDS").is_some() { all } else { all.div_ceil(4) }
+}
 
 /// Calls `run` for every number below `count`, in parallel on all CPUs, and collects the `Some` results.
 pub fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
@@ -29,7 +31,9 @@ pub fn assert_no_failures(failures: Vec<Failure>) {
 
 #[test]
 fn random_runs_converge() {
-    assert_no_failures(parallel_filter_map(SEEDS, |seed| simulate(RunConfig { seed, ..RunConfig::default() }).err()));
+    assert_no_failures(parallel_filter_map(seeds(100), |seed| {
+        simulate(RunConfig { seed, ..RunConfig::default() }).err()
+    }));
 }
 
 #[test]
@@ -98,11 +102,6 @@ fn autoscaling_follows_the_load_without_oscillating() {
 }
 
 #[test]
-fn large_cluster_converges() {
-    assert_no_failures(Vec::from_iter(simulate(RunConfig { seed: 0, nodes: Some(40), mutant: None }).err()));
-}
-
-#[test]
 fn same_seed_produces_identical_run() {
     let run = |seed| simulate(RunConfig { seed, ..RunConfig::default() }).ok();
     for seed in 1000..1005 {
@@ -166,25 +165,25 @@ fn stalled_leader_marks_only_the_dead_node_down() {
 #[test]
 fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
     let run = |seed| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant: None }).err();
-    assert_no_failures(parallel_filter_map(60, run));
+    assert_no_failures(parallel_filter_map(seeds(60), run));
 }
 
 #[test]
 fn each_occurrence_of_a_schedule_runs_once() {
     let run = |seed| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
-    assert_no_failures(parallel_filter_map(40, run));
+    assert_no_failures(parallel_filter_map(seeds(40), run));
 }
 
 #[test]
 fn canaries_replace_no_task_before_their_promotion() {
     let run = |seed| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
-    assert_no_failures(parallel_filter_map(60, run));
+    assert_no_failures(parallel_filter_map(seeds(60), run));
 }
 
 #[test]
 fn last_good_release_comes_back_without_an_operator() {
     let run = |seed| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
-    assert_no_failures(parallel_filter_map(40, run));
+    assert_no_failures(parallel_filter_map(seeds(40), run));
     // These drain a node after a leader whose clock was ahead, and during an update whose tasks keep failing.
     assert_no_failures([500, 540].into_iter().filter_map(run).collect());
 }
@@ -204,17 +203,16 @@ fn rolled_back_update_heals_from_the_revision_that_works() {
 fn assert_heals(run: fn(u64, Option<Mutant>) -> Option<chaos_tests::Failure>) {
     use chaos_tests::mutant::recovery::Bug;
 
-    assert_no_failures(parallel_filter_map(8, |seed| run(seed, None)));
+    assert_no_failures(parallel_filter_map(seeds(8), |seed| run(seed, None)));
 
-    let failures = (0..4).filter_map(|seed| run(seed, Some(Mutant::Recovery(Bug::AlwaysFallsBack))));
-    let reasons = Vec::from_iter(failures.map(|failure| failure.reason));
-    assert!(reasons.iter().any(|reason| reason.contains("no revision of")), "{reasons:?}");
+    let mut failures = (0..4).filter_map(|seed| run(seed, Some(Mutant::Recovery(Bug::AlwaysFallsBack))));
+    assert!(failures.any(|failure| failure.reason.contains("no revision of")), "the mutant was not detected");
 }
 
 #[test]
 fn groups_start_in_order_and_recover_without_an_operator() {
     let run = |seed| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant: None }).err();
-    assert_no_failures(parallel_filter_map(12, run));
+    assert_no_failures(parallel_filter_map(seeds(12), run));
     // In these runs, old tasks or the start of an update have times from a leader whose clock was ahead.
     assert_no_failures([29, 37].into_iter().filter_map(run).collect());
 }

@@ -38,7 +38,7 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLIENTS: u64 = 3;
 /// Number of seeds to run, unless the `SEEDS` environment variable overrides it.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 12;
 
 /// Number of spare hosts, which start outside the Raft group and can join later.
 const SPARES: u64 = 3;
@@ -527,5 +527,5 @@ fn same_seed_gives_same_simulation_result() {
 #[test]
 fn simulation_detects_ack_before_fsync() {
     ACK_BEFORE_FSYNC.set(true);
-    assert!((0..2 * SEEDS).any(|seed| run(seed).is_err()));
+    assert!((0..80).any(|seed| run(seed).is_err()));
 }
