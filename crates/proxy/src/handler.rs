@@ -40,8 +40,13 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         Box::pin(async move {
             let mut body = Some(body);
             let result = respond(&mut exchange, &mut head, &mut body).await;
-            if let Some(unread) = body.filter(|_| head.version == Version::HTTP_2) {
-                upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace);
+            match body {
+                Some(unread) if head.version == Version::HTTP_2 => {
+                    upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace);
+                }
+                // hyper would close the connection unannounced, and a balancer would lose its next request.
+                Some(unread) if !unread.is_end_stream() => exchange.client.activity.is_outdated.set(true),
+                Some(_) | None => {}
             }
             exchange.error = result.as_ref().err().copied();
             let response = final_response(&mut exchange, result);

@@ -104,6 +104,6 @@ pub struct Activity {
     pub last_progress: Cell<Option<Instant>>,
     /// Rises with each request that the client cancels before its response, and falls with each other request.
     pub cancellations: Cell<u32>,
-    /// Whether a new connection might be served elsewhere, so that this one closes after its requests.
+    /// Whether the connection closes after its requests: a new one might be served elsewhere, or a body is unread.
     pub is_outdated: Cell<bool>,
 }

@@ -44,6 +44,17 @@ async fn basic_auth_accepts_only_the_current_password() {
 }
 
 #[tokio::test]
+async fn rejection_before_the_end_of_a_body_announces_that_the_connection_closes() {
+    let mut site = Fixture::new().await;
+    apply_password(&mut site, "secret");
+
+    for (length, expected) in [(0, None), (100, Some("close"))] {
+        let reply = site.send(&format!("POST / HTTP/1.1\nHost: a.test\nContent-Length: {length}\n\n")).await;
+        assert_eq!((reply.status, reply.header("connection")), (401, expected));
+    }
+}
+
+#[tokio::test]
 async fn source_ranges_apply_to_the_peer_address() {
     let mut site = Fixture::new().await;
     for (range, status) in [("10.0.0.0/8", 403), ("::/0", 403), ("127.0.0.0/8", 200)] {
