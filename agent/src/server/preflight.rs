@@ -45,12 +45,7 @@ pub async fn preflight(
         findings.extend(taken_volume(spec, &others, &assigned));
     }
 
-    let overlap = super::shared_hosts::check(&specs, &others, &assigned);
-    warnings.extend(overlap.warnings);
-    for (spec, reason) in overlap.errors {
-        findings.push(findings::of_service(spec, error_finding(Setting::Routes, "", reason)));
-    }
-
+    warnings.extend(super::shared_hosts::warnings(&specs, &others));
     let mounts = specs.iter().flat_map(|spec| spec.mounts());
     warnings.extend(mounts.filter_map(|mount| crate::docker_files::mount_warning(service.containers().paths(), mount)));
 

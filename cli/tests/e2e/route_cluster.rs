@@ -298,6 +298,31 @@ fn worker_without_keys_serves_https_next_to_a_closed_path() {
 }
 
 #[test]
+fn worker_without_keys_checks_the_password_of_a_stack_on_the_host_of_a_project() {
+    let cluster = start(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    std::fs::write(path, whoami_service("app.shop.localhost").replace("tls: off", "path: /api")).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+
+    let manager = cluster.host(1);
+    std::fs::write(path, manager.run(&["htpasswd", "-Bbn", "-C", "4", "ana", "secret"])).unwrap();
+    run(manager, "secret create users", path);
+    let create = "service create -d --name web --route host=*.shop.localhost,target=80,basic-auth=users \
+        --stop-grace-period 0s busybox sh -c";
+    run(manager, create, WHOAMI);
+
+    for (credentials, status) in [("ana:secret", "200"), ("ana:guess", "401")] {
+        cluster.wait_for(&format!("host2 answers {credentials} with {status}"), || {
+            let mut curl = cluster.outside_command("curl");
+            curl.args(["-sk", "--noproxy", "*", "-m", "2", "-w", "%{http_code}", "-u", credentials, "--connect-to"]);
+            curl.arg(format!("::{}:", cluster.host(2).address())).arg("https://app.shop.localhost/cgi-bin/who");
+            curl.output().unwrap().stdout.ends_with(status.as_bytes())
+        });
+    }
+}
+
+#[test]
 fn no_routed_request_is_lost_in_an_update_or_a_node_drain() {
     let cluster = start(1);
     let first = cluster.host(1);

@@ -28,6 +28,7 @@ use crate::memory::{Allowance, Reservation};
 use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX, Scheme};
 use crate::proxy_protocol::{self, Ends};
 use crate::relay::Relay;
+use crate::remote_auth;
 use crate::source::Source;
 use crate::state::{Client, Local};
 use crate::tls::{self, ALPN_ACME, ALPN_HTTP2};
@@ -114,6 +115,10 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<(Loca
     let mut start = [0; 4];
     if stream.peek(&mut start).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if is_relayed && start == remote_auth::SIGNATURE {
+        Box::pin(remote_auth::answer(stream, &client)).await?;
+        return Ok((Box::pin(std::future::ready(())), memory));
     }
     if client.scheme == Scheme::Http {
         return Ok((session(Box::new(stream), client, &start == b"PRI "), memory));

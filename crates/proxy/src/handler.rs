@@ -23,7 +23,7 @@ use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::{Host, Route, Table};
-use crate::{forwarded, headers, maintenance, overrides, request_buffer, tunnel, upload};
+use crate::{forwarded, headers, maintenance, overrides, remote_auth, request_buffer, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -81,12 +81,9 @@ async fn respond(
     admit(&route, exchange.client.address)?;
 
     let mut user = None;
-    if route.spec.basic_auth.is_some() {
-        let users = route.users.as_ref().ok_or(Rejection::NoPasswordFile)?;
-        let authorization = head.headers.remove(header::AUTHORIZATION).ok_or(Rejection::Unauthorized)?;
-        user = Some(
-            users.authenticate(authorization, &exchange.client.source, &exchange.client.local.shared.hashers).await?,
-        );
+    if let Some(secret) = &route.spec.basic_auth {
+        let authorization = head.headers.remove(header::AUTHORIZATION);
+        user = Some(authenticate(&exchange.client, &route, secret, authorization).await?);
     }
 
     forward_auth::remove_identity(&route, &mut head.headers);
@@ -131,6 +128,23 @@ fn admit(route: &Route, client: IpAddr) -> Result<(), Rejection> {
         limiter.admit(client, Instant::now())?;
     }
     maintenance::admit(route, client)
+}
+
+/// Returns the name of the user, from this node's copy of the password file `secret` or from another node's.
+async fn authenticate(
+    client: &Client,
+    route: &Route,
+    secret: &str,
+    authorization: Option<HeaderValue>,
+) -> Result<HeaderValue, Rejection> {
+    let authorization = authorization.ok_or(Rejection::Unauthorized);
+    match &route.users {
+        Some(users) => users.authenticate(authorization?, &client.source, &client.local.shared.hashers).await,
+        None if route.is_relayable => {
+            Box::pin(remote_auth::ask(client, &route.spec.host, secret, &authorization?)).await
+        }
+        None => Err(Rejection::NoPasswordFile),
+    }
 }
 
 /// Forwards a request that has passed the route's rules.
@@ -264,12 +278,9 @@ fn find_route(
         }
     }
 
-    // This node has lost the key since the handshake, and the password files with it.
+    // This node has lost the key since the handshake.
     if client.is_tls && host.allows_relay && host.certificate.is_none() {
         client.activity.is_outdated.set(true);
-        if route.spec.basic_auth.is_some() && route.users.is_none() {
-            return Err(Rejection::Misdirected);
-        }
     }
 
     if client.scheme == Scheme::Http && route.spec.requires_https() {

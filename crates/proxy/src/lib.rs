@@ -44,6 +44,7 @@ mod proxy_protocol;
 mod rate_limit;
 mod rejection;
 mod relay;
+mod remote_auth;
 mod request_buffer;
 mod response_headers;
 mod server;

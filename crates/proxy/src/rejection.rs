@@ -43,7 +43,7 @@ pub enum Rejection {
     InvalidResponse,
     #[error("the service has no available task")]
     NoBackend,
-    #[error("the route's password file is missing or invalid")]
+    #[error("the route's password file is invalid, or no node that has it responds")]
     NoPasswordFile,
     #[error("the route's backend_ca or backend_name is missing or invalid")]
     NoBackendTls,

@@ -21,12 +21,12 @@ use crate::{transport, tunnel};
 const ATTEMPTS_MAX: usize = 5;
 /// How long a node may be silent before the next one is tried as well.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(500);
-/// The type of a TLS record with handshake messages (RFC 8446, section 5.1).
-const HANDSHAKE_RECORD: u8 = 22;
+/// The first byte from a node that serves the connection: the type of a TLS handshake record (RFC 8446, section 5.1).
+pub const ACCEPTED: u8 = 22;
 
-/// A connection to a node that has accepted the client's handshake.
+/// A connection to a node that has accepted the client's handshake, or the check of its password.
 pub struct Relay {
-    stream: TcpStream,
+    pub stream: TcpStream,
     _counted: [GaugeGuard; 2],
 }
 
@@ -72,7 +72,7 @@ impl Relay {
         let mut record = [0];
         stream.write_all(opening).await?;
         stream.peek(&mut record).await?;
-        if record != [HANDSHAKE_RECORD] {
+        if record != [ACCEPTED] {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         Ok(Self { stream, _counted: counted })

@@ -140,7 +140,7 @@ impl Builder<'_> {
         let name = RouteName { host: spec.host.clone(), path: spec.path.clone(), service: service.name.clone() };
         let recorder = self.previous.recorders.get(&name).cloned().unwrap_or_default();
 
-        // A node without the key sees no password of an HTTPS route, and gets no hashes.
+        // A node without the key gets no hashes of an HTTPS route.
         let has_key = self.table.hosts.get(&spec.host).is_some_and(|host| host.certificate.is_some());
         let basic_auth = spec.basic_auth.as_ref().filter(|_| has_key || !spec.requires_https());
         let auth = spec.options.forward_auth.as_ref();
@@ -162,6 +162,7 @@ impl Builder<'_> {
                 let users = self.users(&spec.host, secret);
                 self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host)
             }),
+            is_relayable: self.config.relay.hosts.contains(&spec.host),
             balancer: self.balancer(service, spec.target),
             recorder: Arc::clone(self.table.recorders.entry(name).or_insert(recorder)),
             meter: self.table.meters.get(&service.id).cloned(),

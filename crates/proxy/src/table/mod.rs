@@ -86,8 +86,10 @@ pub struct Route {
     pub service: String,
     pub service_id: String,
     pub prefix: Prefix,
-    /// `None` without basic authentication, or if the file is unusable.
+    /// `None` without basic authentication, or if this node has no usable file.
     pub users: Option<Arc<Users>>,
+    /// Whether the nodes that terminate TLS have this route too.
+    pub is_relayable: bool,
     /// `None` without forward authentication, or if the route cannot use the service that it names.
     auth_service: Option<ServiceId>,
     /// The canonical names of the fields that only an authentication service may set.
@@ -153,6 +155,12 @@ impl Table {
         routes.find(|other| {
             other.spec.path == route.spec.path && (other.service == route.service || has_same_rules(other))
         })
+    }
+
+    /// Returns the password file `secret` of a route of `host`. Other nodes cannot try the passwords of a project.
+    pub fn users_of_swarm(&self, host: &str, secret: &str) -> Option<Arc<Users>> {
+        let uses_file = |it: &Route| it.spec.host == host && it.spec.basic_auth.as_deref() == Some(secret);
+        self.hosts.get(host)?.routes.iter().find(|it| it.is_relayable && uses_file(it))?.users.clone()
     }
 
     /// Returns the route to the authentication service of `route`.

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use super::client::bounded;
 use super::fixture::{Fixture, NO_LIMITS, task};
 
-fn apply_password(site: &mut Fixture, password: &str) {
+pub fn apply_password(site: &mut Fixture, password: &str) {
     let file = format!("ana:{}", bcrypt::hash_with_salt(password, 4, [7; 16]).unwrap());
     site.route().basic_auth = Some("users".into());
     site.host("a.test").htpasswd.insert("users".into(), SecretData::new(file.into()));
     site.apply();
 }
 
-fn basic(credentials: &str) -> String {
+pub fn basic(credentials: &str) -> String {
     format!("Authorization: Basic {}", STANDARD.encode(credentials))
 }
 

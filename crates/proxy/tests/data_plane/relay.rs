@@ -7,10 +7,11 @@ use std::time::Duration;
 use model::RouteTls;
 use model::proxy::{AcmeChallenge, KeyedCertificate, TlsTerminator};
 use proxy::Limits;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 
+use super::access::{apply_password, basic};
 use super::client::{Connection, bounded};
 use super::fixture::{Fixture, NO_LIMITS, black_hole, eventually};
 use super::tls::{handshake, handshake_on, issue};
@@ -220,7 +221,7 @@ async fn connection_closes_when_another_node_should_serve_its_host() {
     site.host("a.test").certificate = None;
     site.route().basic_auth = Some("users".into());
     site.apply();
-    assert_eq!(direct.get("a.test", "/").await.status, 421);
+    assert_eq!(direct.get("a.test", "/").await.status, 401);
     eventually(|| site.proxy.counters().open_connections == 1).await;
 
     worker.config.relay.hosts.clear();
@@ -243,6 +244,52 @@ async fn relayed_connection_ends_only_for_a_new_project_that_it_could_reach() {
     worker.add("*.test", "", 2).tls = RouteTls::Auto;
     worker.apply();
     eventually(|| manager.proxy.counters().open_connections == 0).await;
+}
+
+#[tokio::test]
+async fn node_without_the_password_file_asks_a_node_that_has_it() {
+    let (mut manager, _) = terminator(NO_LIMITS).await;
+    apply_password(&mut manager, "old");
+    let (without_file, _) = terminator(NO_LIMITS).await;
+
+    let mut worker = worker(&manager, NO_LIMITS).await;
+    worker.config.relay.terminators.push(at(without_file.https.local_addr().unwrap()));
+    worker.config.edge.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
+    worker.route().basic_auth = Some("users".into());
+    worker.apply();
+    let login = async |text: &str| worker.get_with(&format!("X-Forwarded-Proto: https\n{}", basic(text))).await;
+
+    let body = login("ana:old").await.body;
+    assert!(body.contains("x-forwarded-user=ana\n"), "{body}");
+    assert_eq!(worker.get_with("X-Forwarded-Proto: https").await.status, 401);
+
+    apply_password(&mut manager, "new");
+    for (credentials, status) in [("ana:old", 401), ("bob:new", 401), ("ana:new", 200)] {
+        assert_eq!(login(credentials).await.status, status, "{credentials}");
+    }
+
+    // The host now belongs to a project of the manager.
+    manager.config.relay.hosts.clear();
+    manager.apply();
+    assert_eq!(login("ana:new").await.status, 503);
+}
+
+#[tokio::test]
+async fn only_a_proxy_can_ask_for_a_password_check() {
+    let (mut manager, _) = terminator(NO_LIMITS).await;
+    apply_password(&mut manager, "secret");
+    let worker = worker(&manager, NO_LIMITS).await;
+    let question = format!("AUTHa.test\nusers\n{}\n", basic("ana:secret").replace("Authorization: ", ""));
+    let header = "PROXY TCP4 192.0.2.1 192.0.2.2 1 443\r\n";
+
+    for (client, site, header) in [(1, &manager, header), (7, &manager, ""), (7, &worker, "")] {
+        let mut stream = connect_as(client, site).await;
+        stream.write_all(format!("{header}{question}").as_bytes()).await.unwrap();
+
+        let mut answer = Vec::new();
+        _ = bounded(stream.read_to_end(&mut answer)).await;
+        assert_eq!(answer.ends_with(b"+ana\n"), client == 1, "{answer:?}");
+    }
 }
 
 #[tokio::test]
