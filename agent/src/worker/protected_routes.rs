@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::proxy::ProxyConfig;
-use model::route_lookup::{find_route, loses_protection, matching_names, routes_below, routes_for};
+use model::route_lookup::{
+    default_routes_for, find_route, loses_protection, matching_names, routes_for, routes_of_host,
+};
 use model::{Assignments, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
 
 use super::projects::is_of_project;
@@ -45,7 +47,7 @@ impl ProtectedRoutes {
     /// Returns the records after a change. `served` has the routes of both managers, and `projects` also has those
     /// whose host the swarm has taken. Unless both managers have responded, no route counts as ended.
     pub fn updated(&self, served: &Assignments, projects: &Assignments, is_complete: bool, now: Timestamp) -> Self {
-        let served = table(served.endpoints.values());
+        let of_both = table(served.endpoints.values());
         let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
 
         let mut next = self.clone();
@@ -53,36 +55,36 @@ impl ProtectedRoutes {
             next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
         }
 
-        for (service, route) in served.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
+        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
             next.insert(ProtectedRoute {
                 route: RouteSpec::clone(route),
                 is_of_project: is_of_project(service),
                 ended_at: None,
             });
         }
-        next.forget_oldest(&served);
+        next.forget_oldest(&of_both, &served.edge.default_host);
         next
     }
 
     /// Forgets the ended routes beyond the limit. Those that close a path go last.
-    fn forget_oldest(&mut self, served: &Table<'_>) {
+    fn forget_oldest(&mut self, served: &Table<'_>, default_host: &str) {
         let mut ended = Vec::from_iter(self.0.iter().filter(|(_, it)| it.ended_at.is_some()));
         let Some(excess) = ended.len().checked_sub(ENDED_MAX) else { return };
 
-        ended.sort_by_cached_key(|((name, _), it)| (it.exposed_by(name, served).is_some(), it.ended_at));
+        ended.sort_by_cached_key(|(_, it)| (it.exposure(served, default_host).is_some(), it.ended_at));
         let oldest = BTreeSet::from_iter(ended[..excess].iter().map(|(key, _)| (*key).clone()));
         self.0.retain(|key, _| !oldest.contains(key));
     }
 
     /// Returns `config`, which follows from `served`, with a route that answers 403 for each exposed path.
     pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
-        for (name, (heir, wider)) in self.exposed(&table(served.endpoints.values())) {
+        for (name, (heir, wider)) in self.exposed(served) {
             let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };
-            let closed = wider.closed(name);
+            let closed = wider.closed(&name);
 
             if config.relay.hosts.contains(&wider.host) {
                 config.relay.hosts.insert(closed.host.clone());
-                config.relay.closed.insert(name.to_owned());
+                config.relay.closed.insert(name);
             }
             service.routes.push(closed);
         }
@@ -98,7 +100,6 @@ impl ProtectedRoutes {
         now: Timestamp,
     ) -> BTreeMap<ServiceId, String> {
         let of_swarm = table(served.endpoints.values().filter(|it| !is_of_project(it)));
-        let served = table(served.endpoints.values());
         let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
 
         let shared = of_projects.values().map(|(_, it)| &it.host).filter_map(|host| {
@@ -112,8 +113,7 @@ impl ProtectedRoutes {
             )
         });
 
-        let closed =
-            BTreeMap::from_iter(self.exposed(&served).into_iter().map(|(name, (heir, _))| (name.to_owned(), heir)));
+        let closed = BTreeMap::from_iter(self.exposed(served).into_iter().map(|(name, (heir, _))| (name, heir)));
         warnings.extend(by_service(closed.clone().into_iter(), |names, service| {
             format!(
                 "keeps {names} closed, because service {service} lacks the access rules that a project or stack had \
@@ -145,31 +145,37 @@ impl ProtectedRoutes {
     }
 
     /// Returns each name that must be closed, with the service and the route that would get its requests.
-    fn exposed<'a>(&'a self, served: &Table<'a>) -> BTreeMap<&'a str, Entry<'a>> {
-        self.0.iter().filter_map(|((name, _), it)| Some((name.as_str(), it.exposed_by(name, served)?))).collect()
+    fn exposed<'a>(&self, served: &'a Assignments) -> BTreeMap<String, Entry<'a>> {
+        let routes = table(served.endpoints.values());
+        self.0.values().filter_map(|it| it.exposure(&routes, &served.edge.default_host)).collect()
     }
 }
 
 impl ProtectedRoute {
-    fn exposed_by<'a>(&self, name: &str, served: &Table<'a>) -> Option<Entry<'a>> {
-        if served.contains_key(name) {
+    /// Returns the name to close, and the route that would get its requests without this route's rules.
+    fn exposure<'a>(&self, served: &Table<'a>, default_host: &str) -> Option<(String, Entry<'a>)> {
+        let name = self.route.name();
+        if served.contains_key(&name) {
             return None;
         }
 
         // A manager has already decided about a route that it has ended, if the requests stay with its services.
-        let is_decided = |heir| self.ended_at.is_some() && is_of_project(heir) == self.is_of_project;
-        routes_for(served, name)
-            .copied()
-            .find(|(heir, wider)| !is_decided(heir) && loses_protection(&self.route, wider))
+        // The manager of the projects does not know the default host, which serves only hosts without any route.
+        let by_default = default_routes_for(served, default_host, &name);
+        let has_decided = self.ended_at.is_some() && !(self.is_of_project && by_default.is_some());
+        let is_decided = |heir| has_decided && is_of_project(heir) == self.is_of_project;
+
+        let (name, heirs) = match by_default {
+            Some(heirs) => (self.route.host.clone(), heirs),
+            None => (name.clone(), routes_for(served, &name).collect()),
+        };
+        let exposing = heirs.into_iter().find(|(heir, it)| !is_decided(heir) && loses_protection(&self.route, it))?;
+        Some((name, *exposing))
     }
 }
 
 fn table<'a>(services: impl Iterator<Item = &'a ServiceEndpoint>) -> Table<'a> {
     services.flat_map(|service| service.routes.iter().map(move |route| (route.name(), (service, route)))).collect()
-}
-
-fn routes_of_host<'t, T>(table: &'t BTreeMap<String, T>, host: &str) -> impl Iterator<Item = &'t T> + use<'t, T> {
-    table.get(host).into_iter().chain(routes_below(table, host))
 }
 
 /// Returns the names that `first` protects and `second` does not, on the hosts of `second`, with their services.

@@ -29,13 +29,16 @@ struct Node {
     config: ProxyConfig,
     warnings: String,
     now: model::Timestamp,
+    default_host: String,
 }
 
 impl Node {
     /// Gives the node these routes, and returns the names that it closes.
     fn assign(&mut self, swarm: &str, project: &str) -> Vec<String> {
         let projects = side(EndpointMode::Container, project);
-        let served = with_projects(&side(EndpointMode::Vip, swarm), &projects, NodeId::from_random(1));
+        let mut swarm = side(EndpointMode::Vip, swarm);
+        Arc::make_mut(&mut swarm).edge.default_host.clone_from(&self.default_host);
+        let served = with_projects(&swarm, &projects, NodeId::from_random(1));
         self.records = self.records.updated(&served, &projects, true, self.now);
         self.warnings = self.records.warnings(&served, &projects, self.now).into_values().collect();
 
@@ -72,6 +75,20 @@ fn path_closes_when_its_requests_pass_to_the_other_side() {
             assert_eq!(node.assign(after[0], after[1]), [closed], "{before:?} to {after:?}");
             assert!(node.warnings.contains(closed), "{}", node.warnings);
         }
+    }
+}
+
+#[test]
+fn default_host_does_not_serve_a_host_that_had_a_protected_path() {
+    for (before, after) in [
+        (["a.test", "old.test old.test/x!"], ["a.test", ""]),
+        (["", "a.test old.test/x!"], ["", "a.test"]),
+        (["old.test/x!", "a.test"], ["", "a.test"]),
+    ] {
+        let mut node = Node { default_host: "a.test".into(), ..Node::default() };
+        assert!(node.assign(before[0], before[1]).is_empty(), "{before:?}");
+        assert_eq!(node.assign(after[0], after[1]), ["old.test"], "{before:?}");
+        assert!(node.assign(&format!("{} old.test/x", after[0]), after[1]).is_empty(), "{before:?}");
     }
 }
 

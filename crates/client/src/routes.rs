@@ -135,10 +135,17 @@ impl RouteTable {
     }
 
     fn closures(&self) -> BTreeSet<String> {
+        let hosts = BTreeSet::from_iter(self.routes.iter().map(|it| it.spec.host.as_str()));
+        let mut removed_hosts = BTreeSet::new();
         let mut found = BTreeSet::new();
+
         for RouteStatus { url, service, maintenance, missing_auth_service, closed_routes, .. } in &self.routes {
             for name in closed_routes.iter() {
                 let (host, path) = name.split_once('/').unwrap_or((name.as_str(), ""));
+                if path.is_empty() && !hosts.iter().any(|it| model::host_covers(it, host)) {
+                    removed_hosts.insert(host);
+                    continue;
+                }
                 found.insert(format!(
                     "route {name} stays closed, because service {service} would serve it without its protection or \
                      maintenance: to open it, declare a route with host={host},path=/{path} on the service that \
@@ -157,6 +164,16 @@ impl RouteTable {
                 ));
             }
         }
+
+        // Previews can leave hundreds of these.
+        found.extend(removed_hosts.first().map(|first| {
+            let others =
+                if removed_hosts.len() > 1 { format!(" and {} more", removed_hosts.len() - 1) } else { String::new() };
+            format!(
+                "default host does not serve {first}{others}, because it lacks the protection that each had: to \
+                 serve such a host again, declare it as a route"
+            )
+        }));
         found
     }
 

@@ -657,6 +657,30 @@ fn default_host_does_not_serve_the_old_name_of_a_protected_host() {
 }
 
 #[test]
+fn default_host_does_not_serve_a_protected_host_of_a_removed_stack() {
+    for (default_host, expected) in [("a.test", Some("0.0.0.0/32")), ("", None)] {
+        let mut world = TestCluster::joined();
+        world.state.cluster_mut().spec.edge.default_host = default_host.into();
+        deploy(&mut world, [protect(with("web", &["old.test"]), "old.test/admin")]);
+
+        let mut other = with("site", &["a.test"]);
+        other.name = "blog-site".into();
+        other.stack.as_mut().unwrap().stack = "blog".into();
+        other.network = NetworkMode::Networks(vec![on("blog_default")]);
+        let net = model::NetworkSpec { stack: Some("blog".into()), ..network("blog_default", &[]) };
+        let blog = |service| Stack { name: "blog".into(), networks: vec![net.clone()], ..stack([service]) };
+        world.up(blog(other.clone())).unwrap();
+        world.finish();
+
+        withdraw(&mut world, "web");
+        other.routes.push(RouteSpec { host: "b.test".into(), ..other.routes[0].clone() });
+        world.up(blog(other)).unwrap();
+        world.finish();
+        assert_eq!(allowed(&world, "old.test").as_deref(), expected);
+    }
+}
+
+#[test]
 fn removed_host_is_closed_if_any_path_below_it_would_be_public() {
     for (others, default_host) in [("*.x.test/api", ""), ("a.test/api", "a.test"), ("*.y.test/api", "a.y.test")] {
         let web = with("web", &[others]);

@@ -6,15 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use imbl::OrdMap;
-use model::route_lookup::{find_route, loses_protection, matching_names, routes_below, routes_for};
+use model::route_lookup::{default_routes_for, find_route, loses_protection, routes_for, routes_of_host};
 use model::{RouteSpec, Service, ServiceId};
 
 use super::Draft;
-use super::protection::{Entry, KEPT_MAX, Table};
+use super::protection::{KEPT_MAX, Table};
 use crate::state::{Event, RestrictedPath, State};
 
 /// How long a path must be declared public before it is forgotten. A rollback may end that declaration until then.
 const PUBLIC_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// The owner of the records whose requests the default host would get. They must not displace those of its stack.
+const DEFAULT_HOST_OWNER: &str = "default-host";
 
 impl Draft<'_> {
     /// Records each route of `old` that has ended or become public, and was protected or in maintenance.
@@ -55,7 +57,7 @@ impl Draft<'_> {
 
     /// Gives each new host the restricted paths of a wildcard that its stack has had.
     fn record_paths_of_wildcards(&mut self, old: &Table<'_>, new: &Table<'_>) {
-        let added = new.values().filter(|(_, route)| !has_host(old, &route.host));
+        let added = new.values().filter(|(_, route)| routes_of_host(old, &route.host).next().is_none());
         for (key, host) in BTreeSet::from_iter(added.map(|(service, route)| (owner(service), &route.host))) {
             for (name, path) in self.state.restricted_paths.get(&key).cloned().unwrap_or_default() {
                 let wildcard = RouteSpec::named(&name);
@@ -70,6 +72,7 @@ impl Draft<'_> {
     /// Computes [`Service::closed_routes`] for all services.
     pub(super) fn close_routes(&mut self, before: &State, new: &Table<'_>, claimed: &Table<'_>) {
         let after = self.state.clone();
+        let default_host = after.default_host().unwrap_or_default();
         let mut closed: BTreeMap<ServiceId, BTreeSet<String>> =
             before.routed_services().map(|it| (it.id, BTreeSet::new())).collect();
 
@@ -79,12 +82,19 @@ impl Draft<'_> {
                 let may_close = |heir: &Service| !path.is_confined || owner(heir) == *key;
                 let is_exposed = |wider: &RouteSpec| path.route.as_ref().is_none_or(|it| loses_protection(it, wider));
 
-                let (closed_name, heirs) = heirs(&after, new, key, name);
+                // The default host serves only hosts without any route, so it cannot close a path alone.
+                let (closed_name, heirs) = match default_routes_for(new, default_host, name) {
+                    Some(heirs) => (RouteSpec::named(name).host, heirs),
+                    None => (name.clone(), routes_for(new, name).collect()),
+                };
                 if let Some((heir, _)) = heirs.iter().find(|(heir, wider)| may_close(heir) && is_exposed(wider)) {
                     closed.entry(heir.id).or_default().insert(closed_name);
                 }
 
                 // These copies of the record outlast the stack that protected the path.
+                if !path.is_confined && default_routes_for(claimed, default_host, name).is_some() {
+                    self.remember(DEFAULT_HOST_OWNER.into(), name, path.clone());
+                }
                 for (heir, _) in routes_for(new, name).chain(routes_for(claimed, name)).filter(|(it, _)| may_close(it))
                 {
                     self.remember(owner(heir), name, path.clone());
@@ -144,7 +154,8 @@ impl Draft<'_> {
         }
 
         let stacks = state.networks.values().filter_map(|it| it.spec.owning_stack());
-        let owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
+        let mut owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
+        owners.extend(state.default_host().map(|_| DEFAULT_HOST_OWNER.to_owned()));
         let remembered = state.restricted_paths.clone().into_iter();
         self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
     }
@@ -168,25 +179,6 @@ fn owner(service: &Service) -> String {
 
 fn stack_owner(stack: &str) -> String {
     format!("stack/{stack}")
-}
-
-/// Returns the name to close for the path `name` of `key`, and the routes that would otherwise get its requests.
-fn heirs<'t, 'a>(state: &State, table: &'t Table<'a>, key: &str, name: &str) -> (String, Vec<&'t Entry<'a>>) {
-    let RouteSpec { host, path, .. } = RouteSpec::named(name);
-    let is_served = matching_names(&host).iter().any(|host| has_host(table, host));
-    let Some(default_host) = state.default_host().filter(|_| !is_served) else {
-        return (name.to_owned(), routes_for(table, name).collect());
-    };
-
-    // The default host serves only hosts without any route, so a path cannot be closed alone. Only an application of
-    // the same stack can know the old name.
-    let name = format!("{default_host}{path}");
-    let routes = routes_for(table, &name).chain(routes_below(table, &name));
-    (host, routes.filter(|(service, _)| owner(service) == key).collect())
-}
-
-fn has_host(table: &Table<'_>, host: &str) -> bool {
-    table.contains_key(host) || routes_below(table, host).next().is_some()
 }
 
 /// Returns the paths that a candidate serves only with new access rules, but whose old routes also reach its tasks.
