@@ -266,7 +266,10 @@ fn find_route(
     }
 
     exchange.route = Some(Arc::clone(route));
-    // A closed route allows only the unspecified address, which a balancer could report.
+    if route.spec.is_closed() {
+        return Err(Rejection::Closed);
+    }
+    // A balancer can report the unspecified address, which identifies no client.
     let allows = |range: &model::IpSubnet| range.contains(client.address) && !client.address.is_unspecified();
     if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(allows) {
         return Err(Rejection::Forbidden);

@@ -34,7 +34,7 @@ pub fn check(list: &str, host: &str, path: &str, route: &RouteSpec) -> Result<()
     for line in list.lines() {
         // A client that connects again with the project's name reaches the project. A declared path is open.
         let (name, least_depth, rejection) = match line.strip_prefix(CLOSED) {
-            Some(name) => (name, depth + 1, Rejection::Forbidden),
+            Some(name) => (name, depth + 1, Rejection::Closed),
             None => (line, depth, Rejection::Misdirected),
         };
         let (own_host, own_path) = name.split_at(name.find('/').unwrap_or(name.len()));

@@ -15,6 +15,8 @@ pub enum Rejection {
     Unauthorized,
     #[error("the client address is not allowed")]
     Forbidden,
+    #[error("the path is closed, because its access rules have ended")]
+    Closed,
     #[error("no route matches this host and path")]
     NoRoute,
     #[error("the CONNECT method is not supported")]
@@ -64,7 +66,7 @@ impl Rejection {
         match self {
             Self::InvalidHost | Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
-            Self::Forbidden => StatusCode::FORBIDDEN,
+            Self::Forbidden | Self::Closed => StatusCode::FORBIDDEN,
             Self::NoRoute => StatusCode::NOT_FOUND,
             Self::Connect => StatusCode::METHOD_NOT_ALLOWED,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,

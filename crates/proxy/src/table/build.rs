@@ -83,7 +83,8 @@ impl Builder<'_> {
 
             let Some(host) = hosts.get_mut(&name) else { continue };
             routes.retain(|route| host.routes.iter().all(|own| !own.covers(route)));
-            if !routes.is_empty() && host.certificate.is_none() {
+            let is_closed = host.routes.iter().all(|own| own.spec.is_closed());
+            if (is_closed || !routes.is_empty()) && host.certificate.is_none() {
                 host.certificate = certificate;
                 host.allows_relay |= allows_relay && host.routes.iter().all(|own| own.spec.tls == RouteTls::Off);
             }
@@ -140,9 +141,9 @@ impl Builder<'_> {
         let name = RouteName { host: spec.host.clone(), path: spec.path.clone(), service: service.name.clone() };
         let recorder = self.previous.recorders.get(&name).cloned().unwrap_or_default();
 
-        // A node without the key gets no hashes of an HTTPS route.
+        // A node without the key may not get the hashes of an HTTPS route.
         let has_key = self.table.hosts.get(&spec.host).is_some_and(|host| host.certificate.is_some());
-        let basic_auth = spec.basic_auth.as_ref().filter(|_| has_key || !spec.requires_https());
+        let may_lack_file = !has_key && spec.requires_https();
         let auth = spec.options.forward_auth.as_ref();
         let ca = self.public_file(&spec.host, spec.options.backend_ca.as_deref());
 
@@ -158,9 +159,9 @@ impl Builder<'_> {
             backend_tls: BackendTls::new(spec, ca.as_deref()),
             maintenance: service.route_state.maintenance.clone(),
             maintenance_page: self.public_file(&spec.host, spec.options.maintenance_page.as_deref()),
-            users: basic_auth.and_then(|secret| {
-                let users = self.users(&spec.host, secret);
-                self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host)
+            users: spec.basic_auth.as_ref().and_then(|secret| match self.users(&spec.host, secret) {
+                Err(_) if may_lack_file => None,
+                users => self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host),
             }),
             is_relayable: self.config.relay.hosts.contains(&spec.host),
             balancer: self.balancer(service, spec.target),

@@ -181,6 +181,20 @@ async fn closed_paths_of_a_worker_apply_only_to_the_connections_that_it_relays()
 }
 
 #[tokio::test]
+async fn closed_host_answers_with_the_certificate_of_its_wildcard() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    manager.host("a.test").certificate = None;
+    *manager.route() = manager.route().closed("a.test");
+    manager.add("*.test", "", 2).tls = RouteTls::Auto;
+    manager.host("*.test").certificate = Some(certificate.clone());
+    manager.apply();
+
+    let worker = worker(&manager, NO_LIMITS).await;
+    let reply = visit(7, &worker, &certificate).await.unwrap().get("a.test", "/").await;
+    assert!(reply.status == 403 && reply.body.contains("closed"), "{}", reply.body);
+}
+
+#[tokio::test]
 async fn terminator_does_not_answer_for_the_project_of_a_worker() {
     let (mut manager, certificate) = terminator(NO_LIMITS).await;
     for host in ["*.b.test", "stack.c.test"] {
@@ -263,6 +277,8 @@ async fn node_without_the_password_file_asks_a_node_that_has_it() {
     assert!(body.contains("x-forwarded-user=ana\n"), "{body}");
     assert_eq!(worker.get_with("X-Forwarded-Proto: https").await.status, 401);
 
+    // A balancer has the certificate, so Orca may never get one.
+    manager.host("a.test").certificate = None;
     apply_password(&mut manager, "new");
     for (credentials, status) in [("ana:old", 401), ("bob:new", 401), ("ana:new", 200)] {
         assert_eq!(login(credentials).await.status, status, "{credentials}");
