@@ -11,7 +11,7 @@ use model::route_lookup::{
 };
 use model::{Assignments, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
 
-use super::projects::is_of_project;
+use super::projects::{is_of_project, removed_hosts};
 
 /// The most ended routes that a node remembers.
 const ENDED_MAX: usize = 1024;
@@ -55,7 +55,9 @@ impl ProtectedRoutes {
             next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
         }
 
-        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
+        let removed = removed_hosts(served);
+        let is_protected = |route: &RouteSpec| route.is_protected() && !removed.contains(&route.host);
+        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| is_protected(it)) {
             next.insert(ProtectedRoute {
                 route: RouteSpec::clone(route),
                 is_of_project: is_of_project(service),
