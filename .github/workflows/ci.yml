@@ -12,6 +12,10 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, make test-dashboard, make test-docker-cli]
     # The tests build their images from the packages of Debian 12. They create namespaces, cgroups and overlay mounts,
     # which need privileges and a /tmp that is not on an overlay itself.
     container:
@@ -30,8 +34,8 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/run
-      - if: always()
+      - run: ${{ matrix.command }}
+      - if: always() && matrix.command == '.ci/run'
         uses: actions/upload-artifact@v4
         with:
           name: test-times
