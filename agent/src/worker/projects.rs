@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::route_lookup::{find_route, matching_names};
+use model::route_lookup::find_route;
 use model::{Assignments, Backend, EndpointMode, NodeId, RouteSpec, ServiceEndpoint};
 
 /// Returns whether the endpoint is that of a project's service.
@@ -13,15 +13,6 @@ pub fn is_of_project(endpoint: &ServiceEndpoint) -> bool {
 
 fn has_projects(assigned: &Assignments) -> bool {
     assigned.endpoints.values().any(is_of_project) || assigned.tasks.values().any(|task| task.is_compose_container())
-}
-
-/// Returns the hosts that `assigned` closes only so that the default host does not get their requests.
-pub(super) fn removed_hosts(assigned: &Assignments) -> BTreeSet<String> {
-    let routes = || assigned.endpoints.values().flat_map(|it| &it.routes);
-    let open = BTreeSet::from_iter(routes().filter(|route| !route.is_closed()).map(|route| &route.host));
-
-    let closed = routes().filter(|route| route.is_closed() && route.path.is_empty()).map(|route| &route.host);
-    closed.filter(|host| !matching_names(host).iter().any(|it| open.contains(it))).cloned().collect()
 }
 
 fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
@@ -54,7 +45,6 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
         all.tasks.insert(task.id, task.clone());
     }
 
-    let removed = removed_hosts(&all);
     let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
     let of_swarm = all.endpoints.values().flat_map(|it| &it.routes).filter(|route| !route.is_closed());
     let of_swarm = BTreeMap::from_iter(of_swarm.map(|route| (route.name(), route.clone())));
@@ -68,12 +58,6 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
         let hosts = endpoint.routes.iter().filter_map(|route| local.hosts.get_key_value(&route.host));
         all.hosts.extend(hosts.map(|(host, credentials)| (host.clone(), credentials.clone())));
         all.endpoints.insert(endpoint.service, endpoint);
-    }
-
-    // The default host gets no requests for the host of a project. The node closes its protected paths instead.
-    let revived = &removed - &removed_hosts(&all);
-    for endpoint in all.endpoints.values_mut().filter(|endpoint| !is_of_project(endpoint)) {
-        endpoint.routes.retain(|route| !revived.contains(&route.host));
     }
     Arc::new(all)
 }

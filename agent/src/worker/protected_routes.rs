@@ -11,7 +11,7 @@ use model::route_lookup::{
 };
 use model::{Assignments, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
 
-use super::projects::{is_of_project, removed_hosts};
+use super::projects::is_of_project;
 
 /// The most ended routes that a node remembers.
 const ENDED_MAX: usize = 1024;
@@ -55,9 +55,7 @@ impl ProtectedRoutes {
             next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
         }
 
-        let removed = removed_hosts(served);
-        let is_protected = |route: &RouteSpec| route.is_protected() && !removed.contains(&route.host);
-        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| is_protected(it)) {
+        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
             next.insert(ProtectedRoute {
                 route: RouteSpec::clone(route),
                 is_of_project: is_of_project(service),
@@ -154,7 +152,7 @@ impl ProtectedRoutes {
 }
 
 impl ProtectedRoute {
-    /// Returns the name to close, and the route that would get its requests without this route's rules.
+    /// Returns the name of this route, and the route that would get its requests without its rules.
     fn exposure<'a>(&self, served: &Table<'a>, default_host: &str) -> Option<(String, Entry<'a>)> {
         let name = self.route.name();
         if served.contains_key(&name) {
@@ -162,15 +160,12 @@ impl ProtectedRoute {
         }
 
         // A manager has already decided about a route that it has ended, if the requests stay with its services.
-        // The manager of the projects does not know the default host, which serves only hosts without any route.
+        // The manager of the projects does not know the default host.
         let by_default = default_routes_for(served, default_host, &name);
         let has_decided = self.ended_at.is_some() && !(self.is_of_project && by_default.is_some());
         let is_decided = |heir| has_decided && is_of_project(heir) == self.is_of_project;
 
-        let (name, heirs) = match by_default {
-            Some(heirs) => (self.route.host.clone(), heirs),
-            None => (name.clone(), routes_for(served, &name).collect()),
-        };
+        let heirs = by_default.unwrap_or_else(|| routes_for(served, &name).collect());
         let exposing = heirs.into_iter().find(|(heir, it)| !is_decided(heir) && loses_protection(&self.route, it))?;
         Some((name, *exposing))
     }

@@ -10,14 +10,11 @@ use super::{ProtectedRoutes, with_projects};
 use crate::network::tests::endpoint;
 use crate::proxy::config::{LocalFacts, proxy_config};
 
-/// Returns the assignments of one service. A route whose name ends with `!` is protected, and with `-` closed.
+/// Returns the assignments of one service. A route whose name ends with `!` is protected.
 fn side(mode: EndpointMode, names: &str) -> Arc<Assignments> {
-    let route = |name: &str| match name.strip_suffix('-') {
-        Some(name) => RouteSpec::default().closed(name),
-        None => RouteSpec {
-            basic_auth: name.ends_with('!').then(|| format!("{mode:?}")),
-            ..RouteSpec::named(name.trim_end_matches('!'))
-        },
+    let route = |name: &str| RouteSpec {
+        basic_auth: name.ends_with('!').then(|| format!("{mode:?}")),
+        ..RouteSpec::named(name.trim_end_matches('!'))
     };
     let service = ServiceId::from_random(1 + u128::from(mode == EndpointMode::Container));
     let routes = names.split_whitespace().map(route).collect();
@@ -90,22 +87,8 @@ fn default_host_does_not_serve_a_host_that_had_a_protected_path() {
     ] {
         let mut node = Node { default_host: "a.test".into(), ..Node::default() };
         assert!(node.assign(before[0], before[1]).is_empty(), "{before:?}");
-        assert_eq!(node.assign(after[0], after[1]), ["old.test"], "{before:?}");
+        assert_eq!(node.assign(after[0], after[1]), ["old.test/x"], "{before:?}");
         assert!(node.assign(&format!("{} old.test/x", after[0]), after[1]).is_empty(), "{before:?}");
-    }
-}
-
-#[test]
-fn project_gets_all_but_the_protected_paths_of_a_removed_host() {
-    for project in ["old.b.test", "*.b.test"] {
-        let mut node = Node { default_host: "a.test".into(), ..Node::default() };
-        node.assign("a.test old.b.test old.b.test/x!", "");
-        node.assign("a.test old.b.test-", "");
-        assert_eq!(node.assign("a.test old.b.test-", project), ["old.b.test/x"], "{project}");
-
-        let swarm = side(EndpointMode::Vip, "a.test old.b.test-");
-        let served = with_projects(&swarm, &side(EndpointMode::Container, project), NodeId::from_random(1));
-        assert!(!served.endpoints.values().flat_map(|it| &it.routes).any(RouteSpec::is_closed), "{project}");
     }
 }
 

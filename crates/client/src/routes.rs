@@ -142,7 +142,7 @@ impl RouteTable {
         for RouteStatus { url, service, maintenance, missing_auth_service, closed_routes, .. } in &self.routes {
             for name in closed_routes.iter() {
                 let (host, path) = name.split_once('/').unwrap_or((name.as_str(), ""));
-                if path.is_empty() && !hosts.iter().any(|it| model::host_covers(it, host)) {
+                if !hosts.iter().any(|it| model::host_covers(it, host)) {
                     removed_hosts.insert(host);
                     continue;
                 }
@@ -170,7 +170,7 @@ impl RouteTable {
             let others =
                 if removed_hosts.len() > 1 { format!(" and {} more", removed_hosts.len() - 1) } else { String::new() };
             format!(
-                "default host does not serve {first}{others}, because it lacks the protection that each had: to \
+                "default host does not serve {first}{others}, whose access rules it lacks: to \
                  serve such a host again, declare it as a route"
             )
         }));

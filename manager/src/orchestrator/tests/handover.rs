@@ -676,7 +676,7 @@ fn default_host_does_not_serve_a_protected_host_of_a_removed_stack() {
         other.routes.push(RouteSpec { host: "b.test".into(), ..other.routes[0].clone() });
         world.up(blog(other)).unwrap();
         world.finish();
-        assert_eq!(allowed(&world, "old.test").as_deref(), expected);
+        assert_eq!(allowed(&world, "old.test/admin").as_deref(), expected);
     }
 }
 

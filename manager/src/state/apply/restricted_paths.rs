@@ -82,13 +82,10 @@ impl Draft<'_> {
                 let may_close = |heir: &Service| !path.is_confined || owner(heir) == *key;
                 let is_exposed = |wider: &RouteSpec| path.route.as_ref().is_none_or(|it| loses_protection(it, wider));
 
-                // The default host serves only hosts without any route, so it cannot close a path alone.
-                let (closed_name, heirs) = match default_routes_for(new, default_host, name) {
-                    Some(heirs) => (RouteSpec::named(name).host, heirs),
-                    None => (name.clone(), routes_for(new, name).collect()),
-                };
+                let heirs =
+                    default_routes_for(new, default_host, name).unwrap_or_else(|| routes_for(new, name).collect());
                 if let Some((heir, _)) = heirs.iter().find(|(heir, wider)| may_close(heir) && is_exposed(wider)) {
-                    closed.entry(heir.id).or_default().insert(closed_name);
+                    closed.entry(heir.id).or_default().insert(name.clone());
                 }
 
                 // These copies of the record outlast the stack that protected the path.
