@@ -430,6 +430,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         ..metadata
     };
 
+    retarget::close_undeclared_ports(service, &mut endpoint);
     retarget::apply(state, service, &mut endpoint);
     endpoint
 }

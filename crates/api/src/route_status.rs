@@ -8,8 +8,10 @@ impl ServiceRoutes {
     /// Describes the routes of `service`, given each of its tasks with the task's node.
     pub fn new<'a>(service: &Service, tasks: impl Iterator<Item = (&'a Task, Option<&'a Node>)>) -> Self {
         let backend = |(task, node): (&Task, Option<&Node>)| {
-            let ready =
-                task.status.is_serving() && !task.intent.stopped && node.is_some_and(|it| it.state != NodeState::Down);
+            let ready = task.status.is_serving()
+                && !task.intent.stopped
+                && !service.withholds_requests(task.spec_version)
+                && node.is_some_and(|it| it.state != NodeState::Down);
             RouteBackend { task: task.name.clone(), node: node.map(Node::name).unwrap_or_default(), ready }
         };
         Self {

@@ -94,7 +94,7 @@ pub struct Service {
     /// The outgoing routes, by `HOST[/PATH]`.
     pub held_routes: BTreeMap<String, crate::HeldRoute>,
     /// The routes that are served with other access rules than declared, until a handover has ended or an
-    /// authentication service works.
+    /// authentication service works, or while the reserve is alone.
     pub interim_routes: Vec<crate::RouteSpec>,
     /// The routes that a retiring or authenticating service had before it lost the last one with a target.
     pub former_routes: Vec<crate::RouteSpec>,
@@ -107,6 +107,7 @@ pub struct Service {
     /// A third revision, for an outage in which no other works: the last release that completed, after one that did
     /// not has become the serving revision, or else a release that was recently rolled back automatically.
     pub reserve: Option<Box<Revision>>,
+    pub reserve_traffic: crate::ReserveTraffic,
     /// The spec before the latest update, if it is not that of `previous`. See [`Self::former_spec`].
     pub former: Option<Box<ServiceSpec>>,
     /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
@@ -160,6 +161,7 @@ impl Service {
             served_before: BTreeMap::new(),
             guarded_version: 0,
             has_old_rules: false,
+            reserve_traffic: crate::ReserveTraffic::Shared,
             held_routes: BTreeMap::new(),
             interim_routes: Vec::new(),
             former_routes: Vec::new(),

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::route_lookup::loses_protection;
-use crate::{AttachmentSpec, MountSource, Placement, PortSpec, RouteSpec, Service, ServiceSpec};
+use crate::{AttachmentSpec, MountSource, Placement, RouteSpec, Service, ServiceSpec};
 
 /// An earlier definition of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +23,18 @@ pub enum RevisionOutcome {
     Standby,
     /// It was rolled back before it had succeeded, so a rollback must not restore it.
     Rejected,
+}
+
+/// Which requests reach the tasks of [`Service::reserve`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ReserveTraffic {
+    /// They get requests like the tasks of any earlier revision.
+    #[default]
+    Shared,
+    /// The proxies avoid them, because the routes in force admit more than their own.
+    Withheld,
+    /// No other revision works. Routes and ports admit only what the reserve has declared.
+    Alone,
 }
 
 impl Revision {
@@ -77,26 +88,11 @@ impl Service {
         self.reserve.as_deref().filter(|reserve| {
             let Revision { spec, spec_version, .. } = reserve;
             let has_volume = self.serving_spec().has_exclusive_volume() || spec.has_exclusive_volume();
-            let is_unsafe = self.would_expose(reserve) || has_volume && self.has_candidate();
+            let is_unsafe = has_volume && self.has_candidate();
 
             let is_other = ![self.spec_version, self.serving_version()].contains(spec_version);
             is_other && !is_unsafe && spec.container.restart.condition != crate::RestartCondition::No
         })
-    }
-
-    /// Returns whether the routes and ports in force would admit clients to `revision` that its own do not.
-    pub fn would_expose(&self, revision: &Revision) -> bool {
-        let Revision { spec, spec_version, .. } = revision;
-        let is_declared = |route: &RouteSpec| spec.routes.iter().any(|own| own.has_same_name(route));
-        let is_kept =
-            |own: &RouteSpec| self.active_routes().any(|it| it.has_same_name(own) && !loses_protection(own, it));
-        let is_published =
-            |port: &PortSpec| spec.ports.iter().any(|own| *own == PortSpec { target: own.target, ..port.clone() });
-
-        let is_same_or_less = self.active_routes().all(is_declared)
-            && spec.routes.iter().filter(|own| own.is_protected()).all(is_kept)
-            && self.serving_spec().ports.iter().all(is_published);
-        !is_same_or_less || self.withholds_requests(*spec_version)
     }
 
     /// Returns whether there is a revision that a rollback may restore.
@@ -169,6 +165,7 @@ impl Service {
             is_candidate: false,
             previous: None,
             reserve: None,
+            reserve_traffic: ReserveTraffic::Shared,
             update: None,
             ..self.clone()
         }
@@ -226,13 +223,24 @@ impl Service {
 
     /// Returns the routes with the access rules that the proxies apply.
     pub fn served_routes(&self) -> Vec<RouteSpec> {
-        let interim = |route: &RouteSpec| self.interim_routes.iter().find(|it| it.has_same_name(route)).cloned();
-        self.guarded_routes().into_iter().map(|route| interim(&route).unwrap_or(route)).collect()
+        let mut routes = self.guarded_routes();
+        for interim in self.interim_routes.iter().cloned() {
+            match routes.iter_mut().find(|route| route.has_same_name(&interim)) {
+                Some(route) => *route = interim,
+                None if self.reserve_traffic == ReserveTraffic::Alone => routes.push(interim),
+                None => {}
+            }
+        }
+        routes
     }
 
-    /// Returns whether the proxies must avoid the tasks of `spec_version`, because they belong to a candidate whose
-    /// protection no longer applies.
+    /// Returns whether the proxies must avoid the tasks of `spec_version`, because their protection does not apply.
     pub fn withholds_requests(&self, spec_version: u64) -> bool {
+        let is_reserve = self.reserve.as_ref().is_some_and(|it| it.spec_version == spec_version);
+        if is_reserve && self.reserve_traffic != ReserveTraffic::Shared {
+            return self.reserve_traffic == ReserveTraffic::Withheld;
+        }
+
         let is_protected = self.spec_version == self.guarded_version && !self.has_old_rules;
         // Earlier candidates may have left tasks, and a rollback's candidate is older than the serving revision.
         let guarded = self.serving_version().min(self.guarded_version)..=self.guarded_version;

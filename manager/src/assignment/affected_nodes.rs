@@ -207,7 +207,8 @@ impl AffectedNodes {
         let rollout = |it: &Service| {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             let state = it.update.as_ref().map(|update| update.state);
-            (it.spec_version, it.is_candidate, state, canary, it.quarantine, it.guarded_version, it.has_old_rules)
+            let withheld = (it.guarded_version, it.has_old_rules, it.reserve_traffic);
+            (it.spec_version, it.is_candidate, state, canary, it.quarantine, withheld)
         };
         let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) || has_new_grants {

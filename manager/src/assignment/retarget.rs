@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use model::{PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+use model::{PortSpec, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
 use crate::state::State;
 
@@ -43,6 +43,24 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     }
 
     super::avoid(&mut endpoint.backends, |backend| version_of(backend) != Some(version));
+}
+
+/// Closes the ports that would expose a reserve that serves alone. Call this before [`apply`].
+pub(super) fn close_undeclared_ports(service: &Service, endpoint: &mut ServiceEndpoint) {
+    let reserve = service.reserve.as_deref().filter(|_| service.reserve_traffic == ReserveTraffic::Alone);
+    let Some(spec) = reserve.map(|it| &it.spec) else { return };
+
+    endpoint.ports.retain(|port| {
+        let is_published = |own: &PortSpec| {
+            (own.target, own.protocol) == (port.target, port.protocol)
+                && own.host_ip.is_none_or(|address| Some(address) == port.host_ip)
+        };
+        // The reserve may have replaced the port with a route.
+        let routes = || spec.routes.iter().filter(|route| route.target == port.target);
+        let is_public = routes().any(|it| it.path.is_empty()) && !routes().any(RouteSpec::is_protected);
+
+        counterpart_port(spec, port).is_some() || spec.ports.iter().any(is_published) || is_public
+    });
 }
 
 fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {

@@ -51,12 +51,16 @@ pub(super) fn is_proxied(service: &Service) -> bool {
 pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
     let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
     let versions = service.serving_version().min(service.guarded_version).max(1)..=service.guarded_version;
+    let reserve = service.reserve.as_ref().map(|it| it.spec_version).filter(|it| !versions.contains(it));
     let counts_requests = service.spec.autoscale.is_some() && service.is_routed();
 
     RouteState {
         maintenance: service.maintenance.clone(),
         auth_services: service.auth_service_names().iter().filter_map(resolve).collect(),
-        withheld_versions: versions.filter(|it| service.withholds_requests(*it) && service.is_routed()).collect(),
+        withheld_versions: versions
+            .chain(reserve)
+            .filter(|it| service.withholds_requests(*it) && service.is_routed())
+            .collect(),
         counts_requests,
         holds_requests: counts_requests && service.wakes_on_request(),
         slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),

@@ -84,6 +84,7 @@ impl From<model::Service> for types::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            reserve_traffic,
             former_routes,
             held_routes,
             interim_routes,
@@ -120,6 +121,7 @@ impl From<model::Service> for types::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            reserve_traffic: Enum::encode(reserve_traffic),
             former_routes: former_routes.into_iter().map(Into::into).collect(),
             held_routes: held_routes.into_iter().map(|(name, held)| (name, held.into())).collect(),
             interim_routes: interim_routes.into_iter().map(Into::into).collect(),
@@ -163,6 +165,7 @@ impl TryFrom<types::Service> for model::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            reserve_traffic,
             former_routes,
             held_routes,
             interim_routes,
@@ -200,6 +203,7 @@ impl TryFrom<types::Service> for model::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            reserve_traffic: Enum::decode("reserve_traffic", reserve_traffic)?,
             held_routes: held_routes
                 .into_iter()
                 .map(|(name, held)| model::HeldRoute::try_from(held).map(|held| (name, held)))

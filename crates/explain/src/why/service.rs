@@ -99,7 +99,11 @@ impl Explainer<'_> {
             lines.push(format!("The service keeps {traffic} until a successor works."));
         }
         for name in service.interim_routes.iter().map(model::RouteSpec::name) {
-            lines.push(format!("Route {name} has interim access rules until its successor or forward_auth works."));
+            let until = match service.reserve_traffic {
+                model::ReserveTraffic::Alone => "another revision",
+                _ => "its successor or forward_auth",
+            };
+            lines.push(format!("Route {name} has interim access rules until {until} works."));
         }
 
         let id = service.id.to_string();
@@ -150,12 +154,16 @@ impl Explainer<'_> {
             lines.push(format!("{which} ({image}) is in reserve, and {what}."));
         }
 
-        if let Some(reserve) = service.reserve.as_deref().filter(|it| service.is_paused() && service.would_expose(it)) {
-            lines.push(format!(
-                "The revision in reserve ({}) cannot stand in, because it declares stricter routes or ports. To use \
-                 it, deploy it again.",
-                reserve.spec.container.image
-            ));
+        match service.reserve_traffic {
+            model::ReserveTraffic::Shared => {}
+            model::ReserveTraffic::Withheld => {
+                lines.push(
+                    "The reserve has stricter routes, so it gets requests only if no other revision works.".into(),
+                );
+            }
+            model::ReserveTraffic::Alone => {
+                lines.push("Only the reserve works, so routes and ports admit only what it has declared.".into());
+            }
         }
 
         lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));

@@ -4,6 +4,7 @@ mod edge;
 mod options;
 mod parse;
 pub mod route_lookup;
+mod stand_in;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
+pub use stand_in::StandIn;
 pub use state::{Maintenance, RouteState};
 pub use validate::MAX_CLUSTER_ROUTES;
 pub(crate) use validate::is_dns_name;

@@ -1,13 +1,17 @@
 //! Tests that a failed update heals from whichever revision works.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::{Availability, FailureAction, Health, ServiceSpec, TaskState, UpdateOrder, UpdateState};
+use model::{
+    Availability, FailureAction, Health, PortSpec, RouteSpec, ServiceSpec, TaskState, UpdateOrder, UpdateState,
+};
 
 use super::placement::{running, set_availability, web};
 use super::revisions::{images, serving, status, with_volume};
+use crate::assignment::assignments;
 use crate::state::Command;
-use crate::test_fixture::{TestCluster, replicas};
+use crate::test_fixture::{TestCluster, node, port, replicas};
 
 const OLD: &str = "orca/demo";
 const NEW: &str = "new";
@@ -287,32 +291,62 @@ fn rejected_release_is_final_once_the_rollback_has_worked_or_a_person_asked_for_
     }
 }
 
-#[test]
-fn reserve_runs_only_where_it_gets_no_clients_that_it_has_not_declared() {
-    let mut service = rolled_back(rolls_back(1)).service("web").clone();
-    let routes = |names: &str| {
-        let route = |name: &str| model::RouteSpec {
-            basic_auth: name.ends_with('!').then(|| "users".into()),
-            ..model::RouteSpec::named(name.trim_end_matches('!'))
-        };
-        Vec::from_iter(names.split_whitespace().map(route))
+/// Gives `spec` routes and ports. A name that ends with `!` is protected.
+fn set_traffic(spec: &mut ServiceSpec, names: &str) {
+    let route = |name: &str| RouteSpec {
+        target: 80,
+        allow: name.ends_with('!').then(|| "10.0.0.0/8".parse().unwrap()).into_iter().collect(),
+        ..RouteSpec::named(name.trim_end_matches('!'))
     };
+    let port = |number| PortSpec { target: number, ..port(Some(number)) };
 
-    for (in_force, own, is_usable) in [
-        ("a.test", "a.test!", false),
-        ("a.test", "a.test a.test/admin!", false),
-        ("a.test", "a.test/api", false),
-        ("a.test", "", false),
-        ("a.test!", "a.test", true),
-        ("a.test!", "a.test! b.test", true),
+    spec.routes = names.split_whitespace().filter(|it| it.contains('.')).map(route).collect();
+    spec.ports = names.split_whitespace().filter_map(|it| it.parse().ok()).map(port).collect();
+}
+
+/// Returns what a node serves in the notation of [`set_traffic`], with `-` for closed, and the images that answer.
+fn served(world: &TestCluster) -> (String, BTreeSet<String>) {
+    let assigned = assignments(&world.state, node(1));
+    let endpoint = &assigned.endpoints[&world.service("web").id];
+
+    let mark = |it: &RouteSpec| if it.is_closed() { "-" } else { &"!"[..usize::from(it.is_protected())] };
+    let routes = endpoint.routes.iter().map(|it| it.name() + mark(it));
+    let names = Vec::from_iter(routes.chain(endpoint.ports.iter().map(|it| it.target.to_string())));
+
+    let ready = endpoint.backends.iter().filter(|it| it.accepts_requests());
+    (names.join(" "), ready.map(|it| world.state.tasks[&it.task].spec.container.image.clone()).collect())
+}
+
+#[test]
+fn reserve_serves_alone_under_its_own_rules() {
+    for (old, new, expected) in [
+        ("a.test", "a.test!", "a.test!"),
+        ("a.test", "a.test a.test/admin!", "a.test a.test/admin!"),
+        ("a.test", "a.test/api", "a.test- a.test/api"),
+        ("a.test", "b.test b.test/admin!", "a.test a.test/admin!"),
+        ("a.test 8081 8082", "a.test! 8081", "a.test! 8081"),
     ] {
-        service.spec.routes = routes(in_force);
-        service.reserve.as_mut().unwrap().spec.routes = routes(own);
-        assert_eq!(service.usable_reserve().is_some(), is_usable, "{own:?} under {in_force:?}");
-    }
+        let mut spec = rolls_back(3);
+        set_traffic(&mut spec, old);
+        let mut world = running(3, spec);
+        world.update("web", |spec| {
+            spec.container.image = NEW.into();
+            set_traffic(spec, new);
+        });
+        run(&mut world, 20, &[OLD, NEW]);
+        fail(&mut world);
+        run(&mut world, 30, &[OLD]);
 
-    service.spec.ports.push(model::PortSpec { published: Some(8081), ..Default::default() });
-    assert_eq!(service.usable_reserve(), None);
+        run(&mut world, 200, &[NEW]);
+        assert_eq!(served(&world), (expected.to_owned(), [NEW.to_owned()].into()), "{new}");
+
+        for _ in 0..60 {
+            run(&mut world, 1, &[OLD, NEW]);
+            let (names, images) = served(&world);
+            assert!(!images.is_empty() && (names == expected || !images.contains(NEW)), "{names} reach {images:?}");
+        }
+        assert_eq!(served(&world), (old.to_owned(), [OLD.to_owned()].into()), "{new}");
+    }
 }
 
 #[test]

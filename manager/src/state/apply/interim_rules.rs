@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{loses_protection, matching_names};
-use model::{HeldRoute, RouteSpec, Service, ServiceId};
+use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId};
 
+use super::reserve::reserve_routes;
 use super::{ApplyError, Draft};
 use crate::state::State;
 
@@ -69,6 +70,7 @@ impl Draft<'_> {
         let Some(service) = self.state.services.get(&id) else { return };
         if service.held_routes.is_empty()
             && service.interim_routes.is_empty()
+            && service.reserve_traffic != ReserveTraffic::Alone
             && service.auth_service_names().is_empty()
         {
             return;
@@ -77,6 +79,7 @@ impl Draft<'_> {
         let versions = reachable_versions(&self.state, service);
         let mut old_rules = None;
         let mut interim = Vec::new();
+        let mut in_force = Vec::new();
         for declared in service.guarded_routes() {
             let mut route = declared.clone();
             let name = route.name();
@@ -95,8 +98,14 @@ impl Draft<'_> {
             }
 
             if route != declared {
-                interim.push(route);
+                interim.push(route.clone());
             }
+            in_force.push(route);
+        }
+
+        for route in reserve_routes(&self.state, service, &in_force) {
+            interim.retain(|it| !it.has_same_name(&route));
+            interim.push(route);
         }
         self.amend_service(id, |it| it.interim_routes = interim);
     }

@@ -27,6 +27,7 @@ mod pull_credentials;
 mod rebuild;
 mod releases;
 mod replicas;
+mod reserve;
 mod restore;
 mod restricted_paths;
 mod revisions;

@@ -104,6 +104,7 @@ prop_compose! {
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
+            reserve_traffic: if retiring { model::ReserveTraffic::Alone } else { model::ReserveTraffic::Withheld },
             held_routes: spec.routes.iter()
                 .map(|it| (it.name(), model::HeldRoute { spec_version, destination: retiring.then(|| it.clone()) }))
                 .collect(),

@@ -1,0 +1,135 @@
+//! Fits the routes in force to a revision that answers their requests, but has declared other routes (ADR 83).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::RouteSpec;
+use super::route_lookup::{find_route, loses_protection, matching_names};
+
+/// The most combinations of a host and a path that are examined. Beyond it, the hosts concerned are closed.
+const COMBINATIONS_MAX: usize = 256;
+
+type Table<'a> = BTreeMap<String, &'a RouteSpec>;
+
+/// The changes that let a revision serve the routes in force.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct StandIn {
+    /// These replace the routes of the same name, or are added below one. They match no further requests.
+    pub routes: Vec<RouteSpec>,
+    /// Whether they deny requests that the routes in force admit.
+    pub is_stricter: bool,
+}
+
+impl StandIn {
+    /// Returns the changes to the routes `in_force` that give each request the target and the access rules of `own`,
+    /// and close the paths that `own` does not forward. A host that `own` lacks counts as an alias of its other hosts,
+    /// as it does while an update renames it. Of two rules of one kind, that of `own` applies only if it `is_newest`.
+    pub fn new(in_force: &[RouteSpec], own: &[RouteSpec], is_newest: bool) -> Self {
+        let in_force = Table::from_iter(in_force.iter().map(|it| (it.name(), it)));
+        let own = Table::from_iter(own.iter().filter(|it| it.redirect.is_none()).map(|it| (it.name(), it)));
+        let own_hosts = BTreeSet::from_iter(own.values().map(|it| it.host.as_str()));
+        let own_paths = BTreeSet::from_iter(own.values().map(|it| it.path.as_str()));
+
+        // Without a route for all of such a host, its requests can match routes that have another host.
+        let partial = BTreeSet::from_iter(in_force.values().map(|it| &it.host).filter(|it| !own.contains_key(*it)));
+        let is_bounded = partial.len() * own_paths.len() <= COMBINATIONS_MAX;
+        let combined = partial.iter().flat_map(|host| own_paths.iter().map(move |path| format!("{host}{path}")));
+        let mut names = BTreeSet::from_iter(in_force.keys().chain(own.keys()).cloned());
+        names.extend(combined.take(COMBINATIONS_MAX));
+
+        let declared = |name: &str| {
+            let RouteSpec { host, path, .. } = RouteSpec::named(name);
+            if partial.contains(&host) && !is_bounded {
+                return None;
+            }
+            if matching_names(&host).iter().any(|it| own_hosts.contains(it.as_str())) {
+                return find_route(&own, name).copied();
+            }
+            let of_aliases = own_hosts.iter().filter_map(|host| find_route(&own, &format!("{host}{path}")).copied());
+            of_aliases.min_by_key(|route| route.is_protected())
+        };
+
+        let mut changes = Self::default();
+        for name in names {
+            let Some(wider) = find_route(&in_force, &name).filter(|it| it.redirect.is_none()) else { continue };
+            let declared = declared(&name);
+            changes.is_stricter |= declared.is_none_or(|it| loses_protection(it, wider));
+
+            let route = declared.map_or_else(|| wider.closed(&name), |it| fit(wider, it, &name, is_newest));
+            changes.routes.extend(Some(route).filter(|it| it != *wider));
+        }
+        changes
+    }
+}
+
+/// Returns the route for `name`, whose requests `wider` gets and a revision would get through `declared`.
+fn fit(wider: &RouteSpec, declared: &RouteSpec, name: &str, is_newest: bool) -> RouteSpec {
+    let RouteSpec { host, path, .. } = RouteSpec::named(name);
+    let strip_path = declared.strip_path && declared.path == path;
+    let mut route = RouteSpec { host, path, strip_path, ..wider.clone() };
+
+    if is_newest && declared.options.forward_auth.is_some() {
+        route.options.forward_auth = None;
+    }
+    route.add_protection(declared);
+    if !is_newest {
+        route.add_protection(wider);
+    }
+    route.copy_target(declared);
+    route
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A name that ends with `!` is protected, with `-` closed, and with `>` a redirect.
+    fn routes(names: &str) -> Vec<RouteSpec> {
+        let route = |name: &str| match name.strip_suffix('-') {
+            Some(name) => RouteSpec::default().closed(name),
+            None => RouteSpec {
+                basic_auth: name.ends_with('!').then(|| "users".into()),
+                redirect: name.ends_with('>').then(|| "https://b.test".into()),
+                ..RouteSpec::named(name.trim_end_matches(['!', '>']))
+            },
+        };
+        names.split_whitespace().map(route).collect()
+    }
+
+    #[test]
+    fn revision_gets_only_the_requests_that_it_has_declared() {
+        for (in_force, own, expected, is_stricter) in [
+            ("a.test a.test/x!", "a.test a.test/x!", "", false),
+            ("a.test!", "a.test b.test", "", false),
+            ("a.test", "a.test!", "a.test!", true),
+            ("a.test", "a.test a.test/x!", "a.test/x!", true),
+            ("a.test", "a.test! a.test/x", "a.test! a.test/x", true),
+            ("a.test!", "a.test/api", "a.test- a.test/api!", true),
+            ("a.test", "", "a.test-", true),
+            ("a.test/api", "a.test a.test/x!", "", false),
+            ("a.test", "a.test> b.test c.test!", "", false),
+            ("a.test", "b.test b.test/x!", "a.test/x!", true),
+            ("a.test", "*.test *.test/x!", "a.test/x!", true),
+            ("*.test", "*.test a.test/x!", "a.test/x!", true),
+            ("a.test>", "a.test!", "", false),
+        ] {
+            let expected = StandIn { routes: routes(expected), is_stricter };
+            assert_eq!(StandIn::new(&routes(in_force), &routes(own), true), expected, "{own:?} under {in_force:?}");
+        }
+    }
+
+    #[test]
+    fn newer_of_two_password_files_applies() {
+        let own = [RouteSpec { basic_auth: Some("admins".into()), ..RouteSpec::named("a.test") }];
+        assert_eq!(StandIn::new(&routes("a.test!"), &own, true).routes, own);
+        assert_eq!(StandIn::new(&routes("a.test!"), &own, false).routes, []);
+    }
+
+    #[test]
+    fn too_many_combinations_close_their_hosts() {
+        let in_force = routes(&String::from_iter((0..30).map(|number| format!("h{number}.test "))));
+        let own = routes(&String::from_iter((0..30).map(|number| format!("new.test/{number} "))));
+
+        let changes = StandIn::new(&in_force, &own, true).routes;
+        assert!(changes.len() <= 30 + COMBINATIONS_MAX && changes.iter().all(RouteSpec::is_closed));
+    }
+}
