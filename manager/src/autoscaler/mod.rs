@@ -39,7 +39,10 @@ impl Autoscaler {
         for service in state.autoscaled_services().filter(|service| may_scale(state, service)) {
             // Requests to its own routes do not show that a service is needed for these.
             let is_needed = service.wakes_on_request()
-                && (service.has_candidate() || service.awaits_traffic() || authenticators.contains(&service.id));
+                && (service.has_candidate()
+                    || service.is_paused()
+                    || service.awaits_traffic()
+                    || authenticators.contains(&service.id));
             let least = service.spec.min_slots().max(is_needed.into());
 
             let mut history = known.remove(&service.id).unwrap_or_default();

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, Repair, RevisionOutcome, Service, ServiceSpec, SlotKey, Task, Timestamp, UpdateState, UpdateStatus,
+    ContainerPhase, Repair, RevisionOutcome, RouteSpec, Service, ServiceSpec, SlotKey, Task, Timestamp, UpdateState,
+    UpdateStatus,
 };
 
 use super::slots::Slot;
@@ -119,15 +120,13 @@ impl<'a> Replicas<'a> {
             });
         }
 
-        let is_rolled_back = service.reserve.is_some() && !service.has_candidate();
         let was_down = update.repair.serving_down_since.is_some_and(|since| now.since(since) >= GRACE);
-        if is_rolled_back && serving_works && was_down && update.state == UpdateState::RollbackPaused {
+        if self.is_rolled_back() && serving_works && was_down && update.state == UpdateState::RollbackPaused {
             let resumed = UpdateStatus::started(UpdateState::RollbackStarted, state.next_update_time(service.id, now));
             return Some(update::set_status(service, resumed));
         }
 
-        let last_change = update.started_at.max(update.completed_at);
-        if is_rolled_back && (serving_works || !self.has_slots) && plan.has_elapsed(last_change, RESERVE_FOR, now) {
+        if self.is_reserve_obsolete(update, serving_works, now, plan) {
             return Some(Command::DropReserve { service: service.id, expected_version });
         }
 
@@ -147,6 +146,33 @@ impl<'a> Replicas<'a> {
             };
             update::set_status(service, paused)
         })
+    }
+
+    fn is_rolled_back(&self) -> bool {
+        self.service.reserve.is_some() && !self.service.has_candidate()
+    }
+
+    /// Returns whether the rollback has worked, or a person has removed what the routes of an unused reserve need. It
+    /// would otherwise take replicas and deny every request.
+    fn is_reserve_obsolete(&self, update: &UpdateStatus, serving_works: bool, now: Timestamp, plan: &mut Plan) -> bool {
+        let Self { state, service, .. } = *self;
+        let Some(reserve) = service.reserve.as_deref() else { return false };
+
+        let lacks_dependency = |route: &RouteSpec| {
+            let mut secrets = route.basic_auth.iter().chain(&route.options.backend_ca);
+            let auth = route.options.forward_auth.as_ref();
+            secrets.any(|name| state.secret_named(name).is_none())
+                || auth.is_some_and(|it| state.auth_service(service, &it.service).is_none())
+        };
+        let is_unused = self.others.iter().all(|task| task.spec_version != reserve.spec_version);
+        let mut added = reserve.spec.routes.iter().filter(|route| !service.serving_spec().routes.contains(route));
+        if is_unused && added.any(lacks_dependency) {
+            return true;
+        }
+
+        let has_worked = serving_works || !self.has_slots && update.repair.serving_down_since.is_none();
+        let last_change = update.started_at.max(update.completed_at);
+        self.is_rolled_back() && has_worked && plan.has_elapsed(last_change, RESERVE_FOR, now)
     }
 
     fn has_served(&self, tasks: &[&Task], period: Duration, now: Timestamp, plan: &mut Plan) -> bool {

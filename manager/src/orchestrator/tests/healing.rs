@@ -259,6 +259,40 @@ fn rejected_release_serves_if_the_restored_one_breaks() {
 }
 
 #[test]
+fn change_that_replaces_no_container_keeps_the_reserve_serving() {
+    let changes: [fn(&mut ServiceSpec); 3] = [
+        |spec| spec.mode = model::ServiceMode::Replicated { replicas: 2 },
+        |spec| spec.labels.extend([("team".to_owned(), "web".to_owned())]),
+        |spec| spec.min_available = Some(0),
+    ];
+    let mut world = rolled_back(rolls_back(1));
+    run(&mut world, 200, &[NEW]);
+    let task = serving(&world)[0].id;
+
+    for change in changes {
+        world.update("web", change);
+        run(&mut world, 40, &[NEW]);
+        assert!(serving(&world).iter().any(|it| it.id == task));
+        assert_eq!(status(&world, "web").state, UpdateState::RollbackPaused);
+    }
+    assert_eq!(world.service("web").spec.mode.slots(), Some(2));
+}
+
+#[test]
+fn reserve_ends_when_its_routes_have_lost_their_password_file_or_auth_service() {
+    for rule in ["basic-auth=gone", "forward-auth=gone/check"] {
+        let mut world = rolled_back(rolls_back(1));
+        let id = world.service("web").id;
+        let service = world.state.services.get_mut(&id).unwrap();
+        service.reserve.as_mut().unwrap().spec.routes.push(format!("host=a.test,target=80,{rule}").parse().unwrap());
+
+        run(&mut world, 200, &[NEW]);
+        assert_eq!(world.service("web").reserve, None);
+        assert_eq!(live_images(&world), [OLD]);
+    }
+}
+
+#[test]
 fn rejected_release_returns_to_its_data_without_a_task_history() {
     let mut world = running(1, with_volume(rolls_back(1)));
     std::sync::Arc::make_mut(world.state.cluster.as_mut().unwrap()).spec.task_history = 0;

@@ -36,7 +36,10 @@ impl Draft<'_> {
             || may_lose_volume(&before.spec, &spec) && !self.state.is_one_off(&before);
         // Submitting a spec resumes a paused update, except that no replicas cannot prove a candidate.
         let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
-        let mut update = if is_new || before.is_paused() && !is_unprovable {
+        // Other settings do not repair a restored revision that is down, so they must not stop the reserve.
+        let keeps_reserve =
+            before.reserve.is_some() && !before.has_candidate() && !before.spec.has_same_settings(&spec);
+        let mut update = if is_new || before.is_paused() && !is_unprovable && !keeps_reserve {
             Some(self.start_update(before.id, UpdateState::Updating))
         } else {
             before.update.clone()

@@ -100,7 +100,10 @@ macro_rules! contents {
                     files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
                 };
                 let by_route = |it: &model::Service| {
-                    is_route_secret(it.claimed_routes().chain(&it.interim_routes), $kind, &object.spec.name)
+                    let running = it.reserve.iter().filter(|_| it.reserve_traffic != model::ReserveTraffic::Shared);
+                    let of_reserve = running.flat_map(|reserve| &reserve.spec.routes);
+                    let routes = it.claimed_routes().chain(&it.interim_routes).chain(of_reserve);
+                    is_route_secret(routes, $kind, &object.spec.name)
                 };
                 let services = self.state.services.values();
                 let services = services.filter(|it| !it.removing && (uses(&it.spec) || by_route(it)));

@@ -165,9 +165,11 @@ impl Draft<'_> {
         // so is a canary's, which health checks cannot repeat.
         let may_be_needed =
             failed.is_some() && before.has_candidate() && canary.is_none() && !before.spec.mode.is_job();
-        let reserve = before.reserve.clone().or_else(|| Some(Box::new(left.clone())));
+        // That verdict does not concern an earlier reserve, which may be all that works.
+        let is_down = self.state.serving_down_since(&before, self.now).is_some();
+        let reserve = before.reserve.clone().filter(|_| may_be_needed || is_down);
         let mut after = Service {
-            reserve: reserve.filter(|_| may_be_needed),
+            reserve: reserve.or_else(|| may_be_needed.then(|| Box::new(left.clone()))),
             is_candidate: is_older && failed.is_none() && self.can_serve_until(&before, &spec),
             started_version: if before.has_candidate() { spec_version } else { before.started_version },
             spec,
