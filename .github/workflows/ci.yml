@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, make test-dashboard, make test-docker-cli]
+        command: [.ci/run, make test-dashboard, make test-docker-cli, 'make test-external ARGS=compat::']
     # The tests build their images from the packages of Debian 12. They create namespaces, cgroups and overlay mounts,
     # which need privileges and a /tmp that is not on an overlay itself.
     container:
