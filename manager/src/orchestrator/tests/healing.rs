@@ -266,7 +266,7 @@ fn change_that_replaces_no_container_keeps_the_reserve_serving() {
         |spec| spec.min_available = Some(0),
     ];
     let mut world = rolled_back(rolls_back(1));
-    run(&mut world, 200, &[NEW]);
+    run(&mut world, 900, &[NEW]);
     let task = serving(&world)[0].id;
 
     for change in changes {
@@ -381,6 +381,31 @@ fn reserve_serves_alone_under_its_own_rules() {
         }
         assert_eq!(served(&world), (old.to_owned(), [OLD.to_owned()].into()), "{new}");
     }
+}
+
+#[test]
+fn rule_of_the_reserve_applies_until_that_rule_is_changed() {
+    let mut spec = rolls_back(1);
+    set_traffic(&mut spec, "a.test!");
+    let mut world = running(1, spec);
+    world.update("web", |spec| {
+        spec.container.image = NEW.into();
+        spec.routes[0].allow = vec!["10.2.0.0/16".parse().unwrap()];
+    });
+    run(&mut world, 20, &[OLD, NEW]);
+    fail(&mut world);
+    run(&mut world, 30, &[OLD]);
+    run(&mut world, 900, &[NEW]);
+
+    let allowed = |world: &TestCluster| {
+        Vec::from_iter(world.service("web").served_routes().iter().map(|it| it.allow[0].to_string()))
+    };
+    world.update("web", |spec| spec.labels.extend([("team".to_owned(), "web".to_owned())]));
+    assert_eq!(allowed(&world), ["10.2.0.0/16"]);
+
+    let allow = vec!["10.3.0.0/16".parse().unwrap()];
+    world.update("web", |spec| spec.routes.push(RouteSpec { target: 80, allow, ..RouteSpec::named("a.test/x") }));
+    assert_eq!(allowed(&world), ["10.2.0.0/16", "10.3.0.0/16"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::route_lookup::{loses_protection, matching_names};
 use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId};
 
-use super::reserve::reserve_routes;
+use super::reserve::{added_rules, reserve_routes};
 use super::{ApplyError, Draft};
 use crate::state::State;
 
@@ -118,28 +118,6 @@ pub(super) fn inherits_protection(service: &Service) -> bool {
         held.and_then(|it| it.destination.as_ref()).is_some_and(|it| loses_protection(it, route))
     };
     service.has_candidate() && service.outgoing.routes.iter().any(gains)
-}
-
-/// Returns the service's route for the requests of `name`, with only the access rules that have changed.
-fn added_rules(was: &Service, service: &Service, name: &str) -> Option<RouteSpec> {
-    let names = matching_names(name);
-    let route_of =
-        |it: &Service| names.iter().find_map(|name| it.spec.routes.iter().find(|own| own.name() == *name)).cloned();
-    let mut added = route_of(service)?;
-
-    if let Some(old) = route_of(was) {
-        if added.allow == old.allow {
-            added.allow.clear();
-        }
-        if added.basic_auth == old.basic_auth {
-            added.basic_auth = None;
-        }
-        if added.options.forward_auth == old.options.forward_auth {
-            added.options.forward_auth = None;
-            added.options.forward_auth_headers.clear();
-        }
-    }
-    Some(added)
 }
 
 /// Returns `service` and the rest of its stack, as they are in `state`.

@@ -1,10 +1,15 @@
 //! Decides which requests reach the tasks of a service's reserve (ADR 83).
 
-use model::route_lookup::matching_names;
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::route_lookup::{find_route, matching_names};
 use model::{NodeState, ReserveTraffic, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, StandIn, Task};
 
 use super::Draft;
 use crate::state::State;
+
+/// A reserve with this many routes gains no more.
+const ROUTES_MAX: usize = 256;
 
 impl Draft<'_> {
     /// Computes [`Service::reserve_traffic`].
@@ -37,7 +42,7 @@ fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraff
 
     if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version)) {
         ReserveTraffic::Alone
-    } else if stand_in(service, reserve, &service.guarded_routes()).is_stricter {
+    } else if stand_in(reserve, &service.guarded_routes()).is_stricter {
         ReserveTraffic::Withheld
     } else {
         ReserveTraffic::Shared
@@ -55,15 +60,75 @@ pub(super) fn reserve_routes(state: &State, service: &Service, in_force: &[Route
         let mut narrower = names.iter().take_while(|name| in_force.iter().all(|it| it.name() != **name));
         !narrower.any(|name| service.closed_routes.contains(name) || is_served_by_other(state, service, name))
     };
-    stand_in(service, reserve, in_force).routes.into_iter().filter(gets_requests).collect()
+    stand_in(reserve, in_force).routes.into_iter().filter(gets_requests).collect()
 }
 
-fn stand_in(service: &Service, reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
-    let is_newest = service
-        .previous
-        .as_deref()
-        .is_some_and(|it| it.outcome == RevisionOutcome::Rejected && it.spec_version == reserve.spec_version);
-    StandIn::new(in_force, &reserve.spec.routes, is_newest)
+fn stand_in(reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
+    StandIn::new(in_force, &reserve.spec.routes, reserve.outcome == RevisionOutcome::Rejected)
+}
+
+/// Gives a rejected reserve the access rules that a submission changes, because its own would otherwise replace them.
+pub(super) fn update_rules(before: &Service, after: &mut Service) {
+    let Some(mut reserve) = after.reserve.clone().filter(|it| it.outcome == RevisionOutcome::Rejected) else { return };
+    let changed = after.spec.routes.iter().filter_map(|it| added_rules(before, after, &it.name()));
+    let is_alias = |host: &String| after.spec.routes.iter().all(|it| it.host != *host);
+    let mut own = BTreeMap::from_iter(reserve.spec.routes.iter().map(|it| (it.name(), it.clone())));
+
+    for rules in changed.filter(RouteSpec::is_protected) {
+        let aliases = reserve.spec.routes.iter().map(|it| &it.host).filter(|host| is_alias(host));
+        for host in BTreeSet::from_iter(aliases.chain([&rules.host])) {
+            let name = format!("{host}{}", rules.path);
+            let wider = find_route(&own, &name).filter(|it| it.name() != name && it.is_protected()).cloned();
+            if let Some(wider) = wider.filter(|_| own.len() < ROUTES_MAX) {
+                let path = rules.path.clone();
+                own.insert(name.clone(), RouteSpec { host: host.clone(), path, strip_path: false, ..wider });
+            }
+
+            let governed = own.iter_mut().filter(|(it, _)| matching_names(it).contains(&name));
+            governed.for_each(|(_, route)| replace_rules(route, &rules));
+        }
+    }
+
+    if reserve.spec.routes.len() != own.len() || reserve.spec.routes.iter().any(|it| own.get(&it.name()) != Some(it)) {
+        reserve.spec.routes = own.into_values().collect();
+        reserve.spec.drop_stale_route_labels();
+        after.reserve = Some(reserve);
+    }
+}
+
+/// Returns the service's route for the requests of `name`, with only the access rules that have changed.
+pub(super) fn added_rules(was: &Service, service: &Service, name: &str) -> Option<RouteSpec> {
+    let names = matching_names(name);
+    let route_of =
+        |it: &Service| names.iter().find_map(|name| it.spec.routes.iter().find(|own| own.name() == *name)).cloned();
+    let mut added = route_of(service)?;
+
+    if let Some(old) = route_of(was) {
+        if added.allow == old.allow {
+            added.allow.clear();
+        }
+        if added.basic_auth == old.basic_auth {
+            added.basic_auth = None;
+        }
+        if added.options.forward_auth == old.options.forward_auth {
+            added.options.forward_auth = None;
+            added.options.forward_auth_headers.clear();
+        }
+    }
+    Some(added)
+}
+
+/// Replaces each kind of rule that both routes have. The other kinds in force apply to the reserve anyway.
+fn replace_rules(route: &mut RouteSpec, new: &RouteSpec) {
+    if !route.allow.is_empty() && !new.allow.is_empty() {
+        route.allow.clone_from(&new.allow);
+    }
+    if route.basic_auth.is_some() && new.basic_auth.is_some() {
+        route.basic_auth.clone_from(&new.basic_auth);
+    }
+    if route.options.forward_auth.is_some() && new.options.forward_auth.is_some() {
+        route.options.forward_auth.clone_from(&new.options.forward_auth);
+    }
 }
 
 fn is_served_by_other(state: &State, service: &Service, name: &str) -> bool {

@@ -86,6 +86,7 @@ impl Draft<'_> {
 
         let is_repeated = |reserve: &mut Box<Revision>| is_new && !reserve.spec.needs_recreate(&after.spec);
         after.reserve.take_if(|reserve| is_repeated(reserve) || after.update.is_none());
+        super::reserve::update_rules(&before, &mut after);
         after.former = (after.previous_spec() != Some(&before.spec)).then(|| Box::new(before.spec));
         after
     }
