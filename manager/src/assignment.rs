@@ -63,6 +63,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         standbys: standbys::of_node(state, node),
         volumes: volumes::all_bindings(state, node),
         images: shared.images(state),
+        ended_routes: shared.ended_routes(state),
         data_path_port: data_path_port(state),
         hosts: routes::credentials(state, node, state.route_hosts()),
         proxy_ports: state.proxy_ports(),

@@ -369,6 +369,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         configs: _,
         hosts: _,
         pull_credentials: _,
+        ended_routes: _,
         proxy_ports,
         edge,
         networks,

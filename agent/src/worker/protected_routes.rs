@@ -9,7 +9,7 @@ use model::proxy::ProxyConfig;
 use model::route_lookup::{
     default_routes_for, find_route, loses_protection, matching_names, routes_for, routes_of_host,
 };
-use model::{Assignments, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
+use model::{Assignments, EndedRoute, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
 
 use super::projects::is_of_project;
 
@@ -53,6 +53,13 @@ impl ProtectedRoutes {
         let mut next = self.clone();
         if is_complete {
             next.0.values_mut().for_each(|it| it.ended_at = it.ended_at.or(Some(now)));
+        }
+
+        for (name, EndedRoute { route, ended_at }) in served.ended_routes.iter() {
+            let known = next.0.get(&(name.clone(), false));
+            if known.is_none_or(|it| it.ended_at < Some(*ended_at)) {
+                next.insert(ProtectedRoute { route: route.clone(), is_of_project: false, ended_at: Some(*ended_at) });
+            }
         }
 
         for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
@@ -147,13 +154,14 @@ impl ProtectedRoutes {
     /// Returns each name that must be closed, with the service and the route that would get its requests.
     fn exposed<'a>(&self, served: &'a Assignments) -> BTreeMap<String, Entry<'a>> {
         let routes = table(served.endpoints.values());
-        self.0.values().filter_map(|it| it.exposure(&routes, &served.edge.default_host)).collect()
+        let default_host = &served.edge.default_host;
+        self.0.iter().filter_map(|((name, _), it)| Some((name.clone(), it.exposure(&routes, default_host)?))).collect()
     }
 }
 
 impl ProtectedRoute {
-    /// Returns the name of this route, and the route that would get its requests without its rules.
-    fn exposure<'a>(&self, served: &Table<'a>, default_host: &str) -> Option<(String, Entry<'a>)> {
+    /// Returns the route that would get the requests of this one without its rules.
+    fn exposure<'a>(&self, served: &Table<'a>, default_host: &str) -> Option<Entry<'a>> {
         let name = self.route.name();
         if served.contains_key(&name) {
             return None;
@@ -166,8 +174,7 @@ impl ProtectedRoute {
         let is_decided = |heir| has_decided && is_of_project(heir) == self.is_of_project;
 
         let heirs = by_default.unwrap_or_else(|| routes_for(served, &name).collect());
-        let exposing = heirs.into_iter().find(|(heir, it)| !is_decided(heir) && loses_protection(&self.route, it))?;
-        Some((name, *exposing))
+        heirs.into_iter().find(|(heir, it)| !is_decided(heir) && loses_protection(&self.route, it)).copied()
     }
 }
 

@@ -270,6 +270,28 @@ fn protected_path_stays_closed_between_a_project_and_a_stack() {
 }
 
 #[test]
+fn node_that_has_missed_a_removed_stack_closes_its_path_in_a_project() {
+    let mut cluster = start(1);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    cluster.kill_daemon(2);
+
+    let create = "service create -d --name web --replicas 0 \
+        --route host=app,path=/cgi-bin,target=80,tls=off,allow=192.0.2.1";
+    run(cluster.host(1), create, "busybox");
+    run(cluster.host(1), "service rm", "web");
+    cluster.start_daemon(2);
+
+    std::fs::write(path, whoami_service("app")).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+    wait_for_status(&cluster, 2, "app", "403");
+
+    std::fs::write(path, whoami_service("app").replace("tls: off", "tls: off, path: /cgi-bin")).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+    wait_for_status(&cluster, 2, "app", "200");
+}
+
+#[test]
 fn worker_without_keys_serves_https_next_to_a_closed_path() {
     let cluster = start(1);
     let file = tempfile::NamedTempFile::new().unwrap();

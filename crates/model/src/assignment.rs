@@ -46,6 +46,8 @@ pub struct Assignments {
     pub images: Arc<BTreeMap<String, String>>,
     /// The private keys and password hashes of each routed host. They are as sensitive as `secrets`.
     pub hosts: BTreeMap<String, HostCredentials>,
+    /// The latest protected routes that the swarm has ended, by `HOST[/PATH]`. A node may have missed them.
+    pub ended_routes: Arc<BTreeMap<String, crate::EndedRoute>>,
     /// The ports on which the HTTP proxy listens while any endpoint has routes.
     pub proxy_ports: ProxyPorts,
     /// How the HTTP proxy treats load balancers.
@@ -329,6 +331,7 @@ pub struct AssignmentsDiff {
     pub removed_hosts: Vec<String>,
     pub removed_volumes: Vec<String>,
     pub removed_images: Vec<String>,
+    pub removed_ended_routes: Vec<String>,
     /// The new ports of the HTTP proxy, if they changed.
     pub proxy_ports: Option<ProxyPorts>,
     /// The new settings for load balancers, if they changed.
@@ -369,6 +372,7 @@ impl Assignments {
             standbys,
             volumes,
             images,
+            ended_routes,
             hosts,
             proxy_ports,
             edge,
@@ -390,6 +394,7 @@ impl Assignments {
                 standbys: Vec::new(),
                 volumes: upserts(volumes, &next.volumes),
                 images: Arc::new(upserts(images, &next.images)),
+                ended_routes: Arc::new(upserts(ended_routes, &next.ended_routes)),
                 hosts: upserts(hosts, &next.hosts),
                 proxy_ports: ProxyPorts::default(),
                 edge: EdgeSettings::default(),
@@ -405,6 +410,7 @@ impl Assignments {
             removed_hosts: removed(hosts, &next.hosts),
             removed_volumes: removed(volumes, &next.volumes),
             removed_images: removed(images, &next.images),
+            removed_ended_routes: removed(ended_routes, &next.ended_routes),
             proxy_ports: (proxy_ports != &next.proxy_ports).then_some(next.proxy_ports),
             edge: (edge != &next.edge).then(|| next.edge.clone()),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
@@ -433,6 +439,7 @@ impl Assignments {
             removed_hosts,
             removed_volumes,
             removed_images,
+            removed_ended_routes,
             proxy_ports,
             edge,
         } = diff;
@@ -447,9 +454,8 @@ impl Assignments {
         apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
         apply_changes(&mut self.hosts, upserts.hosts, &removed_hosts);
         apply_changes(&mut self.volumes, upserts.volumes, &removed_volumes);
-        if !upserts.images.is_empty() || !removed_images.is_empty() {
-            apply_changes(Arc::make_mut(&mut self.images), Arc::unwrap_or_clone(upserts.images), &removed_images);
-        }
+        apply_shared_changes(&mut self.images, upserts.images, &removed_images);
+        apply_shared_changes(&mut self.ended_routes, upserts.ended_routes, &removed_ended_routes);
 
         self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
@@ -497,6 +503,17 @@ fn apply_changes<K: Ord, V>(map: &mut BTreeMap<K, V>, upserts: BTreeMap<K, V>, r
         map.remove(key);
     }
     map.extend(upserts);
+}
+
+/// Like [`apply_changes`], but copies a shared map only if it changes.
+fn apply_shared_changes<K: Ord + Clone, V: Clone>(
+    map: &mut Arc<BTreeMap<K, V>>,
+    upserts: Arc<BTreeMap<K, V>>,
+    removed: &[K],
+) {
+    if !upserts.is_empty() || !removed.is_empty() {
+        apply_changes(Arc::make_mut(map), Arc::unwrap_or_clone(upserts), removed);
+    }
 }
 
 #[cfg(test)]

@@ -58,6 +58,8 @@ pub struct Changes {
     pub containers: bool,
     /// Whether the images that the cluster needs may have changed.
     pub images: bool,
+    /// Whether the protected routes that have ended may have changed.
+    pub ended_routes: bool,
 }
 
 impl Changes {
@@ -72,8 +74,18 @@ impl Changes {
             return;
         }
 
-        let Self { everything, tasks: _, services, networks, hosts, volumes, standbys, containers, images } =
-            &affected.changes;
+        let Self {
+            everything,
+            tasks: _,
+            services,
+            networks,
+            hosts,
+            volumes,
+            standbys,
+            containers,
+            images,
+            ended_routes,
+        } = &affected.changes;
         self.tasks.extend(of_node(&affected.tasks, node));
         self.networks.extend(of_node(&affected.leases, node));
         self.everything = *everything;
@@ -84,6 +96,7 @@ impl Changes {
         self.standbys |= standbys;
         self.containers |= containers;
         self.images |= images;
+        self.ended_routes |= ended_routes;
         self.collapse_if_large();
     }
 
@@ -109,9 +122,11 @@ impl Changes {
 impl AffectedNodes {
     /// Compares two states. The states share their unchanged data, so the cost is proportional to the difference.
     pub fn between(before: &State, after: &State) -> Self {
-        let all_nodes = before.cluster != after.cluster;
-        let changes = Changes { everything: all_nodes, ..Changes::default() };
-        let mut affected = Self { all_nodes, changes, ..Self::default() };
+        let everything = before.cluster != after.cluster;
+        let ended_routes = before.restricted_paths != after.restricted_paths;
+        let changes = Changes { everything, ended_routes, ..Changes::default() };
+        let mut affected = Self { all_nodes: everything || ended_routes, changes, ..Self::default() };
+
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
         }

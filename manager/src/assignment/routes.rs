@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::proxy::{AcmeChallenge, HostCredentials};
-use model::{Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
+use model::{EndedRoute, Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
 
 use crate::state::{State, standby_routes, uses_routing_mesh};
 
 /// The host of standby routes. It is not a valid name, so no service can claim it.
 const STANDBY_HOST: &str = "(standby)";
+/// The most ended routes that a node receives.
+const ENDED_MAX: usize = 256;
 
 /// Returns the routes that the proxies serve. A service that is being removed has already released its hosts.
 pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
@@ -40,6 +42,28 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
         }
     }
     routes
+}
+
+/// Computes [`model::Assignments::ended_routes`]. A standalone manager closes the paths of its projects itself.
+pub(super) fn ended(state: &State) -> BTreeMap<String, EndedRoute> {
+    let mut ended = BTreeMap::new();
+    if is_standalone(state) {
+        return ended;
+    }
+
+    let mut paths = Vec::from_iter(state.restricted_paths.values().flatten());
+    paths.sort_by_key(|(_, path)| path.importance());
+
+    while let Some((name, path)) = paths.pop().filter(|_| ended.len() < ENDED_MAX) {
+        let mut route = RouteSpec::named(name);
+        route.add_protection(path.route.as_ref().unwrap_or(&route.closed(name)));
+        ended.entry(name.clone()).or_insert(EndedRoute { route, ended_at: path.recorded_at });
+    }
+    ended
+}
+
+fn is_standalone(state: &State) -> bool {
+    state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none())
 }
 
 /// Returns whether the proxies need the service's backends.
@@ -87,8 +111,7 @@ pub(super) fn credentials<'a>(
     node: NodeId,
     hosts: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, HostCredentials> {
-    let is_standalone = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none());
-    let gets_keys = is_standalone || state.nodes.get(&node).is_some_and(Node::terminates_tls);
+    let gets_keys = is_standalone(state) || state.nodes.get(&node).is_some_and(Node::terminates_tls);
     let of_host =
         |host: &str| if gets_keys { state.host_credentials(host) } else { plain_http_credentials(state, host) };
 

@@ -75,9 +75,12 @@ impl AssignmentTracker {
         let diff = before.as_ref().unwrap_or(&self.own).diff(&next);
         self.own.apply(diff.clone());
 
+        // The content is equal, but all sessions share these copies.
         if due.images || due.everything {
-            // The content is equal, but all sessions share this copy.
             self.own.images = next.images;
+        }
+        if due.ended_routes || due.everything {
+            self.own.ended_routes = next.ended_routes;
         }
 
         self.update_views(state, node, services);
@@ -127,6 +130,11 @@ impl AssignmentTracker {
         if due.images {
             before.images = sent.images.clone();
             next.images = shared.images(state);
+        }
+
+        if due.ended_routes {
+            before.ended_routes = sent.ended_routes.clone();
+            next.ended_routes = shared.ended_routes(state);
         }
 
         if due.containers || !due.networks.is_empty() {

@@ -32,6 +32,7 @@ impl State {
             cluster: self.cluster.as_deref().map(|cluster| Arc::new(Cluster { id, ..cluster.clone() })),
             nodes: self.nodes.clone(),
             certificates: self.certificates.clone(),
+            restricted_paths: self.restricted_paths.clone(),
             ..Self::default()
         };
         self.network_named(BRIDGE).into_iter().for_each(|bridge| kept.put_network(bridge.clone()));
@@ -59,7 +60,6 @@ impl State {
 
         let hosts = self.certificates.hosts.clone().into_iter();
         kept.certificates.hosts = hosts.filter(|(host, _)| kept.routes_of_host(host).next().is_some()).collect();
-        kept.restricted_paths = self.restricted_paths_of(&kept);
         kept
     }
 

@@ -40,6 +40,13 @@ pub struct RestrictedPath {
     pub public_since: Option<Timestamp>,
 }
 
+impl RestrictedPath {
+    /// Returns a key that is lowest for the record to give up first. A deployer's never displaces an admin's.
+    pub(crate) fn importance(&self) -> (bool, Timestamp) {
+        (!self.is_confined, self.recorded_at)
+    }
+}
+
 impl State {
     /// Returns the ports on which the proxy listens while any route exists.
     pub fn proxy_ports(&self) -> ProxyPorts {

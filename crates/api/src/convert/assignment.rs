@@ -118,6 +118,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_hosts,
             removed_volumes,
             removed_images,
+            removed_ended_routes,
             proxy_ports,
             edge,
         } = diff;
@@ -138,6 +139,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             hosts,
             volumes,
             images,
+            ended_routes,
             proxy_ports: _,
             edge: _,
             pull_credentials,
@@ -176,10 +178,12 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_hosts,
             removed_volumes,
             removed_images,
+            removed_ended_routes,
             proxy_ports: proxy_ports.map(Into::into),
             edge: edge.map(Into::into),
             volumes: volumes.into_iter().map(|(name, binding)| (name, binding.into())).collect(),
             images: Arc::unwrap_or_clone(images),
+            ended_routes: Map::<Same, Message>::encode(Arc::unwrap_or_clone(ended_routes)),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
             standbys: standbys.map(|list| types::StandbyAssignments { standbys: to_wire_list(list) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
@@ -215,11 +219,13 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             hosts,
             volumes,
             images,
+            ended_routes,
             removed_hosts,
             pull_credentials,
             removed_pull_credentials,
             removed_volumes,
             removed_images,
+            removed_ended_routes,
             proxy_ports,
             edge,
         } = diff;
@@ -254,6 +260,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             moves: Vec::new(),
             standbys: Vec::new(),
             images: Arc::new(images),
+            ended_routes: Arc::new(Map::<Same, Message>::decode("assignments.ended_routes", ended_routes)?),
             volumes: volumes
                 .into_iter()
                 .map(|(name, binding)| Ok((name, binding.try_into()?)))
@@ -286,6 +293,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_hosts,
             removed_volumes,
             removed_images,
+            removed_ended_routes,
             proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
             edge: edge.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
 use model::{RouteTls, SecretData};
 
-use super::encoding::{Encoding, List, Map, Message, Nanos, Optional, Same, Text, Time, messages};
+use super::encoding::{Encoding, List, Map, Message, Nanos, Optional, Required, Same, Text, Time, messages};
 use super::{WireEnum, nanos, or_default, parse_list, port, strings};
 use crate::types::host_credentials::Challenge;
 use crate::{Error, types};
@@ -33,6 +33,8 @@ messages! {
     ForwardAuth as "forward_auth" { service, path }
 
     HeldRoute as "held_route" { spec_version, destination: Optional<Message> }
+
+    EndedRoute as "ended_route" { route: Required, ended_at: Time }
 
     Maintenance as "maintenance" { allow: List<Text>, by_deployer }
 

@@ -22,7 +22,7 @@ use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
 pub use stand_in::StandIn;
-pub use state::{Maintenance, RouteState};
+pub use state::{EndedRoute, Maintenance, RouteState};
 pub use validate::MAX_CLUSTER_ROUTES;
 pub(crate) use validate::is_dns_name;
 

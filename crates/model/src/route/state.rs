@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::RouteError;
 use super::validate::check_ranges;
-use crate::{IpSubnet, ServiceId};
+use super::{RouteError, RouteSpec};
+use crate::{IpSubnet, ServiceId, Timestamp};
 
 /// The facts about a service's routes that the managers supply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +40,14 @@ impl RouteState {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// A protected route that the swarm has had. A node keeps its path closed in the wider routes of its projects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EndedRoute {
+    /// Has only the host, the path and the access rules.
+    pub route: RouteSpec,
+    pub ended_at: Timestamp,
 }
 
 /// An operator's order to answer a service's requests with the maintenance page.

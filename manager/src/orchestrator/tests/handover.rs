@@ -571,24 +571,38 @@ fn path_stays_restricted_whatever_happens_before_its_wider_route_returns() {
 }
 
 #[test]
-fn stack_without_services_remembers_its_restricted_paths_while_it_has_a_network() {
-    for (has_network, expected) in [(true, Some("0.0.0.0/32")), (false, None)] {
-        let mut world = TestCluster::joined();
-        deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);
-        if has_network {
-            let labels = [(model::STACK_LABEL.to_owned(), crate::test_fixture::STACK.to_owned())].into();
-            let spec = Box::new(model::NetworkSpec { stack: None, labels, ..network("shop_front", &[]) });
-            let ids = crate::state::IdSource::new(world.ids.next_id());
-            world.apply([Command::CreateNetwork { spec, ids }]);
-        }
+fn removed_stack_keeps_its_restricted_paths_for_later_stacks_and_for_nodes() {
+    let mut world = TestCluster::joined();
+    let mut agents = TestAgents::new([node(1)].into_iter());
+    deploy(&mut world, [with("web", &["a.test"]), protect(with("admin", &[]), "a.test/admin")]);
+    agents.sync(&world.state);
 
-        withdraw(&mut world, "admin");
-        withdraw(&mut world, "web");
-        assert!(world.state.services.is_empty());
+    withdraw(&mut world, "admin");
+    withdraw(&mut world, "web");
+    assert!(world.state.services.is_empty());
 
-        deploy(&mut world, [with("next", &["a.test"])]);
-        assert_eq!(allowed(&world, "a.test/admin").as_deref(), expected);
+    agents.sync(&world.state);
+    let ended = assignments(&world.state, node(1)).ended_routes;
+    assert_eq!(ended["a.test/admin"].route.allow, ["10.0.0.0/8".parse().unwrap()]);
+
+    deploy(&mut world, [with("next", &["a.test"])]);
+    assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+}
+
+#[test]
+fn removed_stacks_share_one_limit_in_which_deployers_displace_no_admin() {
+    let mut world = TestCluster::joined();
+    deploy(&mut world, [protect(with("admin", &[]), "a.test/admin")]);
+
+    let recorded_at = world.now.plus(std::time::Duration::from_secs(3600));
+    for number in 0..300 {
+        let path = crate::state::RestrictedPath { route: None, is_confined: true, recorded_at, public_since: None };
+        world.state.restricted_paths.insert(format!("stack/{number}"), [(format!("{number}.test"), path)].into());
     }
+    withdraw(&mut world, "admin");
+
+    assert_eq!(world.state.restricted_paths.len(), 256);
+    assert!(assignments(&world.state, node(1)).ended_routes.contains_key("a.test/admin"));
 }
 
 #[test]

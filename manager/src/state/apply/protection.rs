@@ -74,7 +74,7 @@ impl Draft<'_> {
         }
         self.forget_served_before();
         self.open_routes(before);
-        self.forget_removed_owners();
+        self.limit_paths_of_removed_owners();
     }
 
     /// Changes a service but not its version, so that a client's concurrent update stays valid.

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use imbl::OrdMap;
 use model::route_lookup::{default_routes_for, find_route, loses_protection, routes_for, routes_of_host};
 use model::{RouteSpec, Service, ServiceId};
 
@@ -15,8 +14,6 @@ use crate::state::{Event, RestrictedPath, State};
 
 /// How long a path must be declared public before it is forgotten. A rollback may end that declaration until then.
 const PUBLIC_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// The owner of the records whose requests the default host would get. They must not displace those of its stack.
-const DEFAULT_HOST_OWNER: &str = "default-host";
 
 impl Draft<'_> {
     /// Records each route of `old` that has ended or become public, and was protected or in maintenance.
@@ -88,10 +85,7 @@ impl Draft<'_> {
                     closed.entry(heir.id).or_default().insert(name.clone());
                 }
 
-                // These copies of the record outlast the stack that protected the path.
-                if !path.is_confined && default_routes_for(claimed, default_host, name).is_some() {
-                    self.remember(DEFAULT_HOST_OWNER.into(), name, path.clone());
-                }
+                // These copies of the record outlast the limit for removed stacks.
                 for (heir, _) in routes_for(new, name).chain(routes_for(claimed, name)).filter(|(it, _)| may_close(it))
                 {
                     self.remember(owner(heir), name, path.clone());
@@ -137,9 +131,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Forgets the restricted paths of services and stacks that are gone. Docker's CLI prunes before it creates, so a
+    /// Makes all services and stacks that are gone share the limit of one. Docker's CLI prunes before it creates, so a
     /// stack may have only its networks for a while.
-    pub(super) fn forget_removed_owners(&mut self) {
+    pub(super) fn limit_paths_of_removed_owners(&mut self) {
         let state = &self.state;
         let is_removal = |event: &Event| match event {
             Event::Service(id) => !state.services.contains_key(id),
@@ -151,21 +145,20 @@ impl Draft<'_> {
         }
 
         let stacks = state.networks.values().filter_map(|it| it.spec.owning_stack());
-        let mut owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
-        owners.extend(state.default_host().map(|_| DEFAULT_HOST_OWNER.to_owned()));
-        let remembered = state.restricted_paths.clone().into_iter();
-        self.state.restricted_paths = remembered.filter(|(key, _)| owners.contains(key)).collect();
-    }
-}
+        let owners = BTreeSet::from_iter(state.services.values().map(owner).chain(stacks.map(stack_owner)));
 
-impl State {
-    /// Returns the restricted paths that belong to the services of `other`.
-    pub(in crate::state) fn restricted_paths_of(
-        &self,
-        other: &Self,
-    ) -> OrdMap<String, BTreeMap<String, RestrictedPath>> {
-        let owners = BTreeSet::from_iter(other.services.values().map(owner));
-        self.restricted_paths.clone().into_iter().filter(|(key, _)| owners.contains(key)).collect()
+        let remembered = state.restricted_paths.clone();
+        let removed = remembered.iter().filter(|(key, _)| !owners.contains(*key));
+        let mut records = Vec::from_iter(removed.flat_map(|(key, paths)| paths.iter().map(move |it| (key, it))));
+        records.sort_by_key(|(_, (_, path))| path.importance());
+
+        for (key, (name, _)) in records.into_iter().rev().skip(KEPT_MAX) {
+            let paths = self.state.restricted_paths.entry(key.clone()).or_default();
+            paths.remove(name);
+            if paths.is_empty() {
+                self.state.restricted_paths.remove(key);
+            }
+        }
     }
 }
 

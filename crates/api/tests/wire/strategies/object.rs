@@ -519,11 +519,17 @@ prop_compose! {
             standbys: Vec::new(),
             volumes: hosts.keys().map(|name| (name.clone(), volume_binding(name))).collect(),
             images: Arc::new(hosts.keys().map(|name| (name.clone(), "web".into())).collect()),
+            ended_routes: Arc::new(hosts.keys().map(|name| (name.clone(), ended_route(name))).collect()),
             hosts,
             proxy_ports: Default::default(),
             edge: Default::default(),
         }
     }
+}
+
+fn ended_route(name: &str) -> model::EndedRoute {
+    let route = model::RouteSpec { basic_auth: Some("users".into()), ..model::RouteSpec::named(name) };
+    model::EndedRoute { route, ended_at: model::Timestamp(7) }
 }
 
 fn volume_binding(name: &str) -> model::VolumeBinding {
@@ -549,6 +555,7 @@ prop_compose! {
             removed_volumes: upserts.volumes.keys().cloned().collect(),
             removed_pull_credentials: upserts.tasks.keys().copied().collect(),
             removed_images: upserts.images.keys().cloned().collect(),
+            removed_ended_routes: upserts.ended_routes.keys().cloned().collect(),
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
             removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,
             proxy_ports: proxy_ports.map(|(http, https)| model::proxy::ProxyPorts { http, https }),
