@@ -135,14 +135,14 @@ impl RouteTable {
     }
 
     fn closures(&self) -> BTreeSet<String> {
-        let hosts = BTreeSet::from_iter(self.routes.iter().map(|it| it.spec.host.as_str()));
+        let hosts = BTreeSet::from_iter(self.routes.iter().map(|it| (&it.service, &it.spec.host)));
         let mut removed_hosts = BTreeSet::new();
         let mut found = BTreeSet::new();
 
         for RouteStatus { url, service, maintenance, missing_auth_service, closed_routes, .. } in &self.routes {
             for name in closed_routes.iter() {
                 let (host, path) = name.split_once('/').unwrap_or((name.as_str(), ""));
-                if !hosts.iter().any(|it| model::host_covers(it, host)) {
+                if !hosts.iter().any(|(owner, own)| *owner == service && model::host_covers(own, host)) {
                     removed_hosts.insert(host);
                     continue;
                 }
