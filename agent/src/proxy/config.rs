@@ -53,6 +53,8 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
 
     // Two services have a route while one hands it over to the other. It goes to one that can answer.
     services.sort_by_key(|service| service.backends.is_empty().then_some(!service.route_state.holds_requests));
+    let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &services, &zones) };
+
     let mut taken = BTreeSet::new();
     // A project that declares a path opens it, also if the swarm has closed it.
     let of_projects = assigned.endpoints.values().filter(|it| is_of_project(it)).flat_map(|it| &it.routes);
@@ -61,7 +63,6 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
         service.routes.retain(|it| !(it.is_closed() && opened.contains(&it.name())) && taken.insert(it.name()));
     }
 
-    let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &zones) };
     ProxyConfig {
         ports: assigned.proxy_ports,
         ingress_device,
@@ -84,12 +85,25 @@ pub fn isolation(assigned: &Assignments, unreachable: &BTreeSet<NodeId>) -> Opti
     ready.all(|it| unreachable.contains(&it.node)).then_some(Outage::Isolated)
 }
 
-fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>) -> RelayConfig {
+fn relay_config(
+    assigned: &Assignments,
+    services: &[RoutedService],
+    zones: &BTreeMap<NodeId, ConntrackZone>,
+) -> RelayConfig {
     let routes = |of_projects: bool| {
         assigned.endpoints.values().filter(move |it| is_of_project(it) == of_projects).flat_map(|it| &it.routes)
     };
     let own: BTreeSet<&String> = routes(true).map(|route| &route.host).collect();
     let shared = routes(false).filter(|route| route.tls != RouteTls::Off && !own.contains(&route.host));
+
+    let mut swarm_routes = BTreeMap::new();
+    if !own.is_empty() && !zones.is_empty() {
+        let mut taken = BTreeSet::new();
+        for service in services.iter().filter(|it| !assigned.endpoints.get(&it.id).is_some_and(is_of_project)) {
+            let routes = service.routes.iter().filter(|it| taken.insert(it.name()));
+            swarm_routes.insert(service.id, routes.cloned().collect());
+        }
+    }
 
     let terminators = zones.iter().filter_map(|(node, zone)| {
         let peer = assigned.peers.get(node).filter(|peer| peer.terminates_tls)?;
@@ -104,6 +118,7 @@ fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>)
         hosts: shared.map(|route| route.host.clone()).collect(),
         closed: BTreeSet::new(),
         project_routes: routes(true).map(RouteSpec::name).collect(),
+        swarm_routes,
         terminators: terminators.collect(),
         // Without peers, the node has no rules that protect this address.
         trusted_source: (!zones.is_empty()).then_some(TRANSIT_SOURCE),

@@ -63,11 +63,11 @@ impl ProtectedRoutes {
         }
 
         for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
-            next.insert(ProtectedRoute {
-                route: RouteSpec::clone(route),
-                is_of_project: is_of_project(service),
-                ended_at: None,
-            });
+            let is_of_project = is_of_project(service);
+            // A closed route stands for the rules that its path has had.
+            let earlier = next.0.get(&(route.name(), is_of_project)).filter(|_| route.is_closed());
+            let route = earlier.map_or(*route, |it| &it.route).clone();
+            next.insert(ProtectedRoute { route, is_of_project, ended_at: None });
         }
         next.forget_oldest(&of_both, &served.edge.default_host);
         next
@@ -83,8 +83,13 @@ impl ProtectedRoutes {
         self.0.retain(|key, _| !oldest.contains(key));
     }
 
-    /// Returns `config`, which follows from `served`, with a route that answers 403 for each exposed path.
+    /// Returns `config`, which follows from `served`, with a route that answers 403 for exactly the exposed paths.
     pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
+        let in_force = routes_in_force(served);
+        for service in &mut config.services {
+            service.routes.retain(|it| !it.is_closed() || in_force.contains_key(&it.name()));
+        }
+
         for (name, (heir, wider)) in self.exposed(served) {
             let Some(service) = config.services.iter_mut().find(|it| it.id == heir.service) else { continue };
             let closed = wider.closed(&name);
@@ -93,13 +98,13 @@ impl ProtectedRoutes {
                 config.relay.hosts.insert(closed.host.clone());
                 config.relay.closed.insert(name);
             }
+            config.relay.swarm_routes.entry(service.id).and_modify(|routes| routes.push(closed.clone()));
             service.routes.push(closed);
         }
         config
     }
 
     /// Returns [`model::proxy::ProxyStatus::warnings`]. The arguments are those of [`updated`](Self::updated).
-    /// A service gets only the last warning that applies.
     pub fn warnings(
         &self,
         served: &Assignments,
@@ -108,52 +113,54 @@ impl ProtectedRoutes {
     ) -> BTreeMap<ServiceId, String> {
         let of_swarm = table(served.endpoints.values().filter(|it| !is_of_project(it)));
         let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
+        let swarm_service_of =
+            |host: &str| routes_of_host(&of_swarm, host).find(|(_, it)| !it.is_closed()).map(|(service, _)| *service);
 
-        let shared = of_projects.values().map(|(_, it)| &it.host).filter_map(|host| {
-            let (service, _) = routes_of_host(&of_swarm, host).find(|(_, it)| !it.is_closed())?;
-            Some((host.clone(), *service))
+        let closed = BTreeMap::from_iter(self.exposed(served).into_iter().map(|(name, (heir, _))| (name, heir)));
+
+        let mut lost = overridden(&self.recent_routes(false, &of_swarm, now), &of_projects);
+        lost.retain(|(name, _)| swarm_service_of(&RouteSpec::named(name).host).is_none());
+        lost.extend(overridden(&self.recent_routes(true, &of_projects, now), &of_swarm));
+        lost.retain(|(name, _)| !closed.contains_key(name));
+
+        let open = of_projects.values().filter(|(_, it)| !it.is_closed());
+        let shared = open.filter_map(|(_, it)| Some((it.host.clone(), swarm_service_of(&it.host)?)));
+
+        let mut warnings = BTreeMap::new();
+        warn(&mut warnings, closed, |names, service| {
+            format!(
+                "keeps {names} closed, because service {service} lacks the access rules that a project or stack had \
+                 there. Other nodes do not close it: declare each as a route, with or without rules"
+            )
         });
-        let mut warnings = by_service(shared, |hosts, service| {
+        warn(&mut warnings, lost, |names, service| {
+            format!(
+                "has had access rules for {names} from a project or stack, but service {service} gets those requests \
+                 without them: if that is not intended, declare each as a route of {service}, with rules"
+            )
+        });
+        warn(&mut warnings, shared, |hosts, service| {
             format!(
                 "has a Compose project for {hosts}: service {service} takes all paths there, and the project gets \
                  them back, with its own access rules, when you remove that service"
             )
         });
-
-        let closed = BTreeMap::from_iter(self.exposed(served).into_iter().map(|(name, (heir, _))| (name, heir)));
-        warnings.extend(by_service(closed.clone().into_iter(), |names, service| {
-            format!(
-                "keeps {names} closed, because service {service} lacks the access rules that a project or stack had \
-                 there. Other nodes do not close it: declare each as a route, with or without rules"
-            )
-        }));
-
-        let mut lost = overridden(&self.recent_routes(false, &of_swarm, now), &of_projects);
-        lost.retain(|(name, _)| routes_of_host(&of_swarm, &RouteSpec::named(name).host).next().is_none());
-        lost.extend(overridden(&self.recent_routes(true, &of_projects, now), &of_swarm));
-        lost.retain(|(name, _)| !closed.contains_key(name));
-
-        warnings.extend(by_service(lost.into_iter(), |names, service| {
-            format!(
-                "has had access rules for {names} from a project or stack, but service {service} gets those requests \
-                 without them: if that is not intended, declare each as a route of {service}, with rules"
-            )
-        }));
         warnings
     }
 
-    /// Returns the `declared` routes of one side, and its protected ones that have ended recently.
+    /// Returns the `declared` routes of one side, and its protected ones that are closed or have ended recently.
     fn recent_routes<'a>(&'a self, of_projects: bool, declared: &Table<'a>, now: Timestamp) -> Routes<'a> {
-        let is_recent = |it: &ProtectedRoute| it.ended_at.is_some_and(|at| now.since(at) < WARN_FOR);
+        let is_recent = |it: &ProtectedRoute| it.ended_at.is_none_or(|at| now.since(at) < WARN_FOR);
         let ended = self.0.iter().filter(|(_, it)| it.is_of_project == of_projects && is_recent(it));
 
-        let declared = declared.iter().map(|(name, (_, route))| (name.clone(), *route));
+        let declared =
+            declared.iter().filter(|(_, (_, it))| !it.is_closed()).map(|(name, (_, route))| (name.clone(), *route));
         ended.map(|((name, _), it)| (name.clone(), &it.route)).chain(declared).collect()
     }
 
     /// Returns each name that must be closed, with the service and the route that would get its requests.
     fn exposed<'a>(&self, served: &'a Assignments) -> BTreeMap<String, Entry<'a>> {
-        let routes = table(served.endpoints.values());
+        let routes = routes_in_force(served);
         let default_host = &served.edge.default_host;
         self.0.iter().filter_map(|((name, _), it)| Some((name.clone(), it.exposure(&routes, default_host)?))).collect()
     }
@@ -182,6 +189,20 @@ fn table<'a>(services: impl Iterator<Item = &'a ServiceEndpoint>) -> Table<'a> {
     services.flat_map(|service| service.routes.iter().map(move |route| (route.name(), (service, route)))).collect()
 }
 
+/// Returns the routes of both managers. A manager's closure is left out if the other side would get its requests,
+/// because only the node can compare their rules.
+fn routes_in_force(served: &Assignments) -> Table<'_> {
+    let entries = served.endpoints.values().flat_map(|service| service.routes.iter().map(move |it| (service, it)));
+    let (mut closed, open): (Vec<_>, Vec<_>) = entries.partition(|(_, route)| route.is_closed());
+    let open = Table::from_iter(open.into_iter().map(|entry| (entry.1.name(), entry)));
+
+    closed.retain(|(service, route)| {
+        let mut heirs = routes_for(&open, &route.name()).peekable();
+        heirs.peek().is_none() || heirs.any(|(heir, _)| is_of_project(heir) == is_of_project(service))
+    });
+    closed.into_iter().map(|entry| (entry.1.name(), entry)).chain(open).collect()
+}
+
 /// Returns the names that `first` protects and `second` does not, on the hosts of `second`, with their services.
 fn overridden<'a>(first: &Routes<'_>, second: &Table<'a>) -> Vec<(String, &'a ServiceEndpoint)> {
     let mut names = BTreeSet::from_iter(second.keys().cloned());
@@ -202,11 +223,12 @@ fn overridden<'a>(first: &Routes<'_>, second: &Table<'a>) -> Vec<(String, &'a Se
     lost.collect()
 }
 
-/// Returns one text for each service, which `describe` writes from the list of its routes and from its name.
-fn by_service<'a>(
-    routes: impl Iterator<Item = (String, &'a ServiceEndpoint)>,
+/// Adds a sentence to the warning of each service, which `describe` writes from the list of its routes and its name.
+fn warn<'a>(
+    warnings: &mut BTreeMap<ServiceId, String>,
+    routes: impl IntoIterator<Item = (String, &'a ServiceEndpoint)>,
     describe: impl Fn(&str, &str) -> String,
-) -> BTreeMap<ServiceId, String> {
+) {
     let mut grouped: BTreeMap<(ServiceId, &str), BTreeSet<String>> = BTreeMap::new();
     for (name, service) in routes {
         grouped.entry((service.service, &service.name)).or_default().insert(name);
@@ -216,5 +238,8 @@ fn by_service<'a>(
         Some((named, others @ [_, ..])) => format!("{} and {} more", named.join(", "), others.len()),
         _ => names.join(", "),
     };
-    grouped.into_iter().map(|((id, service), names)| (id, describe(&list(Vec::from_iter(names)), service))).collect()
+    for ((id, service), names) in grouped {
+        let text = describe(&list(Vec::from_iter(names)), service);
+        warnings.entry(id).and_modify(|known| *known = format!("{known}. The node also {text}")).or_insert(text);
+    }
 }

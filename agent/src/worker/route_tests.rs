@@ -206,3 +206,43 @@ fn path_that_the_swarm_has_closed_takes_no_host_from_a_project() {
     let expected = ["*.test", "a.test", "a.test/x", "a.test/y", "a.test/z", "a.test/z/1"];
     assert_eq!(routes, expected.map(|name| (name.to_owned(), name == "a.test/z")).into());
 }
+
+#[test]
+fn one_warning_of_a_service_hides_no_other() {
+    let mut node = Node::default();
+    node.assign("a.test a.test/y", "a.test a.test/x! a.test/y!");
+
+    for expected in ["keeps a.test/x closed", "rules for a.test/y", "gets them back"] {
+        assert!(node.warnings.contains(expected), "{}", node.warnings);
+    }
+}
+
+#[test]
+fn closure_of_the_swarm_applies_to_a_project_only_if_that_lacks_the_rules() {
+    let node = NodeId::from_random(1);
+    let now = model::Timestamp::default();
+
+    for (project, knows_rules, is_closed) in [
+        ("a.test!", true, false),
+        ("a.test!", false, true),
+        ("a.test", true, true),
+        ("a.test/y!", true, true),
+        ("", true, true),
+    ] {
+        let mut swarm = Assignments::clone(&side(EndpointMode::Vip, "*.test"));
+        swarm.endpoints.values_mut().for_each(|it| it.routes.push(it.routes[0].closed("a.test/x")));
+        if knows_rules {
+            let route = RouteSpec { basic_auth: Some("Container".into()), ..RouteSpec::named("a.test/x") };
+            swarm.ended_routes = Arc::new([(route.name(), model::EndedRoute { route, ended_at: now })].into());
+        }
+
+        let projects = side(EndpointMode::Container, project);
+        let served = with_projects(&Arc::new(swarm), &projects, node);
+        let records = ProtectedRoutes::default().updated(&served, &projects, true, now);
+        let local = LocalFacts { node, ingress_device: String::new(), enforces_firewall: false, statuses: [].into() };
+        let config = records.close(&served, proxy_config(&served, local));
+
+        let closed = config.services.iter().flat_map(|it| &it.routes).filter(|it| it.is_closed());
+        assert_eq!(closed.count(), usize::from(is_closed), "{project}, {knows_rules}");
+    }
+}

@@ -291,6 +291,40 @@ fn node_that_has_missed_a_removed_stack_closes_its_path_in_a_project() {
     wait_for_status(&cluster, 2, "app", "200");
 }
 
+/// Waits until the body and status of an HTTPS response from `host` have the given `end`.
+fn wait_for_https(cluster: &Cluster, host: usize, name: &str, end: &str) {
+    cluster.wait_for(&format!("host{host} answers {name} with {end}"), || {
+        let mut curl = cluster.outside_command("curl");
+        curl.args(["-sk", "--noproxy", "*", "-m", "2", "-w", "%{http_code}", "--connect-to"]);
+        curl.args([format!("::{}:", cluster.host(host).address()), format!("https://{name}")]);
+        curl.output().unwrap().stdout.ends_with(end.as_bytes())
+    });
+}
+
+#[test]
+fn project_of_a_manager_changes_nothing_for_the_connections_that_workers_relay() {
+    let cluster = start(1);
+    let manager = cluster.host(1);
+    let create = "service create -d --name web --hostname stack --route host=*.shop.localhost,target=80 \
+        --stop-grace-period 0s busybox sh -c";
+    run(manager, create, WHOAMI);
+
+    let create = "service create -d --name admin --replicas 0 \
+        --route host=app.shop.localhost,path=/admin,target=80,allow=192.0.2.1";
+    run(manager, create, "busybox");
+    run(manager, "service rm", "admin");
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let opened = "}, {host: app.shop.localhost, path: /admin, target: 80";
+    std::fs::write(file.path(), whoami_service("app.shop.localhost").replace(", tls: off", opened)).unwrap();
+    run(manager, "up -d -p mine -f", file.path().to_str().unwrap());
+
+    for (host, server, admin) in [(1, "app.shop.localhost", "404"), (2, "stack", "403")] {
+        wait_for_https(&cluster, host, "app.shop.localhost/cgi-bin/who", &format!("{server}\n{CLIENT}\n200"));
+        wait_for_https(&cluster, host, "app.shop.localhost/admin", admin);
+    }
+}
+
 #[test]
 fn worker_without_keys_serves_https_next_to_a_closed_path() {
     let cluster = start(1);
@@ -301,14 +335,7 @@ fn worker_without_keys_serves_https_next_to_a_closed_path() {
     std::fs::write(path, public.replace("}]", protected)).unwrap();
     run(cluster.host(2), "up -d -p mine -f", path);
 
-    let wait_for = |host: usize, path: &str, status: &str| {
-        cluster.wait_for(&format!("host{host} answers {path} with {status}"), || {
-            let mut curl = cluster.outside_command("curl");
-            curl.args(["-sk", "--noproxy", "*", "-m", "2", "-w", "%{http_code}", "--connect-to"]);
-            curl.args([format!("::{}:", cluster.host(host).address()), format!("https://app.localhost{path}")]);
-            curl.output().unwrap().stdout.ends_with(status.as_bytes())
-        });
-    };
+    let wait_for = |host, path: &str, end| wait_for_https(&cluster, host, &format!("app.localhost{path}"), end);
     wait_for(2, "/admin", "403");
 
     std::fs::write(path, public).unwrap();

@@ -148,7 +148,8 @@ async fn negotiate_tls(
     let (allows_relay, has_key) = {
         let table = client.local.shared.table.read();
         let hello = hello.client_hello();
-        tls::host(&table, &hello).map_or((false, false), |host| (host.allows_relay, tls::key(host, &hello).is_some()))
+        let host = tls::host(table.for_connection(client.is_relayed), &hello);
+        host.map_or((false, false), |host| (host.allows_relay, tls::key(host, &hello).is_some()))
     };
 
     if client.is_relayed && !allows_relay {
@@ -163,8 +164,11 @@ async fn negotiate_tls(
         }
     }
 
+    let shared = &client.local.shared;
+    let config = if client.is_relayed { &shared.relayed_tls } else { &shared.tls };
+
     // Without a key, this sends the client an alert.
-    let stream = StartHandshake::from_parts(hello, stream).into_stream(Arc::clone(&client.local.shared.tls)).await?;
+    let stream = StartHandshake::from_parts(hello, stream).into_stream(Arc::clone(config)).await?;
     let (_, tls) = stream.get_ref();
     if tls.alpn_protocol() == Some(ALPN_ACME) {
         return Ok(Box::pin(linger(Box::new(stream), Rc::new(client))));

@@ -246,13 +246,14 @@ fn find_route(
 ) -> Result<ControlFlow<Response<Content>, Arc<Route>>, Rejection> {
     let peer = Rc::clone(&exchange.client);
     let table = peer.local.shared.table.read();
+    let table = table.for_connection(peer.is_relayed);
     if let Some(client) = forwarded::client(&peer, &table.edge, &head.headers, exchange.authority.as_ref()) {
         exchange.client = Rc::new(client);
     }
 
     let client = &exchange.client;
     let host = table.host_or_default(Some(name)).ok_or(Rejection::NoRoute)?;
-    if client.is_tls && client.server_name.as_deref() != Some(name) && !may_reuse(client, &table, host) {
+    if client.is_tls && client.server_name.as_deref() != Some(name) && !may_reuse(client, table, host) {
         return Err(Rejection::Misdirected);
     }
     if let Some((_, body)) = host.http_challenge.as_ref().filter(|(path, _)| path == head.uri.path()) {

@@ -46,7 +46,8 @@ impl Proxy {
         let table = Arc::default();
         let shared = Arc::new(Shared {
             limits: options.limits,
-            tls: tls::server_config(Arc::clone(&table)).map_err(io::Error::other)?,
+            tls: tls::server_config(Arc::clone(&table), false).map_err(io::Error::other)?,
+            relayed_tls: tls::server_config(Arc::clone(&table), true).map_err(io::Error::other)?,
             table,
             table_changes: watch::Sender::new(()),
             wait_queue: WaitQueue::default(),

@@ -29,6 +29,8 @@ pub struct Shared {
     pub table_changes: watch::Sender<()>,
     pub wait_queue: WaitQueue,
     pub tls: Arc<ServerConfig>,
+    /// For the connections that other nodes relay.
+    pub relayed_tls: Arc<ServerConfig>,
     pub log: Option<LogQueue>,
     /// One permit for each thread that may hash a password.
     pub hashers: Arc<Semaphore>,

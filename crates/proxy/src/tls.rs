@@ -19,11 +19,11 @@ pub const ALPN_HTTP2: &[u8] = b"h2";
 /// The most bytes that a client may send until its ClientHello is complete.
 const HELLO_MAX: usize = 64 << 10;
 
-pub fn server_config(table: Arc<RwLock<Table>>) -> Result<Arc<ServerConfig>, rustls::Error> {
+pub fn server_config(table: Arc<RwLock<Table>>, is_relayed: bool) -> Result<Arc<ServerConfig>, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(Resolver(table)));
+        .with_cert_resolver(Arc::new(Resolver { table, is_relayed }));
     config.alpn_protocols = [ALPN_HTTP2, b"http/1.1", b"http/1.0", ALPN_ACME].map(<[u8]>::to_vec).into();
     config.ticketer = Ticketer::new()?;
     Ok(Arc::new(config))
@@ -68,12 +68,15 @@ pub fn key(host: &Host, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
     if is_challenge { host.alpn_challenge.clone() } else { host.certificate.clone() }
 }
 
-struct Resolver(Arc<RwLock<Table>>);
+struct Resolver {
+    table: Arc<RwLock<Table>>,
+    is_relayed: bool,
+}
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let table = self.0.read();
-        key(host(&table, &hello)?, &hello)
+        let table = self.table.read();
+        key(host(table.for_connection(self.is_relayed), &hello)?, &hello)
     }
 }
 

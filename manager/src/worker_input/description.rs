@@ -21,6 +21,7 @@ const MOVE_ERROR_MAX: usize = 512;
 /// Maximum total bytes of the volume names of one standby copy.
 const STANDBY_VOLUMES_MAX: usize = 16 << 10;
 const PROXY_ERROR_MAX: usize = 512;
+const PROXY_WARNING_MAX: usize = 1024;
 // Maximum total bytes per list. Together they limit a description to about 1.5 MiB.
 const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
@@ -192,7 +193,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
                 .warnings
                 .iter()
                 .take((PROXY_WARNINGS_MAX / divisor).max(1))
-                .map(|(service, text)| (*service, sanitize_line(text, PROXY_ERROR_MAX)))
+                .map(|(service, text)| (*service, sanitize_line(text, PROXY_WARNING_MAX)))
                 .collect(),
         },
         move_reports: move_reports

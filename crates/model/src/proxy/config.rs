@@ -50,6 +50,10 @@ pub struct RelayConfig {
     /// The `HOST[/PATH]` of each route of this node's projects. The terminator must not answer in their place.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub project_routes: BTreeSet<String>,
+    /// The routes that each service would have without those projects. Connections from other nodes get only these.
+    /// It is empty if they can use the node's own routes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub swarm_routes: BTreeMap<ServiceId, Vec<RouteSpec>>,
     pub terminators: Vec<TlsTerminator>,
     /// The address from which the proxies of other nodes connect to a loopback address. They name their clients.
     pub trusted_source: Option<IpAddr>,

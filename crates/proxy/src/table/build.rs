@@ -45,7 +45,7 @@ impl Table {
                 builder.table.meters.insert(service.id, previous.meters.get(&service.id).cloned().unwrap_or_default());
             }
 
-            let identity_fields = Arc::new(identity_fields(service));
+            let identity_fields = Arc::new(identity_fields(&service.routes));
             for spec in &service.routes {
                 let route = builder.add_route(service, spec, &identity_fields);
                 if spec.redirect.is_none() && auth_services.contains(&service.id) {
@@ -55,9 +55,9 @@ impl Table {
         }
 
         builder.add_relay();
-        builder.add_wildcard_routes();
-        for host in builder.table.hosts.values_mut() {
-            host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
+        builder.finish_hosts();
+        if !config.relay.swarm_routes.is_empty() {
+            builder.add_swarm_table();
         }
         (builder.table, builder.warnings)
     }
@@ -71,6 +71,44 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    /// Builds [`Table::swarm`]. Its routes share their backends and counts with the node's own.
+    fn add_swarm_table(&mut self) {
+        let ProxyConfig { services, hosts, relay, .. } = self.config;
+        let own_hosts = std::mem::take(&mut self.table.hosts);
+        let known_warnings = self.warnings.len();
+
+        let of_projects = BTreeSet::from_iter(relay.project_routes.iter().map(|name| RouteSpec::named(name).host));
+        for (name, credentials) in hosts.iter().filter(|(name, _)| !of_projects.contains(*name)) {
+            self.add_host(name, credentials);
+        }
+
+        for service in services {
+            let routes = relay.swarm_routes.get(&service.id).map_or(&[][..], Vec::as_slice);
+            let identity_fields = Arc::new(identity_fields(routes));
+            for spec in routes {
+                self.add_route(service, spec, &identity_fields);
+            }
+        }
+
+        for host in self.table.hosts.values_mut() {
+            host.allows_relay = host.routes.iter().any(|route| route.spec.tls != RouteTls::Off);
+        }
+        self.finish_hosts();
+        self.warnings.truncate(known_warnings);
+
+        let hosts = std::mem::replace(&mut self.table.hosts, own_hosts);
+        let swarm =
+            Table { hosts, https_port: self.table.https_port, edge: self.table.edge.clone(), ..Table::default() };
+        self.table.swarm = Some(Box::new(swarm));
+    }
+
+    fn finish_hosts(&mut self) {
+        self.add_wildcard_routes();
+        for host in self.table.hosts.values_mut() {
+            host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
+        }
+    }
+
     /// Lets a wildcard serve the paths for which an exact host has no route.
     fn add_wildcard_routes(&mut self) {
         let hosts = &mut self.table.hosts;
@@ -256,8 +294,8 @@ impl Builder<'_> {
 
 /// Collects the copied fields of all routes, because a task does not know which route a request took. Credentials are
 /// exempt: clients must be able to send them, and the receiver verifies them.
-fn identity_fields(service: &RoutedService) -> BTreeSet<Vec<u8>> {
-    let names = service.routes.iter().flat_map(|route| &route.options.forward_auth_headers);
+fn identity_fields(routes: &[RouteSpec]) -> BTreeSet<Vec<u8>> {
+    let names = routes.iter().flat_map(|route| &route.options.forward_auth_headers);
     let trusted = names.filter(|name| !matches!(name.as_str(), "authorization" | "cookie"));
     trusted.map(|name| canonical_name(name).collect()).collect()
 }

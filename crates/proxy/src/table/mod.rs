@@ -41,6 +41,8 @@ pub struct Table {
     pub meters: HashMap<ServiceId, Arc<Meter>>,
     /// Keyed by [`RouteSpec::host`].
     hosts: HashMap<String, Host>,
+    /// The hosts as they would be without this node's projects, if it has any. Use it only to find routes and keys.
+    swarm: Option<Box<Table>>,
     balancers: HashMap<(ServiceId, u16), Arc<Balancer>>,
     /// Keyed by service and release.
     releases: BTreeMap<(ServiceId, u64), Release>,
@@ -108,6 +110,11 @@ pub struct Route {
 }
 
 impl Table {
+    /// Returns the table with the hosts of a connection. One that another node has relayed sees no project of this one.
+    pub fn for_connection(&self, is_relayed: bool) -> &Self {
+        self.swarm.as_deref().filter(|_| is_relayed).unwrap_or(self)
+    }
+
     /// Looks up a lowercase host name. An exact entry includes the wildcard's routes for its other paths.
     pub fn host(&self, name: &str) -> Option<&Host> {
         self.hosts.get(name).or_else(|| {
@@ -151,7 +158,8 @@ impl Table {
                 && other.maintenance == route.maintenance
         };
 
-        let mut routes = self.hosts.get(&route.spec.host)?.routes.iter();
+        let tables = [self].into_iter().chain(self.swarm.as_deref());
+        let mut routes = tables.filter_map(|table| table.hosts.get(&route.spec.host)).flat_map(|host| &host.routes);
         routes.find(|other| {
             other.spec.path == route.spec.path && (other.service == route.service || has_same_rules(other))
         })
