@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
 use model::{
-    AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, GroupMember, MemberRole, NetworkMode,
-    NetworkSpec, ProbeKind, ProbeSpec, ProbeTest, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode,
-    ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
+    AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, ForwardAuth, GroupMember, MemberRole,
+    Mount, MountSource, NetworkMode, NetworkSpec, ProbeKind, ProbeSpec, ProbeTest, RestartCondition, RouteSpec,
+    RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
 };
 use testkit::Random;
 
@@ -84,6 +84,48 @@ pub fn simulate_reserve(run: RunConfig) -> Result<Summary, Failure> {
             return Err(format!("the update of {} was not rolled back: {:?}", service.spec.name, service.update));
         }
         break_in_turn(world, &stack)
+    })
+}
+
+/// Runs an outage after the rollback of a release that writes to the host and adds an authentication service, which
+/// does not exist. That release must get its turn although the service has been stopped, and must not end the turns.
+///
+/// # Errors
+/// Returns the violated invariant or the reason for not converging, with the last events.
+pub fn simulate_lockout(run: RunConfig) -> Result<Summary, Failure> {
+    let generate = |random: &mut Random| {
+        let mut stack = stateless_application(random, FailureAction::Rollback);
+        stack.services.retain(|service| service.key() == "web");
+        stack.services.iter_mut().for_each(|web| web.min_available = None);
+        stack
+    };
+
+    with_deployed_stack("lockout", run, generate, |world, stack| {
+        let mut next = release(&stack, 1);
+        for web in &mut next.services {
+            let (propagation, recursive) = Default::default();
+            let source = MountSource::Bind { path: "/srv".into(), create: true, propagation, recursive, relabel: None };
+            web.container.mounts.push(Mount { target: "/srv".into(), read_only: false, source });
+            web.routes[0].options.forward_auth = Some(ForwardAuth { service: "sso".into(), path: "/check".into() });
+        }
+        deploy(world, next);
+        world.run_until(world.now() + Duration::from_secs(40));
+        world.broken_image = Some("image:1".into());
+
+        for replicas in [0, 1] {
+            world.run_until(world.now() + Duration::from_secs(60));
+            let mut scaled = stack.clone();
+            scaled.services.iter_mut().for_each(|web| web.mode = ServiceMode::Replicated { replicas });
+            deploy(world, scaled);
+        }
+
+        world.broken_image = Some("image:0".into());
+        converge(world, self_healing::total_outage)?;
+
+        world.broken_image = None;
+        converge(world, self_healing::outage)?;
+        deploy(world, release(&with_short_updates(&stack), 2));
+        run_phases(world)
     })
 }
 

@@ -200,6 +200,16 @@ fn rolled_back_update_heals_from_the_revision_that_works() {
     assert_heals(|seed, mutant| chaos_tests::recovery::simulate_reserve(RunConfig { seed, nodes: None, mutant }).err());
 }
 
+#[test]
+fn reserve_that_gets_no_requests_does_not_end_an_outage() {
+    let run = |seed, mutant| chaos_tests::recovery::simulate_lockout(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(seeds(8), move |seed| run(seed, None)));
+
+    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::KeepsUnreachable);
+    let failure = run(0, Some(mutant)).expect("the mutant was not detected");
+    assert!(failure.reason.contains("missing service"), "{}", failure.reason);
+}
+
 fn assert_heals(run: fn(u64, Option<Mutant>) -> Option<chaos_tests::Failure>) {
     use chaos_tests::mutant::recovery::Bug;
 

@@ -149,6 +149,12 @@ impl DirtySet {
         self.needs_gc |= configs.any(|config| config.superseded || config.spec.stack.is_some());
         self.needs_gc |= !before.former_services.keys().eq(after.former_services.keys());
         self.mark_dependencies(before, after, &touched);
+
+        // How these heal depends on whether their authentication services work.
+        if !touched.is_empty() {
+            let healing = after.routed_services().filter(|it| it.is_paused() && it.is_serving_down());
+            self.services.extend(healing.filter(|it| !it.auth_service_names().is_empty()).map(|it| it.id));
+        }
     }
 
     fn mark_task_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {

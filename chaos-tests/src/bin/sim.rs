@@ -87,6 +87,7 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
     match name {
         "canary" => Ok(canary::simulate),
         "reserve" => Ok(recovery::simulate_reserve),
+        "lockout" => Ok(recovery::simulate_lockout),
         "fallback" => Ok(recovery::simulate_fallback),
         "groups" => Ok(recovery::simulate_groups),
         "recovery" => Ok(recovery::simulate),
@@ -97,7 +98,7 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "standby" => Ok(chaos_tests::standby::simulate),
         "tenants" => Ok(chaos_tests::tenants::simulate),
         _ => Err(format!(
-            "unknown scenario {name}; use canary, fallback, groups, quarantine, recovery, removal, reserve, \
+            "unknown scenario {name}; use canary, fallback, groups, lockout, quarantine, recovery, removal, reserve, \
              schedules, shutdown, standby or tenants"
         )),
     }

@@ -28,6 +28,8 @@ pub enum Bug {
     ReplacesUnready,
     /// A paused update creates only tasks of the serving revision.
     AlwaysFallsBack,
+    /// A reserve with a ready task ends the turns, even if no request can reach it.
+    KeepsUnreachable,
 }
 
 impl Bug {
@@ -48,6 +50,12 @@ impl Bug {
                     .iter()
                     .any(|it| matches!(it, Command::CreateTask { task, .. } if is_of_paused_candidate(task)))
                 {
+                    commands.clear();
+                }
+            }
+            Self::KeepsUnreachable => {
+                let is_alone = state.services.values().any(|it| it.reserve_traffic == model::ReserveTraffic::Alone);
+                if is_alone && commands.iter().any(|it| matches!(it, Command::CreateTask { .. })) {
                     commands.clear();
                 }
             }

@@ -34,6 +34,18 @@ impl ServiceSpec {
         if config.order == UpdateOrder::Auto { UpdateConfig { order: self.default_order(), ..config } } else { config }
     }
 
+    /// Returns whether the replicas have no order, and their slots decide neither their data nor their names.
+    pub fn has_interchangeable_replicas(&self) -> bool {
+        let has_number = |text: &String| crate::depends_on_slot(text);
+        let has_own_name = self.containers().any(|it| it.env.values().chain(&it.hostname).any(has_number));
+        let has_own_data = self.mounts().any(|mount| match &mount.source {
+            MountSource::Volume { name: Some(name), spec, .. } => spec.is_local() || has_number(name),
+            MountSource::Bind { path, .. } => has_number(path),
+            _ => false,
+        });
+        !(self.ordered || self.mode.is_global() || has_own_name || has_own_data)
+    }
+
     /// Returns whether a task and its replacement would use the same identity, host port or writable files.
     fn conflicts_with_replacement(&self) -> bool {
         let is_shared = |mount: &Mount| match &mount.source {

@@ -125,6 +125,25 @@ impl Service {
         self.update.as_ref().is_some_and(|update| update.state.is_paused())
     }
 
+    /// Returns whether the serving revision was down when an update began, or has been since it failed.
+    pub fn is_serving_down(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| update.repair.serving_down_since.is_some())
+    }
+
+    /// Returns the failed releases that take turns, with their spec versions.
+    pub fn failed_releases(&self) -> impl Iterator<Item = (u64, &ServiceSpec)> {
+        let candidate = self.takes_turns().then_some((self.spec_version, &self.spec));
+        let rejected = self.usable_reserve().filter(|it| it.outcome == RevisionOutcome::Rejected);
+        candidate.into_iter().chain(rejected.map(|it| (it.spec_version, &it.spec)))
+    }
+
+    /// Returns the spec versions of those that can write to a volume or to the host. They must not reach further data,
+    /// so the task history has to show where they have run.
+    pub fn failed_writers(&self) -> impl Iterator<Item = u64> {
+        let is_writable = |mount: &crate::Mount| mount.writable_volume().or(mount.writable_path()).is_some();
+        self.failed_releases().filter(move |(_, spec)| spec.mounts().any(is_writable)).map(|(version, _)| version)
+    }
+
     /// Returns whether a paused candidate may get slots while the serving revision is down. It gets none with a volume,
     /// because that cannot be undone.
     pub fn takes_turns(&self) -> bool {

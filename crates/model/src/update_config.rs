@@ -110,6 +110,8 @@ pub struct Repair {
     pub serving_down_since: Option<Timestamp>,
     /// Since when no other revision of a paused update has worked either.
     pub outage_since: Option<Timestamp>,
+    /// The spec version that has last worked in place of the serving revision, while that is down.
+    pub stand_in: Option<u64>,
 }
 
 impl Repair {

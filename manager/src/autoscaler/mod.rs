@@ -41,6 +41,7 @@ impl Autoscaler {
             let is_needed = service.wakes_on_request()
                 && (service.has_candidate()
                     || service.is_paused()
+                    || service.reserve.is_some() && service.is_serving_down()
                     || service.awaits_traffic()
                     || authenticators.contains(&service.id));
             let least = service.spec.min_slots().max(is_needed.into());

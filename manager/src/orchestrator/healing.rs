@@ -3,13 +3,10 @@
 //! That is the serving revision, unless it works nowhere. A broken revision looks like a broken database, so
 //! the revisions then take turns until one works.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{
-    ContainerPhase, Repair, RevisionOutcome, RouteSpec, Service, ServiceSpec, SlotKey, Task, Timestamp, UpdateState,
-    UpdateStatus,
-};
+use model::{ContainerPhase, Repair, RouteSpec, Service, SlotKey, Task, Timestamp, UpdateState, UpdateStatus};
 
 use super::slots::Slot;
 use super::task::{has_failed_before, is_available, is_complete};
@@ -49,6 +46,39 @@ struct Turn {
     number: usize,
 }
 
+/// Marks the slots as down whose tasks stand in for the serving revision, but get no requests.
+pub fn mark_unreachable(state: &State, service: &Service, slots: &mut [Slot<'_>]) {
+    if !(service.is_paused() && service.is_serving_down() && service.is_routed()) {
+        return;
+    }
+
+    let is_locked_out = is_locked_out(state, service);
+    let is_reachable =
+        |version| version == service.serving_version() || !is_locked_out && !service.withholds_requests(version);
+    for slot in slots {
+        let serves = slot.live().any(|task| is_available(state, task) && is_reachable(task.spec_version));
+        slot.is_available = serves;
+    }
+}
+
+/// Returns whether the service's widest routes need an authentication service that is down, and that the serving
+/// revision does not need. A site that works except for one path is not worth interrupting.
+fn is_locked_out(state: &State, service: &Service) -> bool {
+    let auth_name = |route: &RouteSpec| route.options.forward_auth.as_ref().map(|auth| auth.service.clone());
+    let needed = BTreeSet::from_iter(service.serving_spec().routes.iter().filter_map(auth_name));
+    let works = |name: &String| {
+        state.auth_service(service, name).is_some_and(|auth| state.tasks_of(auth.id).any(|it| is_available(state, it)))
+    };
+
+    let mut routes = service.served_routes();
+    routes.retain(|route| route.redirect.is_none() && !route.is_closed());
+    let depth = |route: &RouteSpec| route.path.matches('/').count();
+    let Some(least) = routes.iter().map(depth).min() else { return false };
+
+    let mut widest = routes.iter().filter(|route| depth(route) == least);
+    widest.all(|route| auth_name(route).is_some_and(|name| !needed.contains(&name) && !works(&name)))
+}
+
 /// Returns how the service heals now, or `None` if the service or the status of its update changes first.
 pub fn choose(
     state: &State,
@@ -72,16 +102,21 @@ pub fn choose(
         return Some(Healing::new());
     }
 
+    let mut owners = Vec::from_iter(slots.iter().map(|slot| owner_of(service, slot)));
     let outage_since = update.repair.outage_since.filter(|_| replicas.need_turns());
     let turn = outage_since.and_then(|since| {
-        let (turn, left) = turn_after(now.since(since), &takers(service));
+        let takers = takers(service);
+        let (turn, left) = turn_after(now.since(since), &takers);
         plan.wake(now.plus(left));
-        turn
+
+        // The revision that has worked last does not wait, if scaling or another release has taken its slots.
+        let stand_in = update.repair.stand_in.map(|version| owner_of_version(service, version));
+        let displaced = stand_in.filter(|it| takers.contains(it) && !owners.contains(&Some(*it)));
+        turn.or(displaced.map(|taker| Turn { taker, number: 0 }))
     });
 
-    let mut owners = Vec::from_iter(slots.iter().map(|slot| owner_of(service, slot)));
     if let Some(turn) = turn.filter(|it| it.taker == Owner::Serving || !is_still_starting(service, slots, now, plan)) {
-        take_slots(service, slots, turn, &mut owners);
+        take_slots(state, service, slots, turn, &mut owners);
     }
 
     let keeps_candidate = service.takes_turns() && (turn.is_some() || replicas.candidate_may_work());
@@ -97,13 +132,18 @@ struct Replicas<'a> {
     /// Those of the serving revision.
     own: Vec<&'a Task>,
     others: Vec<&'a Task>,
+    /// Those of `others` that serve.
+    stand_ins: Vec<&'a Task>,
 }
 
 impl<'a> Replicas<'a> {
     fn new(state: &'a State, service: &'a Service, slots: &[Slot<'a>]) -> Self {
-        let tasks = slots.iter().flat_map(Slot::live);
-        let (own, others) = tasks.partition(|task| task.spec_version == service.serving_version());
-        Self { state, service, has_slots: !slots.is_empty(), own, others }
+        let is_own = |task: &&Task| task.spec_version == service.serving_version();
+        let (own, others) = slots.iter().flat_map(Slot::live).partition(is_own);
+
+        let reachable = slots.iter().filter(|slot| slot.is_available).flat_map(Slot::live);
+        let stand_ins = reachable.filter(|task| !is_own(task) && is_available(state, task)).collect();
+        Self { state, service, has_slots: !slots.is_empty(), own, others, stand_ins }
     }
 
     /// Returns the command that the state of these replicas calls for.
@@ -130,7 +170,7 @@ impl<'a> Replicas<'a> {
             return Some(Command::DropReserve { service: service.id, expected_version });
         }
 
-        let repair = self.has_slots.then(|| self.observe(&update.repair, serving_works, now, plan))?;
+        let repair = self.observe(&update.repair, serving_works, now, plan);
         if repair != update.repair {
             return Some(update::set_status(service, UpdateStatus { repair, ..update.clone() }));
         }
@@ -152,21 +192,18 @@ impl<'a> Replicas<'a> {
         self.service.reserve.is_some() && !self.service.has_candidate()
     }
 
-    /// Returns whether the rollback has worked, or a person has removed what the routes of an unused reserve need. It
-    /// would otherwise take replicas and deny every request.
+    /// Returns whether the rollback has worked, or a person has removed a secret that the routes of an unused reserve
+    /// need. It would otherwise take replicas and deny every request.
     fn is_reserve_obsolete(&self, update: &UpdateStatus, serving_works: bool, now: Timestamp, plan: &mut Plan) -> bool {
         let Self { state, service, .. } = *self;
         let Some(reserve) = service.reserve.as_deref() else { return false };
 
-        let lacks_dependency = |route: &RouteSpec| {
-            let mut secrets = route.basic_auth.iter().chain(&route.options.backend_ca);
-            let auth = route.options.forward_auth.as_ref();
-            secrets.any(|name| state.secret_named(name).is_none())
-                || auth.is_some_and(|it| state.auth_service(service, &it.service).is_none())
+        let lacks_secret = |route: &RouteSpec| {
+            route.basic_auth.iter().chain(&route.options.backend_ca).any(|name| state.secret_named(name).is_none())
         };
         let is_unused = self.others.iter().all(|task| task.spec_version != reserve.spec_version);
         let mut added = reserve.spec.routes.iter().filter(|route| !service.serving_spec().routes.contains(route));
-        if is_unused && added.any(lacks_dependency) {
+        if is_unused && added.any(lacks_secret) {
             return true;
         }
 
@@ -184,7 +221,7 @@ impl<'a> Replicas<'a> {
     }
 
     fn other_serves(&self) -> bool {
-        self.others.iter().any(|task| is_available(self.state, task))
+        !self.stand_ins.is_empty()
     }
 
     /// Returns whether no other revision serves, and a turn could change which revision has a slot.
@@ -203,6 +240,10 @@ impl<'a> Replicas<'a> {
 
     /// Returns `repair` with the times that apply now.
     fn observe(&self, repair: &Repair, serving_works: bool, now: Timestamp, plan: &mut Plan) -> Repair {
+        if !self.has_slots {
+            return Repair { outage_since: None, ..repair.clone() };
+        }
+
         let has_alternative = self.service.has_candidate() || self.service.reserve.is_some() || !self.others.is_empty();
         // A replica that finds no node might get one in place of another revision.
         let is_tried = self.own.iter().any(|task| task.node.is_some() || self.others.is_empty());
@@ -211,10 +252,13 @@ impl<'a> Replicas<'a> {
 
         let outage_since = match repair.outage_since {
             _ if serving_down_since.is_none() => None,
-            Some(since) => (!self.has_served(&self.others, RECOVERED_AFTER, now, plan)).then_some(since.min(now)),
+            Some(since) => (!self.has_served(&self.stand_ins, RECOVERED_AFTER, now, plan)).then_some(since.min(now)),
             None => (!self.other_serves()).then_some(now),
         };
-        Repair { serving_down_since, outage_since, ..repair.clone() }
+
+        let steady = self.stand_ins.iter().filter(|task| plan.has_elapsed(task.meta.updated_at, STEADY_AFTER, now));
+        let stand_in = serving_down_since.and(steady.map(|task| task.spec_version).max().or(repair.stand_in));
+        Repair { serving_down_since, outage_since, stand_in, ..repair.clone() }
     }
 }
 
@@ -243,52 +287,52 @@ fn turn_after(elapsed: Duration, takers: &[Owner]) -> (Option<Turn>, Duration) {
 /// Returns the revision of the slot's newest live task.
 fn owner_of(service: &Service, slot: &Slot<'_>) -> Option<Owner> {
     let version = slot.live().max_by_key(|task| (task.meta.created_at, task.id))?.spec_version;
-    Some(match version {
+    Some(owner_of_version(service, version))
+}
+
+fn owner_of_version(service: &Service, version: u64) -> Owner {
+    match version {
         _ if version == service.serving_version() => Owner::Serving,
         _ if version == service.spec_version => Owner::Candidate,
         _ if service.usable_reserve().is_some_and(|reserve| reserve.spec_version == version) => Owner::Reserve,
         _ => Owner::Leftover,
-    })
+    }
 }
 
 /// Gives the revision with the `turn` its share of the slots that are down.
-fn take_slots(service: &Service, slots: &[Slot<'_>], Turn { taker, number }: Turn, owners: &mut [Option<Owner>]) {
-    let unreleased = match taker {
-        Owner::Candidate => Some((&service.spec, service.spec_version)),
-        Owner::Reserve => rejected_reserve(service),
-        Owner::Serving | Owner::Leftover => None,
-    };
-    let has_worked = unreleased.is_none_or(|(_, version)| service.proven_version == version);
+fn take_slots(state: &State, service: &Service, slots: &[Slot<'_>], turn: Turn, owners: &mut [Option<Owner>]) {
+    let Turn { taker, number } = turn;
+    let is_taker = |version: &u64| owner_of_version(service, *version) == taker;
+    let unreleased = service.failed_releases().map(|(version, _)| version).find(is_taker);
+    let has_worked = unreleased.is_none_or(|version| service.proven_version == version);
     // A revision that has never worked may need all replicas too, but must not keep the others out for long.
     let takes_all = number == 1 || number > 1 && has_worked;
     let share = if takes_all { slots.len() } else { Repair::majority(slots.len()).max(1) };
 
-    // A release that has failed must not reach further data.
-    let writer = unreleased.filter(|(spec, _)| can_write(spec)).map(|(_, version)| version);
-    let is_free = |slot: &Slot<'_>| {
-        !slot.is_available && writer.is_none_or(|version| slot.tasks.iter().any(|task| has_run(task, version)))
-    };
+    let allowed =
+        service.failed_writers().find(is_taker).map(|version| slots_of_writer(state, service, slots, version));
+    let is_free = |slot: &Slot<'_>| !slot.is_available && allowed.as_ref().is_none_or(|it| it.contains(&slot.key));
 
     let missing = share.saturating_sub(owners.iter().filter(|it| **it == Some(taker)).count());
     let free = owners.iter_mut().zip(slots).filter(|(owner, slot)| **owner != Some(taker) && is_free(slot));
     free.take(missing).for_each(|(owner, _)| *owner = Some(taker));
 }
 
+/// Returns the slots that the [failed writer](Service::failed_writers) `version` may get: those that it has had. If
+/// scaling has removed them all, one with the same data takes their place.
+fn slots_of_writer(state: &State, service: &Service, slots: &[Slot<'_>], version: u64) -> BTreeSet<SlotKey> {
+    let mut had = BTreeSet::from_iter(state.tasks_of(service.id).filter(|it| has_run(it, version)).map(Task::slot_key));
+
+    let are_removed = !had.is_empty() && slots.iter().all(|slot| !had.contains(&slot.key));
+    if are_removed && service.spec_for(version).has_interchangeable_replicas() {
+        had.extend(slots.first().map(|slot| slot.key));
+    }
+    had
+}
+
 /// Returns the tasks in a slot's `history`, which is newest first, that allow a failed release to get the slot again.
 pub fn evidence<'a>(service: &Service, history: &[&'a Task]) -> Vec<&'a Task> {
-    let candidate = service.takes_turns().then_some((&service.spec, service.spec_version));
-    let writers = candidate.into_iter().chain(rejected_reserve(service)).filter(|(spec, _)| can_write(spec));
-    writers.filter_map(|(_, version)| history.iter().copied().find(|task| has_run(task, version))).collect()
-}
-
-fn rejected_reserve(service: &Service) -> Option<(&ServiceSpec, u64)> {
-    let reserve = service.usable_reserve().filter(|it| it.outcome == RevisionOutcome::Rejected)?;
-    Some((&reserve.spec, reserve.spec_version))
-}
-
-/// Returns whether the revision can write to a volume or to the host.
-fn can_write(spec: &ServiceSpec) -> bool {
-    spec.mounts().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some())
+    service.failed_writers().filter_map(|version| history.iter().copied().find(|task| has_run(task, version))).collect()
 }
 
 fn has_run(task: &Task, version: u64) -> bool {

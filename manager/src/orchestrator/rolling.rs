@@ -29,6 +29,8 @@ const WAKE_GRACE: Duration = Duration::from_secs(60);
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let mut slots = slots::replicas(state, service, plan);
     slots.truncate(ordered::admitted(state, service, &slots));
+    healing::mark_unreachable(state, service, &mut slots);
+
     let is_kept_apart = state.is_kept_apart(service);
     if is_kept_apart {
         separation::mark(state, service, &mut slots, plan);
@@ -147,6 +149,7 @@ impl Rollout<'_> {
     /// Brings the slot to a `revision` other than the newest.
     fn converge_on(&mut self, revision: &Service, slot: &Slot<'_>) {
         let mut own = Slot::new(self.replacer.state, revision, slot.key, slot.tasks.clone());
+        own.is_available = slot.is_available;
         if slot.is_separating {
             own.separate();
         }

@@ -164,8 +164,9 @@ pub fn replicas_among<'a>(
 }
 
 /// Returns whether a task must stay in the history when its slot is given up. If the slot comes back, the history shows
-/// which revision wrote its volumes last.
+/// which revisions have written its data.
 fn must_remember(state: &State, service: &Service, task: &Task) -> bool {
     let may_return = task.pinned_node.is_none_or(|node| state.nodes.contains_key(&node));
-    may_return && service.fallback().is_some_and(|serving| serving.spec.has_exclusive_volume())
+    let has_volume = service.fallback().is_some_and(|serving| serving.spec.has_exclusive_volume());
+    may_return && (has_volume || service.failed_writers().any(|version| version == task.spec_version))
 }

@@ -66,7 +66,7 @@ fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Re
         endpoint.backends.iter().filter(could_serve).partition(|backend| backend.is_serving);
     // A route has one target port, so revisions that listen on different ports cannot share its traffic.
     let service = state.services.get(&endpoint.service);
-    let changes_routes = service.is_some_and(|it| it.previous_spec().is_some_and(|old| old.routes != it.spec.routes));
+    let changes_routes = service.is_some_and(|it| it.specs().any(|old| old.routes != it.spec.routes));
     let version = |backend: &Backend| state.tasks.get(&backend.task).map(|task| task.spec_version);
     let has_other_port = |backend: &Backend| changes_routes && used.iter().all(|it| version(it) != version(backend));
     let is_usable = |backend: &Backend| is_reachable(backend) && is_up(backend) && !has_other_port(backend);

@@ -38,6 +38,11 @@ fn problem(world: &World, service: &Service) -> Option<String> {
         }
     }
 
+    if let Some(name) = service.auth_service_names().iter().find(|it| world.state().auth_service(service, it).is_none())
+    {
+        return Some(format!("its routes need the missing service {name}"));
+    }
+
     let drained = world.nodes.iter().filter(|node| !node.partitioned && !is_active(world, node));
     if let Some((_, record)) = drained.flat_map(Node::running).find(|(_, record)| record.service == service.id) {
         return Some(format!("{} still runs on a drained node", record.name));

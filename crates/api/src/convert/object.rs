@@ -27,7 +27,9 @@ messages! {
         repair: OrDefault,
     }
 
-    Repair as "repair" { down_slots: List<Same>, serving_down_since: Optional<Time>, outage_since: Optional<Time> }
+    Repair as "repair" {
+        down_slots: List<Same>, serving_down_since: Optional<Time>, outage_since: Optional<Time>, stand_in,
+    }
 
     Endpoint as "endpoint" { vips: List<Message>, ports: List<Message> }
 

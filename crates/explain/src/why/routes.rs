@@ -20,6 +20,7 @@ pub fn explain(table: &RouteTable, now: Timestamp) -> Vec<String> {
 
 fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
     let state = match (&route.spec.redirect, route.ready_backends(), route.backends.len()) {
+        _ if route.spec.is_closed() => "is closed, and responds with 403".to_owned(),
         _ if route.maintenance.is_some() => "responds with 503 and the maintenance page".to_owned(),
         _ if route.missing_auth_service.is_some() => "responds with 503, because it cannot authenticate".to_owned(),
         (Some(url), ..) => format!("redirects to {url}"),

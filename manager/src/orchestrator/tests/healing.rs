@@ -279,17 +279,103 @@ fn change_that_replaces_no_container_keeps_the_reserve_serving() {
 }
 
 #[test]
-fn reserve_ends_when_its_routes_have_lost_their_password_file_or_auth_service() {
-    for rule in ["basic-auth=gone", "forward-auth=gone/check"] {
-        let mut world = rolled_back(rolls_back(1));
-        let id = world.service("web").id;
-        let service = world.state.services.get_mut(&id).unwrap();
-        service.reserve.as_mut().unwrap().spec.routes.push(format!("host=a.test,target=80,{rule}").parse().unwrap());
+fn reserve_ends_when_its_routes_have_lost_their_password_file() {
+    let mut world = rolled_back(rolls_back(1));
+    set_reserve_routes(&mut world, &["basic-auth=gone"]);
 
-        run(&mut world, 200, &[NEW]);
-        assert_eq!(world.service("web").reserve, None);
-        assert_eq!(live_images(&world), [OLD]);
+    run(&mut world, 200, &[NEW]);
+    assert_eq!(world.service("web").reserve, None);
+    assert_eq!(live_images(&world), [OLD]);
+}
+
+/// Gives the reserve a route of `a.test` for each of `options`.
+fn set_reserve_routes(world: &mut TestCluster, options: &[&str]) {
+    let id = world.service("web").id;
+    let routes = options.iter().map(|it| format!("host=a.test,target=80,{it}").parse().unwrap());
+    world.state.services.get_mut(&id).unwrap().reserve.as_mut().unwrap().spec.routes = routes.collect();
+}
+
+#[test]
+fn reserve_whose_site_cannot_authenticate_does_not_end_the_turns() {
+    let site = ["forward-auth=gone/check", "path=/health"];
+    let one_path = ["path=/", "path=/admin,forward-auth=gone/check"];
+
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        for (routes, expected) in [(site, OLD), (one_path, NEW)] {
+            let mut spec = rolls_back(1);
+            spec.rollback.as_mut().unwrap().order = order;
+            set_traffic(&mut spec, "a.test");
+            let mut world = rolled_back(spec);
+            set_reserve_routes(&mut world, &routes);
+
+            run(&mut world, 1000, &[NEW]);
+            assert!(world.tasks("web").iter().filter(|it| it.spec.container.image == NEW).count() > 1);
+
+            run(&mut world, 1000, &[OLD, NEW]);
+            assert_eq!(images(&world), [expected], "{order:?}");
+        }
     }
+}
+
+fn scale(world: &mut TestCluster, count: u32, working: &[&str]) {
+    world.update("web", |spec| spec.mode = replicas(count));
+    run(world, 15, working);
+}
+
+#[test]
+fn reserve_returns_to_its_data_after_zero_replicas() {
+    let mut world = rolled_back(with_volume(rolls_back(1)));
+    world.state.cluster_mut().spec.task_history = 0;
+    scale(&mut world, 0, &[OLD]);
+    scale(&mut world, 1, &[NEW]);
+    run(&mut world, 1500, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+
+    scale(&mut world, 0, &[NEW]);
+    scale(&mut world, 1, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+}
+
+#[test]
+fn reserve_with_a_bind_mount_gets_one_slot_in_place_of_a_removed_one() {
+    let mut spec = with_volume(rolls_back(3));
+    let (propagation, recursive) = Default::default();
+    spec.container.mounts[0].source =
+        model::MountSource::Bind { path: "/srv".into(), create: true, propagation, recursive, relabel: None };
+    let mut world = rolled_back(spec);
+
+    let first = serving(&world).into_iter().find(|task| task.slot == 1).unwrap();
+    world.run(&first, Health::Unready);
+    scale(&mut world, 2, &[OLD]);
+    assert!(!world.service("web").has_slot(1));
+
+    run(&mut world, 200, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+}
+
+#[test]
+fn serving_reserve_returns_as_soon_as_the_next_release_has_failed() {
+    let mut world = rolled_back(rolls_back(1));
+    run(&mut world, 900, &[NEW]);
+    deploy(&mut world, "bad");
+    run(&mut world, 10, &[NEW]);
+    assert_eq!(live_images(&world), ["bad"]);
+
+    world.run(&world.live("web")[0], Health::Unhealthy);
+    world.reconcile();
+    run(&mut world, 10, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+}
+
+#[test]
+fn time_without_replicas_is_no_outage() {
+    let mut world = rolled_back(rolls_back(1));
+    run(&mut world, 5, &[]);
+    scale(&mut world, 0, &[]);
+    run(&mut world, 80, &[]);
+
+    scale(&mut world, 1, &[OLD, NEW]);
+    assert_eq!(images(&world), [OLD]);
 }
 
 #[test]

@@ -261,8 +261,7 @@ impl Draft<'_> {
 
         let has_failed = service.is_paused() && !service.canary().is_some_and(|it| it.phase.is_observed());
         let has_task = |version| self.state.tasks_of(id).any(|it| it.is_live() && it.spec_version == version);
-        let is_serving_down = service.update.as_ref().is_some_and(|it| it.repair.serving_down_since.is_some());
-        let needs_candidate = || is_serving_down && has_task(service.spec_version);
+        let needs_candidate = || service.is_serving_down() && has_task(service.spec_version);
         let has_old_rules = is_guarded && has_failed && has_task(service.serving_version()) && !needs_candidate();
 
         if version != service.guarded_version || has_old_rules != service.has_old_rules {

@@ -195,8 +195,10 @@ impl Draft<'_> {
             is_updating && service.meta.version == self.version
         };
         for service in self.state.services_of_stack(stack).filter(begins).cloned().collect::<Vec<_>>() {
-            let begun = service.update.as_ref().map(|update| update.started_at);
-            let update = begun.map(|at| UpdateStatus::started(UpdateState::RollbackStarted, at));
+            let update = service.update.clone().map(|begun| UpdateStatus {
+                repair: begun.repair,
+                ..UpdateStatus::started(UpdateState::RollbackStarted, begun.started_at)
+            });
             self.put_service(Service { update, ..service });
         }
     }

@@ -36,8 +36,7 @@ fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraff
         task.status.is_serving() && node.is_some_and(|it| it.state != NodeState::Down)
     };
     // A revision that keeps crashing serves for moments, and must not take all requests each time.
-    let is_down =
-        service.is_paused() && service.update.as_ref().is_some_and(|it| it.repair.serving_down_since.is_some());
+    let is_down = service.is_paused() && service.is_serving_down();
     let works = |version| !(service.withholds_requests(version) || is_down && version == service.serving_version());
 
     if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version)) {

@@ -264,11 +264,13 @@ impl Draft<'_> {
             BTreeSet::from_iter(replicas().filter(|it| self.state.is_steady(it, self.now)).map(Task::slot_key));
         let down = replicas().filter(|task| !working.contains(&task.slot_key())).map(|task| task.slot);
         let down = BTreeSet::from_iter(down);
-        let serving_down_since =
-            self.state.services.get(&service).and_then(|it| self.state.serving_down_since(it, self.now));
+
+        let known = self.state.services.get(&service);
+        let serving_down_since = known.and_then(|it| self.state.serving_down_since(it, self.now));
+        let stand_in = serving_down_since.and(known).and_then(|it| it.update.as_ref()?.repair.stand_in);
 
         let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
-        Repair { down_slots: down.into_iter().take(limit).collect(), serving_down_since, outage_since: None }
+        Repair { down_slots: down.into_iter().take(limit).collect(), serving_down_since, outage_since: None, stand_in }
     }
 
     pub(super) fn drop_reserve(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {

@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{
-    ContainerSpec, MountSource, NodeId, NodeState, Service, ServiceMode, ServiceSpec, SlotHistory, SlotKey, Task,
-    UpdateOrder,
-};
+use model::{NodeId, NodeState, Service, ServiceMode, ServiceSpec, SlotHistory, SlotKey, Task, UpdateOrder};
 
 use crate::state::State;
 
@@ -20,7 +17,7 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
         return SlotHistory::default();
     };
 
-    let is_interchangeable = !after.ordered && !after.containers().any(has_slot_identity);
+    let is_interchangeable = after.has_interchangeable_replicas();
     if let Some(autoscale) = after.autoscale.filter(|_| is_interchangeable && (1..new).contains(&old)) {
         // A removed replica may still be finishing its requests, and would have to stop for the next one in its slot.
         let is_busy =
@@ -37,6 +34,7 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
     }
 
     let mut slots: Vec<u32> = service.slots.numbers(old).collect();
+    // Other services lose their highest slots, so that the user can predict which members remain.
     if is_interchangeable {
         slots = by_priority(state, service, slots);
     }
@@ -59,18 +57,6 @@ fn history_of(slots: impl Iterator<Item = u32>) -> SlotHistory {
     let kept: BTreeSet<u32> = slots.collect();
     let skipped = (1..kept.last().copied().unwrap_or(0)).filter(|slot| !kept.contains(slot)).collect();
     SlotHistory { skipped, ..SlotHistory::default() }
-}
-
-/// Returns whether replicas differ in their data or name. Such a service loses its highest slots, so that the user can
-/// predict which members remain.
-fn has_slot_identity(container: &ContainerSpec) -> bool {
-    let has_number = |text: &String| model::depends_on_slot(text);
-    container.env.values().chain(&container.hostname).any(has_number)
-        || container.mounts.iter().any(|mount| match &mount.source {
-            MountSource::Volume { name: Some(name), spec, .. } => spec.is_local() || has_number(name),
-            MountSource::Bind { path, .. } => has_number(path),
-            _ => false,
-        })
 }
 
 /// Sorts slots so that those to keep come first.
