@@ -98,6 +98,8 @@ pub struct Service {
     pub interim_routes: Vec<crate::RouteSpec>,
     /// The routes that a retiring or authenticating service had before it lost the last one with a target.
     pub former_routes: Vec<crate::RouteSpec>,
+    /// The endpoints that a release has changed or dropped. The stack's old revisions need them until it has converged.
+    pub former_endpoints: Vec<crate::NamedEndpoint>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
@@ -165,6 +167,7 @@ impl Service {
             held_routes: BTreeMap::new(),
             interim_routes: Vec::new(),
             former_routes: Vec::new(),
+            former_endpoints: Vec::new(),
             is_candidate: false,
             started_version: 0,
             proven_version: 0,

@@ -223,7 +223,7 @@ impl AffectedNodes {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             let state = it.update.as_ref().map(|update| update.state);
             let withheld = (it.guarded_version, it.has_old_rules, it.reserve_traffic);
-            (it.spec_version, it.is_candidate, state, canary, it.quarantine, withheld)
+            (it.spec_version, it.is_candidate, state, canary, it.quarantine, withheld, it.former_endpoints.clone())
         };
         let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) || has_new_grants {

@@ -882,3 +882,45 @@ fn service_that_hands_over_its_only_route_starts_first() {
     world.up(stack([web, with("next", &["a.test"])])).unwrap();
     assert_eq!(world.service("web").active_config().order, model::UpdateOrder::StartFirst);
 }
+
+fn with_endpoint(key: &str, text: &str) -> ServiceSpec {
+    ServiceSpec { endpoints: vec![text.parse().unwrap()], ..with(key, &[]) }
+}
+
+/// Returns each `NAME:PORT` under which a node reaches the service.
+fn endpoints(world: &TestCluster, key: &str) -> Vec<String> {
+    let named = &assignments(&world.state, node(1)).endpoints[&world.service(key).id].named;
+    named.iter().flat_map(|it| it.ports.iter().map(|port| format!("{}:{}", it.name(), port.port))).collect()
+}
+
+#[test]
+fn endpoint_keeps_its_old_name_and_port_until_the_release_has_converged() {
+    for (text, new) in [("name=new,port=80", "new:80"), ("name=old,port=90:80", "old:90")] {
+        for force_update in [0, 1] {
+            let mut world = TestCluster::new(1);
+            deploy(&mut world, [with("web", &[]), with_endpoint("api", "name=old,port=80")]);
+            let api = ServiceSpec { force_update, ..with_endpoint("api", text) };
+
+            for _ in 0..2 {
+                deploy(&mut world, [unplaceable(with("web", &[])), api.clone()]);
+                assert_eq!(endpoints(&world, "api"), [new, "old:80"]);
+            }
+
+            deploy(&mut world, [ServiceSpec { force_update: 5, ..with("web", &[]) }, api]);
+            assert_eq!(endpoints(&world, "api"), [new]);
+        }
+    }
+}
+
+#[test]
+fn endpoint_leaves_its_service_as_soon_as_another_one_serves_it() {
+    let mut world = TestCluster::new(1);
+    let next = with_endpoint("next", "name=sql,port=80");
+    deploy(&mut world, [with("web", &[]), with_endpoint("db", "name=sql,port=80")]);
+
+    deploy(&mut world, [with("web", &[]), with("db", &[]), unplaceable(next.clone())]);
+    assert_eq!(endpoints(&world, "db"), ["sql:80"]);
+
+    deploy(&mut world, [unplaceable(with("web", &[])), with("db", &[]), next]);
+    assert_eq!(endpoints(&world, "db"), [""; 0]);
+}

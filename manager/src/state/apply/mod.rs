@@ -10,6 +10,7 @@ mod certificates;
 mod cluster;
 mod conflicts;
 mod error;
+mod former_endpoints;
 mod grants;
 mod handover;
 mod interim_rules;
@@ -107,6 +108,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
 
     draft.settle_places();
     draft.keep_protection(before);
+    draft.release_former_endpoints(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();
     draft.note_change_for_backup(before);

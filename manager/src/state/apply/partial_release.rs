@@ -196,7 +196,11 @@ impl<'a> Release<'a> {
         let old = aliases(service.serving_spec());
         let new = aliases(&service.spec);
         let is_dropped = |alias: &&&str| self.others(service).all(|other| !aliases(&other.spec).contains(*alias));
-        let alias = old.difference(&new).find(is_dropped).filter(|_| !new.is_subset(&old))?;
+
+        // The names of endpoints outlast a failed release.
+        let of_networks = service.serving_spec().network.attachments().iter().flat_map(|on| &on.aliases);
+        let of_networks = BTreeSet::from_iter(of_networks.map(String::as_str));
+        let alias = of_networks.difference(&new).find(is_dropped).filter(|_| !new.is_subset(&old))?;
 
         let other = self.survivors(service).next()?;
         Some(format!(
@@ -211,7 +215,8 @@ fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
     spec.network.attachments().iter().map(|on| on.network.as_str()).collect()
 }
 
-fn aliases(spec: &ServiceSpec) -> BTreeSet<&str> {
+/// Returns the network aliases and the names of the endpoints.
+pub(super) fn aliases(spec: &ServiceSpec) -> BTreeSet<&str> {
     let of_endpoints = spec.endpoints.iter().flat_map(|endpoint| &endpoint.names);
     spec.network.attachments().iter().flat_map(|on| &on.aliases).chain(of_endpoints).map(String::as_str).collect()
 }

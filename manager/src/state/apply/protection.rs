@@ -202,7 +202,7 @@ impl Draft<'_> {
     }
 
     /// Returns the services that the entry has changed, or whose tasks it has changed.
-    fn changed_services(&self, before: &State) -> BTreeSet<ServiceId> {
+    pub(super) fn changed_services(&self, before: &State) -> BTreeSet<ServiceId> {
         BTreeSet::from_iter(self.events.iter().filter_map(|event| match event {
             Event::Service(id) => Some(*id),
             Event::Task(id) => before.tasks.get(id).map(|task| task.service),

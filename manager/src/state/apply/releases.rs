@@ -132,6 +132,7 @@ impl Draft<'_> {
 
         self.settle_orphans(&before, stack, &found.services, |_| true)?;
         self.plan_handover(&before, stack, Unclaimed::Drop);
+        self.keep_former_endpoints(&before, stack);
         self.check_size_of_routes()?;
         for spec in &found.services {
             self.check_conflicts(&spec.name)?;

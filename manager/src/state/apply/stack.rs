@@ -111,6 +111,7 @@ impl Draft<'_> {
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
+        self.keep_former_endpoints(&before, &apply.stack.name);
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;

@@ -101,6 +101,7 @@ prop_compose! {
             maintenance: retiring.then(model::Maintenance::default),
             closed_routes: spec.routes.iter().map(|route| route.name()).collect(),
             former_routes: spec.routes.clone(),
+            former_endpoints: spec.endpoints.clone(),
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
