@@ -72,6 +72,7 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
         rollout::apply(workload, &mut document);
     }
     scaling::apply(&manifests, &workloads, &mut document);
+    workloads.iter().for_each(|workload| rollout::configure_rollback(workload, &mut document));
     hooks::order(&workloads, &mut document);
     ingress::apply(&manifests, &workloads, &mut document, options);
     services::apply(&manifests, &workloads, &mut document);

@@ -31,16 +31,17 @@ pub fn apply(workload: &Workload, document: &mut Document) {
         Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet => {
             server(workload, deploy);
             deploy["update_config"] = update_config(workload, can_overlap);
-            // With the Recreate strategy, two versions must not overlap in a rollback either.
-            if deploy["update_config"]["parallelism"] == 0 {
-                deploy["rollback_config"] = deploy["update_config"].clone();
-            }
         }
     }
 
-    for key in ["update_config", "rollback_config"] {
-        set(deploy, &format!("{key}.x-orca-tolerate-restarts"), !workload.is_job());
-    }
+    set(deploy, "update_config.x-orca-tolerate-restarts", !workload.is_job());
+}
+
+/// Gives rollbacks the final settings of updates. In Kubernetes, a rollback is an update like any other.
+pub fn configure_rollback(workload: &Workload, document: &mut Document) {
+    let service = document.service(&workload.key);
+    let config = service["deploy"]["update_config"].clone();
+    set(service, "deploy.rollback_config", config);
 }
 
 /// Returns whether a task can start before its predecessor has stopped.

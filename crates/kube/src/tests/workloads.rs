@@ -16,6 +16,7 @@ fn strategies_set_the_order_and_parallelism() {
             json!({"order": order, "parallelism": parallelism, "x-orca-tolerate-restarts": true}),
             "{spec}"
         );
+        assert_eq!(web["deploy"]["rollback_config"], web["deploy"]["update_config"]);
     }
 }
 
