@@ -90,6 +90,7 @@ fn run_helper() -> Option<ExitCode> {
         Some("runtime") => runtime_cli::main(args),
         Some("init") => shim::init_main(args),
         Some("--") if is_init => shim::init_main(args),
+        Some("--pause") if is_init => shim::pause_main(),
         Some("env") => shim::env_main(args),
         Some("netd") => {
             logging::init_netd(daemon::NETD_LOG);
@@ -122,7 +123,7 @@ fn process_name(subcommand: Option<&str>) -> Option<&'static std::ffi::CStr> {
         Some("files") => Some(c"orca-files"),
         Some("backup-helper") => Some(c"orca-backup"),
         // These run in containers, where programs expect names such as `docker-init`.
-        Some("init" | "--" | "env" | "demo") => None,
+        Some("init" | "--" | "--pause" | "env" | "demo") => None,
         _ => Some(c"orca"),
     }
 }

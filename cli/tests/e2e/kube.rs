@@ -208,3 +208,22 @@ fn startup_probe_does_not_hold_back_the_other_containers_of_a_pod() {
     let pod = format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}");
     pipe(&start(), &pod, "kube deploy --timeout 90s -f - shop", 0);
 }
+
+#[test]
+fn containers_that_share_their_processes_restart_independently() {
+    let pod = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: web}
+spec:
+  shareProcessNamespace: true
+  terminationGracePeriodSeconds: 0
+  containers:
+    - name: app
+      image: busybox
+      command: [sh, -c, "pidof httpd && exec httpd -f -p 81"]
+      readinessProbe: {tcpSocket: {port: 81}, periodSeconds: 1}
+    - {name: proxy, image: busybox, command: [sh, -c, "sleep 2; exec /bin/httpd -f -p 82"]}
+"#;
+    pipe(&start(), pod, "kube deploy --timeout 150s -f - shop", 0);
+}

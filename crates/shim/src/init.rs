@@ -36,6 +36,15 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
+/// Waits until it is killed. This is the command of a container that only holds a PID namespace. It blocks signals,
+/// because the other containers may send them to every process.
+pub fn pause() -> ! {
+    let _ = SigSet::all().thread_block();
+    loop {
+        std::thread::park();
+    }
+}
+
 /// Executes the command in the child, in a new process group. If there is a terminal, the group becomes its foreground
 /// group, so that keyboard input and signals reach the command.
 fn exec_child(program: &CString, argv: &[CString], mask: &SigSet) -> ExitCode {

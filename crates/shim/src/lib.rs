@@ -53,7 +53,7 @@ use std::process::ExitCode;
 
 pub use env_exec::main as env_main;
 pub use error::{Result, ShimError};
-pub use init::main as init_main;
+pub use init::{main as init_main, pause as pause_main};
 pub use sealed::SealedBinary;
 
 /// Parsed command-line arguments.

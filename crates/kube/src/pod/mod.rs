@@ -48,6 +48,12 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
     let mut pod = Pod { workload, manifests, document };
     let mut previous: Option<(String, Role)> = None;
     let mut pid_mode = workload.pod.get("hostPID").is_true().then(|| "host".to_owned());
+    if workload.pod.get("shareProcessNamespace").is_true() && pid_mode.is_none() {
+        let key = add_pause_container(workload, pod.document);
+        pid_mode = Some(format!("service:{key}"));
+        previous = Some((key, Role::Sidecar));
+    }
+
     for (container, role) in start_order(workload) {
         let mut service = pod.container(&container);
         let mut key = workload.key.clone();
@@ -63,11 +69,6 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         }
 
         set(&mut service, "pid", pid_mode.clone());
-        if role != Role::InitStep && workload.pod.get("shareProcessNamespace").is_true() {
-            // Like the pause container, the init process reaps the orphans of all containers.
-            set(&mut service, "init", pid_mode.is_none());
-            pid_mode.get_or_insert_with(|| format!("service:{key}"));
-        }
         if let Some((earlier, role)) = previous.replace((key.clone(), role)) {
             depend(&mut service, &earlier, if role == Role::InitStep { COMPLETED } else { STARTED });
         }
@@ -75,6 +76,31 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         pod.document.services.insert(key, service);
     }
     mounts::report_unmounted(workload);
+}
+
+/// Adds a sidecar that only holds the pod's PID namespace, so that no container's exit kills the others. It runs Orca's
+/// init binary in an image that the pod needs anyway. Returns its key.
+fn add_pause_container(workload: &Workload, document: &mut Document) -> String {
+    let mut service = json!({
+        "network_mode": format!("service:{}", workload.key),
+        "init": true,
+        "entrypoint": ["/sbin/docker-init", "--pause"],
+        "working_dir": "/",
+        "user": "65534:65534",
+        "cap_drop": ["ALL"],
+        "healthcheck": { "disable": true },
+        "stop_signal": "SIGKILL",
+    });
+    set(&mut service, "runtime", workload.pod.get("runtimeClassName").text());
+    if let Some(first) = workload.pod.get("containers").items().first() {
+        set(&mut service, "image", first.get("image").text());
+        set(&mut service, "pull_policy", (first.get("imagePullPolicy").text() == Some("Never")).then_some("never"));
+    }
+
+    let key = free_name(&format!("{}-pause", workload.key), |key| !document.services.contains_key(key));
+    document.origins.insert(format!("services.{key}"), workload.object.origin());
+    document.services.insert(key.clone(), service);
+    key
 }
 
 fn check_names(items: &[Field]) {
@@ -102,11 +128,8 @@ fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
     }
 
     let list = workload.pod.get("containers");
-    let count = list.items().len();
-    if count == 0 {
+    if list.items().is_empty() {
         list.error("a container is required");
-    } else if count > 1 && workload.is_job() && workload.pod.get("shareProcessNamespace").is_true() {
-        list.warn("the first container owns the shared process namespace, so its exit kills the others");
     }
 
     let hooks = list.items().iter().filter(|it| it.get("lifecycle.preStop.exec").exists()).count();

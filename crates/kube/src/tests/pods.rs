@@ -85,10 +85,10 @@ fn containers_start_in_the_order_of_the_pod() {
     let group = |kind| load(&converted(&workload(kind, "w", ["", pod, ""]))).services.remove(0).group;
     let names = |members: Vec<model::GroupMember>| Vec::from_iter(members.into_iter().map(|member| member.name));
 
-    assert_eq!(names(group("Deployment").before), ["w-z", "w-proxy", "w-a"]);
+    assert_eq!(names(group("Deployment").before), ["w-pause", "w-z", "w-proxy", "w-a"]);
     assert_eq!(names(group("Deployment").after), ["w-two"]);
-    assert_eq!(names(group("Job").before), ["w-z", "w-proxy", "w-a", "w-one"]);
-    assert_eq!(group("Job").before[3].role, model::MemberRole::CompletingSidecar);
+    assert_eq!(names(group("Job").before), ["w-pause", "w-z", "w-proxy", "w-a", "w-one"]);
+    assert_eq!(group("Job").before[4].role, model::MemberRole::CompletingSidecar);
 }
 
 #[test]
