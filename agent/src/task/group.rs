@@ -25,7 +25,7 @@ pub struct MemberSummary {
     pub are_prepared: bool,
     /// Whether all sidecars may receive traffic.
     pub are_ready: bool,
-    /// Whether a sidecar that starts after the main container has yet to stop.
+    /// Whether a sidecar that starts after the main container has yet to stop, and must do so first.
     pub has_later_sidecar: bool,
     /// The member that keeps the task from serving, as in `init step migrate`.
     pub awaited: Option<String>,

@@ -202,7 +202,8 @@ impl<'a> Group<'a> {
             statuses: self.members.iter().map(status).collect(),
             are_prepared: unprepared.is_none(),
             are_ready: unready.is_none(),
-            has_later_sidecar: self.members.iter().any(|member| self.is_later(member.index) && member.is_busy()),
+            has_later_sidecar: !self.spec.stops_together
+                && self.members.iter().any(|member| self.is_later(member.index) && member.is_busy()),
             awaited: awaited.map(|(_, spec)| spec.describe()),
             unfinished: self.unfinished().map(GroupMember::describe),
             working: working.map(|member| member.spec.describe()),
@@ -293,6 +294,9 @@ impl<'a> Group<'a> {
         if main.desired_state() == DesiredState::AwaitLease {
             return self.members.iter().rfind(|member| member.has_begun()).map(halt);
         }
+
+        let concurrent = |it: &&Member<'_>| self.spec.stops_together && self.is_later(it.index) && it.has_begun();
+        let last = self.members.iter().rfind(concurrent).unwrap_or(last);
 
         let is_its_turn = if self.is_later(last.index) { main.is_drained() } else { is_main_down };
         (is_its_turn && last.has_begun()).then(|| halt(last))

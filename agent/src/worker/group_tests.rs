@@ -161,6 +161,17 @@ fn containers_stop_in_reverse_order_before_the_task_ends() {
 }
 
 #[test]
+fn later_sidecars_can_stop_together_with_the_main_container() {
+    let mut group = Harness::serving(RestartCondition::Always);
+    group.spec.stops_together = true;
+    assert_eq!(group.send("main", Event::Tick), "");
+
+    assert_eq!(group.send("main", Event::SetDesiredState(DesiredState::Shutdown)), "stop main, stop logs");
+    assert_eq!(group.exit("main", 0), "");
+    assert_eq!(group.exit("logs", 0), "stop proxy");
+}
+
+#[test]
 fn job_completes_whatever_its_sidecars_exit_with() {
     let mut group = Harness::serving(RestartCondition::No);
     assert_eq!(group.exit("main", 0), "stop logs");

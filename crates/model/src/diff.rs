@@ -105,6 +105,9 @@ fn members(before: &TaskGroup, after: &TaskGroup) -> Vec<FieldDiff> {
     if start_order(before, after) != start_order(after, before) {
         add("start order".into(), None);
     }
+    if before.stops_together != after.stops_together {
+        add("x-orca-stop-together".into(), None);
+    }
     found
 }
 

@@ -88,8 +88,12 @@ impl OneOff {
     fn group(&self, origin: &Service, main: &mut ContainerSpec) -> TaskGroup {
         let serving = &origin.serving_spec().group;
         let derive = |members: &[GroupMember]| Vec::from_iter(members.iter().filter_map(|it| self.member(origin, it)));
-        let mut group =
-            TaskGroup { before: derive(&serving.before), after: derive(&serving.after), awaits_main_health: false };
+        let mut group = TaskGroup {
+            before: derive(&serving.before),
+            after: derive(&serving.after),
+            awaits_main_health: false,
+            stops_together: serving.stops_together,
+        };
 
         let omitted = Vec::from_iter(serving.members().filter(|it| group.member(&it.name).is_none()));
         for container in group.members_mut().map(|member| &mut member.container).chain([main]) {

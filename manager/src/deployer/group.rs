@@ -22,7 +22,7 @@ pub fn check(main: &ContainerSpec, group: &TaskGroup, stack: &str) -> Verdict {
 pub fn for_each(main: &ContainerSpec, group: &TaskGroup, rule: impl Fn(&ContainerSpec) -> Verdict) -> Verdict {
     rule(main)?;
 
-    let TaskGroup { before, after, awaits_main_health: _ } = group;
+    let TaskGroup { before, after, awaits_main_health: _, stops_together: _ } = group;
     before.iter().chain(after).try_for_each(|member| {
         let GroupMember { container, name: _, role: _, is_health_awaited: _ } = member;
         rule(container).map_err(|it| Forbidden { text: format!("{} in {}", it.text, member.describe()), ..it })

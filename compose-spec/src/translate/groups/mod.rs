@@ -16,6 +16,8 @@ pub use fold::fold;
 
 /// The attribute that makes a sidecar run until it succeeds.
 const COMPLETES: &str = "x-orca-completes";
+/// The attribute of a main service that sets [`TaskGroup::stops_together`].
+const STOP_TOGETHER: &str = "x-orca-stop-together";
 
 /// Sets the group of `spec`, which is that of `main` in a [folded](fold()) project. `translate` returns the container
 /// of a member.
@@ -35,6 +37,8 @@ pub fn apply(
         let reason = format!("a service can have at most {} sidecars and init steps", TaskGroup::MAX_MEMBERS);
         return diagnostics.push(Error::invalid(main.node.key_span, format!("services.{}", main.name), reason));
     }
+
+    spec.group.stops_together = main.node.get(STOP_TOGETHER).and_then(Node::scalar_text).as_deref() == Some("true");
 
     let order = start_order(main, members);
     let mut is_after_main = false;
@@ -65,10 +69,13 @@ fn role_of(member: Service) -> MemberRole {
     }
 }
 
-/// Validates `x-orca-completes` and `x-orca-init-step`.
+/// Validates `x-orca-completes`, `x-orca-stop-together` and `x-orca-init-step`.
 pub fn check_role(project: &Project, service: Service, fields: &Fields, diagnostics: &mut Diagnostics) {
     if fields.is_enabled(COMPLETES, diagnostics) && project.main_of(service.name).is_none() {
         fields.no_effect(COMPLETES, "it applies only to a sidecar in a stack", diagnostics);
+    }
+    if fields.is_enabled(STOP_TOGETHER, diagnostics) && project.members_of(service.name).is_empty() {
+        fields.no_effect(STOP_TOGETHER, "it applies only to a service with sidecars in a stack", diagnostics);
     }
 
     let Some(node) = fields.take(INIT_STEP) else { return };

@@ -36,7 +36,7 @@ messages! {
         verbatim,
     }
 
-    TaskGroup as "group" { before: List<Message>, after: List<Message>, awaits_main_health }
+    TaskGroup as "group" { before: List<Message>, after: List<Message>, awaits_main_health, stops_together }
 
     GroupMember as "group_member" { name, role: Enum, is_health_awaited, container: Boxed }
 

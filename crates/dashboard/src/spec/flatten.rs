@@ -178,6 +178,7 @@ impl Settings {
         let mut order = Vec::from_iter(group.members().map(|member| step(&member.name, member.is_health_awaited)));
         order.insert(group.before.len(), step(main, group.awaits_main_health));
         self.set("members.start_order", order.join(", "));
+        self.set_some("x-orca-stop-together", group.stops_together.then_some(true));
 
         for member in group.members() {
             let mut own = Self::default();

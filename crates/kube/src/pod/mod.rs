@@ -60,6 +60,8 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         if role == Role::Main {
             identity(workload, &mut service);
             network(workload, &mut service);
+            let has_peers = !workload.is_job() && workload.pod.get("containers").items().len() > 1;
+            set(&mut service, "x-orca-stop-together", has_peers);
         } else {
             set(&mut service, "network_mode", format!("service:{key}"));
             set(&mut service, "x-orca-init-step", role == Role::InitStep);
@@ -134,7 +136,7 @@ fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
 
     let hooks = list.items().iter().filter(|it| it.get("lifecycle.preStop.exec").exists()).count();
     if hooks > 1 {
-        list.warn("the preStop hooks run one after another, so a hook that waits for another one may time out");
+        list.warn("the main container's preStop hook runs before the others, so it times out if it waits for one");
     }
 
     let others = if workload.is_job() { Role::CompletingSidecar } else { Role::Sidecar };

@@ -87,6 +87,7 @@ fn containers_start_in_the_order_of_the_pod() {
 
     assert_eq!(names(group("Deployment").before), ["w-pause", "w-z", "w-proxy", "w-a"]);
     assert_eq!(names(group("Deployment").after), ["w-two"]);
+    assert!(group("Deployment").stops_together);
     assert_eq!(names(group("Job").before), ["w-pause", "w-z", "w-proxy", "w-a", "w-one"]);
     assert_eq!(group("Job").before[4].role, model::MemberRole::CompletingSidecar);
 }

@@ -245,6 +245,7 @@ pub fn group_of(container: &ContainerSpec) -> TaskGroup {
         before: Vec::from_iter(container.init.then(|| member(MemberRole::InitStep))),
         after: Vec::from_iter(container.tty.then(|| member(MemberRole::Sidecar))),
         awaits_main_health: container.open_stdin,
+        stops_together: !container.open_stdin,
     }
 }
 
