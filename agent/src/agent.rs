@@ -204,7 +204,11 @@ impl Agent {
         let stored =
             contents.assigned.as_ref().map(|it| contents.protected_routes.close(it, stored_proxy_config(it, local)));
         let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
-        contents.assigned.iter().for_each(|assigned| proxy.reserve_ports(assigned));
+        if let Some(assigned) = &contents.assigned {
+            proxy.reserve_ports(assigned);
+            proxy.set_project_hosts(assigned);
+        }
+
         let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone(), networks.netns().clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));

@@ -60,6 +60,7 @@ impl AssignmentLoop {
                     self.record_protected_routes(&update);
                     self.save(&update);
                     self.node.proxy.reserve_ports(&update.assignments);
+                    self.node.proxy.set_project_hosts(&update.projects.assignments);
                     routed = self.apply_network(&before, &update, &unreachable).await;
                     applied = Some((update.assignments.clone(), unreachable.clone()));
                 } else if update.primary.is_stored {

@@ -149,6 +149,12 @@ fn is_incomplete(config: &ProxyConfig, stored: &Assignments) -> bool {
     })
 }
 
+/// Returns the hosts for which the node's projects declare routes.
+pub fn project_hosts(assigned: &Assignments) -> BTreeSet<String> {
+    let routes = assigned.endpoints.values().filter(|it| is_of_project(it)).flat_map(|it| &it.routes);
+    routes.filter(|route| !route.is_closed()).map(|route| route.host.clone()).collect()
+}
+
 /// Returns the proxy's ports that a project's container publishes, each with the container's name. A swarm may get its
 /// first route without knowing of them, and its proxy must not take them while the container restarts.
 pub fn reserved_ports(assigned: &Assignments) -> BTreeMap<u16, String> {

@@ -236,6 +236,12 @@ impl ProxySupervisor {
         self.status.send_if_modified(|status| std::mem::replace(&mut status.warnings, warnings) != status.warnings);
     }
 
+    /// Sets [`ProxyStatus::project_hosts`] from the assignments of the node's project manager.
+    pub(crate) fn set_project_hosts(&self, projects: &model::Assignments) {
+        let hosts = config::project_hosts(projects);
+        self.status.send_if_modified(|it| std::mem::replace(&mut it.project_hosts, hosts) != it.project_hosts);
+    }
+
     /// Waits until the status differs from `known`.
     pub(crate) async fn status_changed(&self, known: &ProxyStatus) {
         let _ = self.status.subscribe().wait_for(|status| status != known).await;

@@ -99,6 +99,7 @@ impl Claims<'_> {
                     routes.find_map(|route| {
                         self.route(route)
                             .or_else(|| self.default_host(route))
+                            .or_else(|| self.project_host(route))
                             .or_else(|| self.dns_challenge(route))
                             .or_else(|| self.shared_host(service, route))
                     })
@@ -194,14 +195,31 @@ impl Claims<'_> {
     /// The default host gets the requests for all unknown hosts, so it is not free while it has no route.
     fn default_host(&self, route: &RouteSpec) -> Option<Missing> {
         let is_default = host_covers(&route.host, &self.after.cluster.as_ref()?.spec.edge.default_host);
-        let is_held =
-            || self.before.routes_of_host(&route.host).any(|(it, _)| it.spec.owning_stack() == Some(self.stack));
-        if !is_default || is_held() || self.after.route_grant(self.stack, route).is_some() {
+        if !is_default || self.holds_host(route) || self.after.route_grant(self.stack, route).is_some() {
             return None;
         }
 
         let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
         Some((Grant::Route(grant), "that is the proxy's default host"))
+    }
+
+    /// A stack takes all paths of a host from a node's project. A worker that lies about its projects can only make
+    /// a deployer ask for a grant. A standalone manager has the projects' routes itself.
+    fn project_host(&self, route: &RouteSpec) -> Option<Missing> {
+        self.after.cluster.as_ref()?.identity.as_ref()?;
+        if self.holds_host(route) || self.after.route_grant(self.stack, &RouteSpec::named(&route.host)).is_some() {
+            return None;
+        }
+
+        let mut hosts = self.after.nodes.values().flat_map(|node| &node.description.proxy.project_hosts);
+        hosts.find(|host| host_covers(host, &route.host) || host_covers(&route.host, host))?;
+
+        let grant = RouteGrant { host: route.host.clone(), path: String::new() };
+        Some((Grant::Route(grant), "a Compose project on a node uses that host"))
+    }
+
+    fn holds_host(&self, route: &RouteSpec) -> bool {
+        self.before.routes_of_host(&route.host).any(|(it, _)| it.spec.owning_stack() == Some(self.stack))
     }
 
     /// With a zone's credentials, the leader can certify any name in it, even one that does not lead to this cluster.

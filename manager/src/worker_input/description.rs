@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use model::proxy::ProxyStatus;
 use model::{
     AddressClaim, MoveReport, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
     StandbyCopy, StandbyReport, WireGuardEndpoint,
@@ -29,6 +30,7 @@ const VOLUMES_MAX: usize = 512 << 10;
 const VOLUME_IDS_MAX: usize = 256 << 10;
 const HANDOVERS_MAX: usize = 16 << 10;
 const PROJECT_BACKUPS_MAX: usize = 64 << 10;
+const PROJECT_HOSTS_MAX: usize = 16 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
 /// Number of nodes up to which the full list size limits apply. In larger clusters the limits shrink proportionally, so
@@ -89,6 +91,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("moved volumes", kept.handovers.len() < sent.handovers.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
         ("route warnings", kept.proxy.warnings.len() < sent.proxy.warnings.len()),
+        ("hosts of projects", kept.proxy.project_hosts.len() < sent.proxy.project_hosts.len()),
         ("local subnets", kept.subnets.len() < sent.subnets.len()),
         ("containers on attachable networks", kept.attached.len() < sent.attached.len()),
         ("static addresses", kept.claims.len() < sent.claims.len()),
@@ -187,15 +190,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .take(PORT_CONFLICTS_MAX / divisor)
             .map(|(service, reason)| (*service, sanitize_line(reason, NAME_MAX)))
             .collect(),
-        proxy: model::proxy::ProxyStatus {
-            error: sanitize_line(&proxy.error, PROXY_ERROR_MAX),
-            warnings: proxy
-                .warnings
-                .iter()
-                .take((PROXY_WARNINGS_MAX / divisor).max(1))
-                .map(|(service, text)| (*service, sanitize_line(text, PROXY_WARNING_MAX)))
-                .collect(),
-        },
+        proxy: bound_proxy(proxy, divisor),
         move_reports: move_reports
             .into_iter()
             .take(MOVES_MAX)
@@ -233,6 +228,17 @@ fn project_backup_size(model::ProjectBackup { volume, service, project, policy }
         &hooks.after,
     ];
     96 + texts.into_iter().chain(project).map(String::len).sum::<usize>()
+}
+
+fn bound_proxy(ProxyStatus { error, warnings, project_hosts }: ProxyStatus, divisor: usize) -> ProxyStatus {
+    let warnings = warnings.into_iter().take((PROXY_WARNINGS_MAX / divisor).max(1));
+    let hosts = project_hosts.into_iter().filter(|host| is_name(host));
+
+    ProxyStatus {
+        error: sanitize_line(&error, PROXY_ERROR_MAX),
+        warnings: warnings.map(|(service, text)| (service, sanitize_line(&text, PROXY_WARNING_MAX))).collect(),
+        project_hosts: take_bytes(hosts, PROJECT_HOSTS_MAX / divisor, String::len).collect(),
+    }
 }
 
 fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEndpoint) -> StandaloneEndpoint {

@@ -185,6 +185,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         proxy: model::proxy::ProxyStatus {
             error: "x".repeat(4 << 20),
             warnings: (0..5_000).map(model::ServiceId::from_random).zip(texts()).collect(),
+            project_hosts: texts().chain((0..9_000).map(|number| format!("{number:0200}"))).collect(),
         },
         port_conflicts: (0..5_000).map(|number| (model::ServiceId::from_random(number), "x".repeat(1000))).collect(),
         volume_ids: (0..50_000).map(|number| (number.to_string(), model::VolumeId::from_random(number))).collect(),

@@ -162,17 +162,25 @@ impl Encoding<model::Firewall, Vec<types::FirewallRule>> for Rules {
 }
 
 impl From<model::proxy::ProxyStatus> for types::ProxyStatus {
-    fn from(model::proxy::ProxyStatus { error, warnings }: model::proxy::ProxyStatus) -> Self {
-        Self { error, warnings: warnings.into_iter().map(|(service, text)| (service.to_string(), text)).collect() }
+    fn from(model::proxy::ProxyStatus { error, warnings, project_hosts }: model::proxy::ProxyStatus) -> Self {
+        Self {
+            error,
+            warnings: warnings.into_iter().map(|(service, text)| (service.to_string(), text)).collect(),
+            project_hosts: project_hosts.into_iter().collect(),
+        }
     }
 }
 
 impl TryFrom<types::ProxyStatus> for model::proxy::ProxyStatus {
     type Error = Error;
 
-    fn try_from(types::ProxyStatus { error, warnings }: types::ProxyStatus) -> Result<Self, Error> {
+    fn try_from(types::ProxyStatus { error, warnings, project_hosts }: types::ProxyStatus) -> Result<Self, Error> {
         let warnings = warnings.into_iter().map(|(service, text)| Ok((parse_field("proxy.warnings", service)?, text)));
-        Ok(Self { error, warnings: warnings.collect::<Result<_, Error>>()? })
+        Ok(Self {
+            error,
+            warnings: warnings.collect::<Result<_, Error>>()?,
+            project_hosts: project_hosts.into_iter().collect(),
+        })
     }
 }
 

@@ -40,6 +40,8 @@ pub struct ProxyStatus {
     pub error: String,
     /// For each service that gets protected paths from a project or the swarm, a phrase that follows the node's name.
     pub warnings: std::collections::BTreeMap<crate::ServiceId, String>,
+    /// The hosts of the routes of the node's projects. A deployer needs a grant to take one.
+    pub project_hosts: std::collections::BTreeSet<String>,
 }
 
 /// The requests that matched one route on one node.

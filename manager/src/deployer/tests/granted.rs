@@ -151,6 +151,23 @@ fn default_host_needs_a_grant() {
 }
 
 #[test]
+fn host_of_a_project_needs_a_grant_for_all_paths() {
+    let mut world = TestCluster::joined();
+    let hosts = ["www.a.test", "*.b.test"].map(String::from);
+    world.state.nodes.modify(node(1), |it| it.description.proxy.project_hosts = hosts.into());
+
+    grant(&mut world, STACK, "route www.a.test/x");
+    for route in ["www.a.test/x:80", "*.a.test:80", "www.b.test:80"] {
+        assert_denied(deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]), "Compose project");
+    }
+
+    grant(&mut world, STACK, "route www.a.test");
+    for route in ["www.a.test:80", "other.a.test:80"] {
+        deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]).unwrap();
+    }
+}
+
+#[test]
 fn path_grant_does_not_include_the_certificate() {
     let mut world = TestCluster::new(1);
     let mut other = other_stack();

@@ -218,7 +218,7 @@ prop_compose! {
             standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
             handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
             replaced_volumes: volumes.iter().map(|name| (name.clone(), model::Timestamp(1))).collect(),
-            proxy: model::proxy::ProxyStatus { error, warnings: port_conflicts.clone() },
+            proxy: model::proxy::ProxyStatus { project_hosts: [error.clone()].into(), error, warnings: port_conflicts.clone() },
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
