@@ -176,7 +176,8 @@ impl<'a> Replicas<'a> {
         }
 
         let outage_since = repair.outage_since.filter(|_| update.state.is_finished() && self.need_turns())?;
-        plan.has_elapsed(outage_since, GRACE, now).then(|| {
+        let is_known_broken = repair.stand_in.is_some() && self.own.is_empty();
+        (is_known_broken || plan.has_elapsed(outage_since, GRACE, now)).then(|| {
             let paused = UpdateStatus {
                 state: UpdateState::RollbackPaused,
                 completed_at: Timestamp::NEVER,
@@ -343,7 +344,10 @@ fn has_run(task: &Task, version: u64) -> bool {
 /// progress deadline.
 fn is_still_starting(service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
     let [only] = slots else { return false };
-    let deadline = service.active_config().progress_deadline;
+    // Few services configure their rollbacks, but the revision starts as it did in its update.
+    let of_update = service.serving_spec().update_config().unwrap_or_default().progress_deadline;
+    let deadline = of_update.min(service.active_config().progress_deadline);
+
     let has_exited = |task: &Task| {
         task.status.state.is_terminal() || task.status.containers().any(|it| it.phase == ContainerPhase::Restarting)
     };

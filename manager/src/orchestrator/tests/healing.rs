@@ -368,6 +368,44 @@ fn serving_reserve_returns_as_soon_as_the_next_release_has_failed() {
 }
 
 #[test]
+fn rollback_of_a_further_release_returns_a_volume_to_the_reserve() {
+    let mut prepared = rolled_back(with_volume(rolls_back(1)));
+    run(&mut prepared, 900, &[NEW]);
+
+    for count in [0, 1] {
+        let mut world = prepared.clone();
+        scale(&mut world, count, &[NEW]);
+        world.update("web", |spec| {
+            spec.container.image = "bad".into();
+            spec.mode = replicas(1);
+        });
+        run(&mut world, 10, &[NEW]);
+
+        let service = world.service("web");
+        let expected_version = service.meta.version;
+        world.apply([Command::RollbackService { service: service.id, failed: None, expected_version }]);
+        run(&mut world, 10, &[NEW]);
+
+        match world.live("web").first() {
+            Some(restored) => world.exit(restored, TaskState::Failed, 1),
+            None => scale(&mut world, 1, &[NEW]),
+        }
+        run(&mut world, 10, &[NEW]);
+        assert_eq!(images(&world), [NEW], "after {count} replicas");
+    }
+}
+
+#[test]
+fn only_replica_may_hang_for_the_deadline_of_its_update() {
+    let mut spec = rolls_back(1);
+    spec.update_config_mut().unwrap().progress_deadline = Duration::from_secs(60);
+    let mut world = rolled_back(spec);
+
+    run(&mut world, 120, &[NEW]);
+    assert_eq!(images(&world), [NEW]);
+}
+
+#[test]
 fn time_without_replicas_is_no_outage() {
     let mut world = rolled_back(rolls_back(1));
     run(&mut world, 5, &[]);
