@@ -924,3 +924,13 @@ fn endpoint_leaves_its_service_as_soon_as_another_one_serves_it() {
     deploy(&mut world, [unplaceable(with("web", &[])), with("db", &[]), next]);
     assert_eq!(endpoints(&world, "db"), [""; 0]);
 }
+
+#[test]
+fn former_port_follows_the_target_of_its_successor() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [with("web", &[]), with_endpoint("api", "name=be,port=http=81,port=metrics=9")]);
+    deploy(&mut world, [unplaceable(with("web", &[])), with_endpoint("api", "name=be,port=http=82")]);
+
+    let served = world.service("api").active_endpoints()[0].to_string();
+    assert_eq!(served, "name=be,port=http=82:82/tcp,port=http=81:82/tcp,port=metrics=9:9/tcp");
+}

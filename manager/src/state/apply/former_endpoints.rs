@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{NamedEndpoint, Service};
+use model::{EndpointPort, NamedEndpoint, Service, ServiceSpec};
 
 use super::Draft;
 use super::partial_release::aliases;
@@ -24,7 +24,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Drops the former endpoints that are no longer needed. Call this once, after the commands of an entry.
+    /// Updates the former endpoints, and drops those that are no longer needed. Call this once, after an entry.
     pub(super) fn release_former_endpoints(&mut self, before: &State) {
         let after = self.state.clone();
         let changed = self.changed_services(before);
@@ -37,9 +37,25 @@ impl Draft<'_> {
                     let mut others = after.services_of_stack(stack).filter(|other| other.id != service.id);
                     !has_converged && !others.any(|other| has_taken_over(&after, other, former))
                 };
-                self.amend_service(service.id, |it| it.former_endpoints.retain(is_needed));
+                self.amend_service(service.id, |it| {
+                    it.former_endpoints.retain(is_needed);
+                    it.former_endpoints.iter_mut().for_each(|former| follow_targets(former, service.serving_spec()));
+                });
             }
         }
+    }
+}
+
+/// Gives each port of `former` the target of its successor in `spec`: the port of the same name, or the only unnamed
+/// one.
+fn follow_targets(former: &mut NamedEndpoint, spec: &ServiceSpec) {
+    let Some(current) = spec.endpoint_named(former.name()) else { return };
+    let is_only = former.ports.len() == 1 && current.ports.len() == 1;
+
+    for port in &mut former.ports {
+        let is_successor =
+            |it: &&EndpointPort| it.protocol == port.protocol && it.name == port.name && (is_only || it.name.is_some());
+        port.target = current.ports.iter().find(is_successor).map_or(port.target, |it| it.target);
     }
 }
 
