@@ -9,7 +9,7 @@ use model::{
 
 use super::ownership::Object;
 use super::{Forbidden, Refusal};
-use crate::state::{Event, State, changed_stack};
+use crate::state::{ANY_HOST, Event, State, changed_stack};
 
 /// The ports that only root can bind, and on which hosts run their own services.
 const LOW_PORTS: PortRange = PortRange { first: 0, last: 1023 };
@@ -211,11 +211,16 @@ impl Claims<'_> {
             return None;
         }
 
-        let mut hosts = self.after.nodes.values().flat_map(|node| &node.description.proxy.project_hosts);
-        hosts.find(|host| host_covers(host, &route.host) || host_covers(&route.host, host))?;
+        let hosts = || self.after.nodes.values().flat_map(|node| &node.description.proxy.project_hosts);
+        let reason = if hosts().any(|host| host_covers(host, &route.host) || host_covers(&route.host, host)) {
+            "a Compose project on a node uses that host"
+        } else {
+            hosts().find(|host| *host == ANY_HOST)?;
+            "the Compose projects of a node have too many hosts to check"
+        };
 
         let grant = RouteGrant { host: route.host.clone(), path: String::new() };
-        Some((Grant::Route(grant), "a Compose project on a node uses that host"))
+        Some((Grant::Route(grant), reason))
     }
 
     fn holds_host(&self, route: &RouteSpec) -> bool {

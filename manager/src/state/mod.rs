@@ -57,7 +57,7 @@ pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
-pub(crate) use routes::standby_routes;
+pub(crate) use routes::{ANY_HOST, standby_routes};
 pub use routes::{RestrictedPath, VacantRoute};
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};

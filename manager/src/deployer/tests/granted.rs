@@ -168,6 +168,13 @@ fn host_of_a_project_needs_a_grant_for_all_paths() {
 }
 
 #[test]
+fn no_host_is_free_while_those_of_a_node_are_unknown() {
+    let mut world = TestCluster::joined();
+    world.state.nodes.modify(node(1), |it| it.description.proxy.project_hosts = [crate::state::ANY_HOST.into()].into());
+    assert_denied(deploy_web(&mut world, |it| it.routes = vec!["a.test:80".parse().unwrap()]), "too many hosts");
+}
+
+#[test]
 fn path_grant_does_not_include_the_certificate() {
     let mut world = TestCluster::new(1);
     let mut other = other_stack();
