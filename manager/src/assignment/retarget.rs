@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use model::{PortSpec, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
-use crate::state::State;
+use crate::state::{MovedTargets, State};
 
 /// Points the endpoint at one revision, if those of an unfinished update or rollback have different targets.
 pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
@@ -35,10 +35,12 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     for port in &mut endpoint.ports {
         port.target = counterpart_port(spec, port).map_or(port.target, |own| own.target);
     }
+
+    let moved = MovedTargets::between(if stays { &service.spec } else { &old.spec }, spec);
     for named in &mut endpoint.named {
-        let Some(own) = spec.endpoint_named(named.name()) else { continue };
+        let own = spec.endpoint_named(named.name());
         for port in &mut named.ports {
-            port.target = own.counterpart(port).map_or(port.target, |own| own.target);
+            port.target = own.and_then(|it| it.counterpart(port)).map_or(moved.target_of(port), |it| it.target);
         }
     }
 
@@ -69,6 +71,7 @@ fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.routes != new.routes && old.routes.iter().any(is_route_moved)
         || old.ports != new.ports && old.ports.iter().any(is_port_moved)
         || old.endpoints.iter().any(|endpoint| is_endpoint_moved(endpoint, new))
+        || !MovedTargets::between(old, new).is_empty()
 }
 
 fn is_endpoint_moved(old: &model::NamedEndpoint, spec: &ServiceSpec) -> bool {

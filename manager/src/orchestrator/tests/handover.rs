@@ -934,3 +934,39 @@ fn former_port_follows_the_target_of_its_successor() {
     let served = world.service("api").active_endpoints()[0].to_string();
     assert_eq!(served, "name=be,port=http=82:82/tcp,port=http=81:82/tcp,port=metrics=9:9/tcp");
 }
+
+#[test]
+fn old_and_new_ports_reach_the_revision_that_serves() {
+    for text in ["name=be,port=http=82", "name=be,port=web=82"] {
+        let mut api = ServiceSpec { force_update: 5, ..with_endpoint("api", text) };
+        api.update_config_mut().unwrap().failure_action = FailureAction::Pause;
+        let web = with("web", &[]);
+
+        for (release, target) in [([web.clone(), unplaceable(api.clone())], 81), ([unplaceable(web.clone()), api], 82)]
+        {
+            let mut world = TestCluster::new(1);
+            deploy(&mut world, [web.clone(), with_endpoint("api", "name=be,port=http=81")]);
+            deploy(&mut world, release);
+
+            let named = &assignments(&world.state, node(1)).endpoints[&world.service("api").id].named;
+            let targets = Vec::from_iter(named.iter().flat_map(|it| &it.ports).map(|port| port.target));
+            assert_eq!(targets, [target; 2], "{text}");
+        }
+    }
+}
+
+#[test]
+fn port_without_a_certain_successor_keeps_its_target_or_is_refused() {
+    for text in ["name=admin,port=http=82", "name=be,port=web=82,port=debug=83"] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [with("web", &[]), with_endpoint("api", "name=be,port=http=81")]);
+        let api = ServiceSpec { force_update: 5, ..with_endpoint("api", text) };
+        let web = unplaceable(with("web", &[]));
+
+        let error = world.up(stack([web.clone(), api.clone()])).unwrap_err().to_string();
+        assert!(error.contains("drop container port 81 and add 82"), "{error}");
+
+        deploy(&mut world, [web, ServiceSpec { min_available: Some(0), ..api }]);
+        assert_eq!(world.service("api").former_endpoints[0].ports[0].target, 81);
+    }
+}

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use model::{EndpointPort, NamedEndpoint, Service, ServiceSpec};
+use model::{NamedEndpoint, Service};
 
 use super::Draft;
 use super::partial_release::aliases;
-use crate::state::State;
+use crate::state::{MovedTargets, State};
 
 /// The most former endpoints of a service. The oldest stay, because they belong to the last release that worked.
 const FORMER_MAX: usize = 16;
@@ -37,25 +37,17 @@ impl Draft<'_> {
                     let mut others = after.services_of_stack(stack).filter(|other| other.id != service.id);
                     !has_converged && !others.any(|other| has_taken_over(&after, other, former))
                 };
+                let old = before.services.get(&service.id).unwrap_or(service);
+                let moved = MovedTargets::between(old.serving_spec(), service.serving_spec());
+
                 self.amend_service(service.id, |it| {
                     it.former_endpoints.retain(is_needed);
-                    it.former_endpoints.iter_mut().for_each(|former| follow_targets(former, service.serving_spec()));
+                    for port in it.former_endpoints.iter_mut().flat_map(|former| &mut former.ports) {
+                        port.target = moved.target_of(port);
+                    }
                 });
             }
         }
-    }
-}
-
-/// Gives each port of `former` the target of its successor in `spec`: the port of the same name, or the only unnamed
-/// one.
-fn follow_targets(former: &mut NamedEndpoint, spec: &ServiceSpec) {
-    let Some(current) = spec.endpoint_named(former.name()) else { return };
-    let is_only = former.ports.len() == 1 && current.ports.len() == 1;
-
-    for port in &mut former.ports {
-        let is_successor =
-            |it: &&EndpointPort| it.protocol == port.protocol && it.name == port.name && (is_only || it.name.is_some());
-        port.target = current.ports.iter().find(is_successor).map_or(port.target, |it| it.target);
     }
 }
 

@@ -10,7 +10,7 @@ use model::{
 
 use super::ApplyError;
 use super::orphans::{exclusive_volumes, is_in_the_way};
-use crate::state::State;
+use crate::state::{MovedTargets, State};
 
 const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0`";
 
@@ -32,7 +32,11 @@ pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), Ap
         } else if !new.has_candidate() || old.is_scheduled() || new.spec.min_available == Some(0) {
             None
         } else {
-            release.moved_host_port(new).or(release.left_network(new)).or(release.renamed_alias(new))
+            release
+                .moved_host_port(new)
+                .or(release.left_network(new))
+                .or(release.renamed_alias(new))
+                .or(release.replaced_target(new))
         };
 
         if let Some(reason) =
@@ -190,6 +194,19 @@ impl<'a> Release<'a> {
                 other.spec.name
             ))
         })
+    }
+
+    fn replaced_target(&self, service: &Service) -> Option<String> {
+        let old = MovedTargets::unpaired(service.serving_spec(), &service.spec)?;
+        let new = MovedTargets::unpaired(&service.spec, service.serving_spec())?;
+
+        let other = self.survivors(service).next()?;
+        Some(format!(
+            "its endpoints (Kubernetes Services) would drop container port {old} and add {new}, so {} may not reach it \
+             if only one of their updates fails. First deploy it with both ports, or keep the names of the endpoint \
+             and its port, {OVERRIDE}",
+            other.spec.name
+        ))
     }
 
     fn renamed_alias(&self, service: &Service) -> Option<String> {
