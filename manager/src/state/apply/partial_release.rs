@@ -203,8 +203,9 @@ impl<'a> Release<'a> {
         let other = self.survivors(service).next()?;
         Some(format!(
             "its endpoints (Kubernetes Services) would drop container port {old} and add {new}, so {} may not reach it \
-             if only one of their updates fails. First deploy it with both ports, or keep the names of the endpoint \
-             and its port, {OVERRIDE}",
+             if only one of their updates fails. Keep the names of the endpoint and its port, or use three releases \
+             (add the new port, move the clients, drop the old port), {OVERRIDE} (for manifests, in the output of \
+             `orca kube convert`)",
             other.spec.name
         ))
     }
