@@ -8,7 +8,7 @@ use model::{Assignments, Attachment, Backend, NodeId, RouteSpec, RouteTls, Servi
 use net::peers::{ConntrackZone, TRANSIT_SOURCE, assign_zones};
 use net::plan::Family;
 
-use crate::worker::{is_of_project, refresh_own_backends};
+use crate::worker::{KeptHosts, is_of_project, refresh_own_backends};
 
 /// What the proxy's own node knows without the managers.
 pub struct LocalFacts {
@@ -55,15 +55,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
     services.sort_by_key(|service| service.backends.is_empty().then_some(!service.route_state.holds_requests));
     let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &services, &zones) };
 
-    let mut taken = BTreeSet::new();
-    // A project that declares a path opens it, also if the swarm has closed it.
-    let of_projects = assigned.endpoints.values().filter(|it| is_of_project(it)).flat_map(|it| &it.routes);
-    let opened = BTreeSet::from_iter(of_projects.filter(|route| !route.is_closed()).map(RouteSpec::name));
-    for service in &mut services {
-        service.routes.retain(|it| !(it.is_closed() && opened.contains(&it.name())) && taken.insert(it.name()));
-    }
-
-    ProxyConfig {
+    let mut config = ProxyConfig {
         ports: assigned.proxy_ports,
         ingress_device,
         services,
@@ -72,6 +64,39 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
         edge: Box::new(assigned.edge.clone()),
         firewall: if enforces_firewall { assigned.firewall.clone() } else { model::Firewall::default() },
         outage: None,
+    };
+    withhold_kept_hosts(&mut config, assigned);
+    drop_duplicate_routes(&mut config.services, assigned);
+    config
+}
+
+/// Removes the swarm's routes and keys for the hosts that projects keep.
+fn withhold_kept_hosts(config: &mut ProxyConfig, assigned: &Assignments) {
+    let kept = KeptHosts::of(assigned);
+    for service in &mut config.services {
+        let Some(endpoint) = assigned.endpoints.get(&service.id) else { continue };
+        let withheld = service.routes.extract_if(.., |route| kept.withholds(endpoint, route));
+        // A connection that is relayed for another host must not reach them either.
+        config.relay.project_routes.extend(withheld.map(|route| route.name()));
+    }
+
+    // The credentials of a host that a project declares are its own. The others would hide those of its wildcard.
+    let declared = project_hosts(assigned);
+    for host in kept.withheld().filter(|host| !declared.contains(*host)) {
+        config.hosts.remove(host);
+        config.relay.hosts.remove(host);
+    }
+}
+
+/// Leaves each route to the first service that has it. A project that declares a path opens it, also if the swarm has
+/// closed it.
+fn drop_duplicate_routes(services: &mut [RoutedService], assigned: &Assignments) {
+    let of_projects = assigned.endpoints.values().filter(|it| is_of_project(it)).flat_map(|it| &it.routes);
+    let opened = BTreeSet::from_iter(of_projects.filter(|route| !route.is_closed()).map(RouteSpec::name));
+
+    let mut taken = BTreeSet::new();
+    for service in services {
+        service.routes.retain(|it| !(it.is_closed() && opened.contains(&it.name())) && taken.insert(it.name()));
     }
 }
 

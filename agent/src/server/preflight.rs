@@ -39,9 +39,11 @@ pub async fn preflight(
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty() || !spec.routes.is_empty());
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
 
+    let kept = crate::worker::KeptHosts::of(&assigned);
     let mut findings = Vec::new();
     for spec in specs.iter().filter(|spec| spec.belongs_to_node()) {
-        findings.extend(taken_host(spec, &others));
+        let taken = super::shared_hosts::refusal(spec, &others, &kept);
+        findings.extend(taken.map(|reason| findings::of_service(spec, error_finding(Setting::Routes, "", reason))));
         findings.extend(taken_volume(spec, &others, &assigned));
     }
 
@@ -71,17 +73,6 @@ fn services_of_other_manager<'a>(
     let is_in_swarm = assigned.data_path_port.is_some();
     let is_project = specs.iter().any(ServiceSpec::belongs_to_node);
     assigned.endpoints.values().filter(move |it| is_in_swarm && crate::worker::is_of_project(it) != is_project)
-}
-
-/// Returns a finding if one of the `swarm`'s services has a route for a host of the project's service.
-fn taken_host(spec: &ServiceSpec, swarm: &[&model::ServiceEndpoint]) -> Option<wire::SettingFinding> {
-    spec.routes.iter().find_map(|route| {
-        let claims = |other: &model::RouteSpec| other.host == route.host && !other.is_closed();
-        let holder = swarm.iter().find(|service| service.routes.iter().any(claims))?;
-        let reason =
-            format!("host {} belongs to service {} of the swarm; choose another host", route.host, holder.name);
-        Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))
-    })
 }
 
 /// Returns a finding if a stack with the project's name has a task here that writes to a volume of the service, or

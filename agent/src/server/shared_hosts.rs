@@ -1,19 +1,49 @@
-//! Checks the hosts of a project that the swarm also serves, through a wildcard or a closed path. Pure.
+//! Checks the hosts of a project that the swarm also serves. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::find_route;
 use model::{ServiceEndpoint, ServiceSpec, host_covers};
 
-/// Returns what would become of the protected paths of the `swarm` on the hosts of the project `specs`.
+use crate::worker::{KeptHosts, ungranted_hosts};
+
+/// Returns why the project's service `spec` cannot have one of its hosts: the `swarm` would keep it, or a deployer's
+/// service would lose it on this node. A host that is already `kept` changes nothing.
+pub fn refusal(spec: &ServiceSpec, swarm: &[&ServiceEndpoint], kept: &KeptHosts<'_>) -> Option<String> {
+    let ungranted = ungranted_hosts(swarm);
+    let routes = swarm.iter().flat_map(|service| service.routes.iter().map(move |route| (service, route)));
+    let mut served = routes.filter(|(service, route)| !route.is_closed() && !kept.withholds(service, route));
+
+    served.find_map(|(service, route)| {
+        spec.routes.iter().find(|own| host_covers(&own.host, &route.host))?;
+        let remedy = if spec.routes.iter().any(|own| own.host == route.host) {
+            "choose another host".to_owned()
+        } else {
+            let stack = service.confined_to().filter(|_| ungranted.contains(&route.host))?;
+            format!("to exclude it from the wildcard, run `{}`", model::grants::command(stack, "route", &route.host))
+        };
+        Some(format!("host {} belongs to service {} of the swarm; {remedy}", route.host, service.name))
+    })
+}
+
+/// Returns what would become of the paths of the `swarm` on the hosts of the project `specs`.
 pub fn warnings(specs: &[ServiceSpec], swarm: &[&ServiceEndpoint]) -> Vec<String> {
     let declared = specs.iter().filter(|it| it.belongs_to_node()).flat_map(|it| &it.routes);
     let own = BTreeMap::from_iter(declared.map(|route| (route.name(), route)));
     let of_swarm = || swarm.iter().flat_map(|it| it.routes.iter().map(move |route| (&it.name, route)));
+    let ungranted = ungranted_hosts(swarm);
 
     let mut warnings = Vec::new();
     for host in BTreeSet::from_iter(own.values().map(|route| &route.host)) {
-        for (service, route) in of_swarm().filter(|(_, it)| it.is_protected() && host_covers(&it.host, host)) {
+        if let Some(claimed) = ungranted.iter().find(|it| host_covers(it, host)) {
+            warnings.push(format!(
+                "this node will keep all paths of {host} for the project, and apply none of the routes and access \
+                 rules that a deployer has for {claimed}"
+            ));
+        }
+
+        let protected = of_swarm().filter(|(_, it)| it.is_protected() && !ungranted.contains(&it.host));
+        for (service, route) in protected.filter(|(_, it)| host_covers(&it.host, host)) {
             let name = format!("{host}{}", route.path);
 
             if route.is_closed() && route.host == *host {
@@ -37,6 +67,23 @@ mod tests {
 
     use super::*;
     use crate::network::tests::endpoint;
+
+    #[test]
+    fn project_takes_no_host_that_the_node_serves_for_a_deployer() {
+        let mut web =
+            ServiceEndpoint { routes: vec![RouteSpec::named("a.test")], ..endpoint(EndpointMode::Vip, Vec::new()) };
+        let refusal = |web: &ServiceEndpoint, name| {
+            let spec = ServiceSpec { routes: vec![RouteSpec::named(name)], ..Default::default() };
+            refusal(&spec, &[web], &KeptHosts::default())
+        };
+        assert_eq!(refusal(&web, "*.test"), None);
+
+        web.labels.insert(model::confinement::CONFINED_LABEL.into(), "shop".into());
+        web.route_state.ungranted_hosts.insert("a.test".into());
+        assert!(refusal(&web, "*.test").unwrap().contains("orca stack grant shop --route a.test"));
+        assert!(refusal(&web, "a.test/x").unwrap().contains("choose another host"));
+        assert_eq!(refusal(&web, "b.test"), None);
+    }
 
     #[test]
     fn project_learns_what_it_does_to_the_protected_paths_of_its_hosts() {

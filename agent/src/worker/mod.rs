@@ -7,6 +7,7 @@ mod backends;
 mod group;
 #[cfg(test)]
 mod group_tests;
+mod kept_hosts;
 mod projects;
 mod protected_routes;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Times
 use crate::task::DesiredState;
 pub use backends::refresh_own_backends;
 pub use group::{Group, GroupAction, group_status, member_spec};
+pub use kept_hosts::{KeptHosts, ungranted_hosts};
 pub use projects::{is_of_project, with_projects};
 pub use protected_routes::{ProtectedRoute, ProtectedRoutes};
 pub use writers::VolumeWriter;

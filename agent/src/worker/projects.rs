@@ -11,6 +11,20 @@ pub fn is_of_project(endpoint: &ServiceEndpoint) -> bool {
     endpoint.mode == EndpointMode::Container
 }
 
+/// Returns whether an admin has declared or granted the host of `route`. No other route affects a project.
+pub(super) fn is_authorized(endpoint: &ServiceEndpoint, route: &RouteSpec) -> bool {
+    !endpoint.route_state.ungranted_hosts.contains(&route.host)
+}
+
+pub(super) fn open_routes(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &RouteSpec> {
+    endpoint.routes.iter().filter(|route| !route.is_closed())
+}
+
+/// Returns the routes that can take a host from a project.
+pub(super) fn authorized_routes(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &RouteSpec> {
+    open_routes(endpoint).filter(|route| is_authorized(endpoint, route))
+}
+
 fn has_projects(assigned: &Assignments) -> bool {
     assigned.endpoints.values().any(is_of_project) || assigned.tasks.values().any(|task| task.is_compose_container())
 }
@@ -19,13 +33,12 @@ fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
     let state = &endpoint.route_state;
     let can_answer =
         state.holds_requests || state.maintenance.is_some() || endpoint.backends.iter().any(Backend::accepts_requests);
-    let open = endpoint.routes.iter().filter(|route| !route.is_closed());
-    open.filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
+    authorized_routes(endpoint).filter(move |route| can_answer || route.redirect.is_some()).map(|route| &route.host)
 }
 
 /// Returns `swarm` with exactly the projects that `local` has. `node` is this node's ID in the swarm, which the project
-/// manager does not know. A project loses a host while a service of the swarm answers for it. An outage
-/// of that service returns no path to the project that only the swarm protects.
+/// manager does not know. A project loses a host while an authorized route of the swarm answers for it. An outage
+/// of its service returns no path to the project that only the swarm protects.
 pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: NodeId) -> Arc<Assignments> {
     if Arc::ptr_eq(swarm, local) || !has_projects(swarm) && !has_projects(local) {
         return swarm.clone();
@@ -46,7 +59,7 @@ pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: N
     }
 
     let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
-    let of_swarm = all.endpoints.values().flat_map(|it| &it.routes).filter(|route| !route.is_closed());
+    let of_swarm = all.endpoints.values().flat_map(authorized_routes);
     let of_swarm = BTreeMap::from_iter(of_swarm.map(|route| (route.name(), route.clone())));
     let is_protected =
         |own: &RouteSpec| find_route(&of_swarm, &own.name()).is_some_and(|it| it.host == own.host && it.is_protected());

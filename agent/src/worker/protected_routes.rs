@@ -11,7 +11,8 @@ use model::route_lookup::{
 };
 use model::{Assignments, EndedRoute, RouteSpec, ServiceEndpoint, ServiceId, Timestamp};
 
-use super::projects::is_of_project;
+use super::KeptHosts;
+use super::projects::{is_authorized, is_of_project};
 
 /// The most ended routes that a node remembers.
 const ENDED_MAX: usize = 1024;
@@ -47,8 +48,8 @@ impl ProtectedRoutes {
     /// Returns the records after a change. `served` has the routes of both managers, and `projects` also has those
     /// whose host the swarm has taken. Unless both managers have responded, no route counts as ended.
     pub fn updated(&self, served: &Assignments, projects: &Assignments, is_complete: bool, now: Timestamp) -> Self {
-        let of_both = table(served.endpoints.values());
-        let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
+        let of_both = table(served_entries(served));
+        let of_projects = table(entries(projects).filter(|(it, _)| is_of_project(it)));
 
         let mut next = self.clone();
         if is_complete {
@@ -62,7 +63,8 @@ impl ProtectedRoutes {
             }
         }
 
-        for (service, route) in of_both.values().chain(of_projects.values()).filter(|(_, it)| it.is_protected()) {
+        let declared = of_both.values().chain(of_projects.values());
+        for (service, route) in declared.filter(|(service, it)| it.is_protected() && is_authorized(service, it)) {
             let is_of_project = is_of_project(service);
             // A closed route stands for the rules that its path has had.
             let earlier = next.0.get(&(route.name(), is_of_project)).filter(|_| route.is_closed());
@@ -83,7 +85,8 @@ impl ProtectedRoutes {
         self.0.retain(|key, _| !oldest.contains(key));
     }
 
-    /// Returns `config`, which follows from `served`, with a route that answers 403 for exactly the exposed paths.
+    /// Returns `config`, which follows from `served`, with a route that answers 403 for the exposed paths, and for
+    /// the undeclared paths of [`KeptHosts`].
     pub fn close(&self, served: &Assignments, mut config: ProxyConfig) -> ProxyConfig {
         let in_force = routes_in_force(served);
         for service in &mut config.services {
@@ -101,6 +104,12 @@ impl ProtectedRoutes {
             config.relay.swarm_routes.entry(service.id).and_modify(|routes| routes.push(closed.clone()));
             service.routes.push(closed);
         }
+
+        for (project, closed) in KeptHosts::of(served).closures() {
+            let Some(service) = config.services.iter_mut().find(|it| it.id == project.service) else { continue };
+            config.relay.project_routes.insert(closed.name());
+            service.routes.push(closed);
+        }
         config
     }
 
@@ -111,8 +120,8 @@ impl ProtectedRoutes {
         projects: &Assignments,
         now: Timestamp,
     ) -> BTreeMap<ServiceId, String> {
-        let of_swarm = table(served.endpoints.values().filter(|it| !is_of_project(it)));
-        let of_projects = table(projects.endpoints.values().filter(|it| is_of_project(it)));
+        let of_swarm = table(served_entries(served).filter(|(it, _)| !is_of_project(it)));
+        let of_projects = table(entries(projects).filter(|(it, _)| is_of_project(it)));
         let swarm_service_of =
             |host: &str| routes_of_host(&of_swarm, host).find(|(_, it)| !it.is_closed()).map(|(service, _)| *service);
 
@@ -126,7 +135,16 @@ impl ProtectedRoutes {
         let open = of_projects.values().filter(|(_, it)| !it.is_closed());
         let shared = open.filter_map(|(_, it)| Some((it.host.clone(), swarm_service_of(&it.host)?)));
 
+        let kept = KeptHosts::of(served);
+        let claims = |service| kept.claimed_by(service).into_iter().map(move |host| (host.clone(), service));
+
         let mut warnings = BTreeMap::new();
+        warn(&mut warnings, served.endpoints.values().flat_map(claims), |hosts, service| {
+            format!(
+                "keeps {hosts} for a Compose project, so service {service} gets none of those requests there: an \
+                 admin can remove the project, or grant the service's host with `orca stack grant STACK --route HOST`"
+            )
+        });
         warn(&mut warnings, closed, |names, service| {
             format!(
                 "keeps {names} closed, because service {service} lacks the access rules that a project or stack had \
@@ -185,22 +203,31 @@ impl ProtectedRoute {
     }
 }
 
-fn table<'a>(services: impl Iterator<Item = &'a ServiceEndpoint>) -> Table<'a> {
-    services.flat_map(|service| service.routes.iter().map(move |route| (route.name(), (service, route)))).collect()
+fn entries(assigned: &Assignments) -> impl Iterator<Item = Entry<'_>> {
+    assigned.endpoints.values().flat_map(|service| service.routes.iter().map(move |route| (service, route)))
+}
+
+/// Returns the routes that the node does not withhold.
+fn served_entries(served: &Assignments) -> impl Iterator<Item = Entry<'_>> {
+    let kept = KeptHosts::of(served);
+    entries(served).filter(move |(service, route)| !kept.withholds(service, route))
+}
+
+fn table<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> Table<'a> {
+    entries.into_iter().map(|entry| (entry.1.name(), entry)).collect()
 }
 
 /// Returns the routes of both managers. A manager's closure is left out if the other side would get its requests,
 /// because only the node can compare their rules.
 fn routes_in_force(served: &Assignments) -> Table<'_> {
-    let entries = served.endpoints.values().flat_map(|service| service.routes.iter().map(move |it| (service, it)));
-    let (mut closed, open): (Vec<_>, Vec<_>) = entries.partition(|(_, route)| route.is_closed());
-    let open = Table::from_iter(open.into_iter().map(|entry| (entry.1.name(), entry)));
+    let (mut closed, open): (Vec<_>, Vec<_>) = served_entries(served).partition(|(_, route)| route.is_closed());
+    let open = table(open);
 
     closed.retain(|(service, route)| {
         let mut heirs = routes_for(&open, &route.name()).peekable();
         heirs.peek().is_none() || heirs.any(|(heir, _)| is_of_project(heir) == is_of_project(service))
     });
-    closed.into_iter().map(|entry| (entry.1.name(), entry)).chain(open).collect()
+    table(closed.into_iter().chain(open.into_values()))
 }
 
 /// Returns the names that `first` protects and `second` does not, on the hosts of `second`, with their services.

@@ -246,3 +246,68 @@ fn closure_of_the_swarm_applies_to_a_project_only_if_that_lacks_the_rules() {
         assert_eq!(closed.count(), usize::from(is_closed), "{project}, {knows_rules}");
     }
 }
+
+impl Node {
+    /// Gives the node a deployer's routes, without grants. Returns all its routes, with `-` before a closed one and
+    /// `+` before the deployer's.
+    fn claim(&mut self, deployer: &str, project: &str) -> String {
+        let mut swarm = Assignments::clone(&side(EndpointMode::Vip, deployer));
+        for service in swarm.endpoints.values_mut() {
+            service.route_state.ungranted_hosts = service.routes.iter().map(|it| it.host.clone()).collect();
+            swarm.hosts.extend(service.routes.iter().map(|it| (it.host.clone(), Default::default())));
+        }
+
+        let node = NodeId::from_random(1);
+        let projects = side(EndpointMode::Container, project);
+        let served = with_projects(&Arc::new(swarm), &projects, node);
+        let local = LocalFacts { node, ingress_device: String::new(), enforces_firewall: false, statuses: [].into() };
+        self.records = self.records.updated(&served, &projects, true, self.now);
+        self.warnings = self.records.warnings(&served, &projects, self.now).into_values().collect();
+        self.config = self.records.close(&served, proxy_config(&served, local));
+
+        let mut names = Vec::new();
+        for service in &self.config.services {
+            let owner = if projects.endpoints.contains_key(&service.id) { "" } else { "+" };
+            let mark = |route: &RouteSpec| if route.is_closed() { "-" } else { owner };
+            names.extend(service.routes.iter().map(|route| format!("{}{}", mark(route), route.name())));
+        }
+        names.sort();
+        names.join(" ")
+    }
+}
+
+#[test]
+fn deployer_without_a_grant_gets_no_request_for_the_host_of_a_project() {
+    for (deployer, project, routes) in [
+        ("a.test b.test", "a.test!", "+b.test a.test"),
+        ("a.test! a.test/x!", "a.test", "a.test"),
+        ("a.test", "a.test/x", "a.test/x"),
+        ("a.test/x", "*.test", "*.test"),
+        ("*.test", "*.test/x a.test/y", "*.test/x a.test/y"),
+        ("*.test *.test/y", "a.test/x b.test", "+*.test +*.test/y -a.test a.test/x b.test"),
+    ] {
+        let mut node = Node::default();
+        assert_eq!(node.claim(deployer, project), routes, "{deployer} and {project}");
+        assert!(node.warnings.contains("for a Compose project"), "{deployer} and {project}: {}", node.warnings);
+        assert!(!node.warnings.contains("also"), "{}", node.warnings);
+    }
+}
+
+#[test]
+fn kept_host_is_not_relayed_and_has_no_key_of_the_deployer() {
+    let mut node = Node::default();
+    node.claim("a.test/x b.example", "*.test");
+
+    assert!(node.config.hosts.keys().eq(["b.example"]));
+    assert!(node.config.relay.hosts.iter().eq(["b.example"]));
+    assert!(node.config.relay.project_routes.contains("a.test/x"));
+}
+
+#[test]
+fn only_the_project_closes_paths_of_a_host_without_a_grant() {
+    let mut node = Node::default();
+    node.claim("a.test a.test/x!", "");
+
+    assert_eq!(node.claim("", "a.test a.test/y!"), "a.test a.test/y");
+    assert_eq!(node.claim("a.test", ""), "+a.test -a.test/y");
+}

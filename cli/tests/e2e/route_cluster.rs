@@ -6,6 +6,7 @@ use testkit::{Cluster, Host};
 
 use crate::cluster::{self, task_nodes, with_busybox};
 use crate::traffic::{SERVER, start_load};
+use crate::users::{self, LISTEN};
 
 const CLIENT: &str = "10.77.0.200";
 
@@ -237,6 +238,49 @@ fn swarm_route_wins_over_that_of_a_project() {
 
     run(cluster.host(1), "stack rm", "shop");
     wait_for_status(&cluster, 2, "app", "200");
+}
+
+#[test]
+fn project_of_a_node_that_joins_later_keeps_its_host_from_a_deployer() {
+    let mut cluster = cluster::start(0);
+    cluster.add(&LISTEN);
+    cluster.add(&[]);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    cluster.outside(&format!("{CLIENT}/24"), "fd77::200/64");
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("compose.yml");
+    let path = file.to_str().unwrap();
+    let bundle = dir.path().join("ci");
+    run(cluster.host(1), "user create ci --role deployer --stack shop --output", bundle.to_str().unwrap());
+
+    let routes = "}, {host: other, target: 80, tls: off}]";
+    std::fs::write(path, whoami_service("app").replace("hostname: app", "hostname: ci").replace("}]", routes)).unwrap();
+    let orca = cluster.host(1).command(crate::support::orca_binary());
+    users::run(users::as_user(orca, &bundle, &["stack", "deploy", "-c", path, "shop"])).unwrap();
+
+    std::fs::write(path, whoami_service("app")).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+    let token = run(cluster.host(1), "swarm join-token -q", "worker");
+    run(cluster.host(2), &format!("swarm join --token {token}"), &cluster.host(1).address());
+
+    let serves = |name: &str, server: &str| {
+        cluster.wait_for(&format!("{server} serves {name} on host2"), || {
+            get(cluster.outside_command("curl"), &cluster.host(2).address(), name).starts_with(server)
+        });
+    };
+    serves("other", "ci");
+    serves("app", "app");
+    run(cluster.host(2), "up -d -p mine -f", path);
+
+    let warnings = || String::from_utf8(cluster.host(1).orca(&["route", "ls"]).stderr).unwrap();
+    cluster.wait_for("a warning names the host", || warnings().contains("keeps app for a Compose project"));
+
+    run(cluster.host(1), "stack grant shop --route", "app");
+    serves("app", "ci");
+    run(cluster.host(1), "stack grant shop", "--reset");
+    serves("app", "app");
 }
 
 #[test]

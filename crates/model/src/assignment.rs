@@ -46,7 +46,7 @@ pub struct Assignments {
     pub images: Arc<BTreeMap<String, String>>,
     /// The private keys and password hashes of each routed host. They are as sensitive as `secrets`.
     pub hosts: BTreeMap<String, HostCredentials>,
-    /// The latest protected routes that the swarm has ended, by `HOST[/PATH]`. A node may have missed them.
+    /// The latest protected routes of admins that the swarm has ended, by `HOST[/PATH]`. A node may have missed them.
     pub ended_routes: Arc<BTreeMap<String, crate::EndedRoute>>,
     /// The ports on which the HTTP proxy listens while any endpoint has routes.
     pub proxy_ports: ProxyPorts,

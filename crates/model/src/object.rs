@@ -83,6 +83,9 @@ pub struct Service {
     pub maintenance: Option<crate::Maintenance>,
     /// Each `HOST[/PATH]` that answers 403, because this service would get its requests without their protection.
     pub closed_routes: BTreeSet<String>,
+    /// The hosts that the stack has had ever since an admin declared them, unless `spec` is that declaration. They
+    /// need no grant. See [`crate::RouteState::ungranted_hosts`].
+    pub inherited_hosts: BTreeSet<String>,
     /// For each protected or closed `HOST[/PATH]` whose release has not worked, a digest of the revision that served
     /// its requests before. A closed path also opens for that revision.
     pub served_before: BTreeMap<String, String>,
@@ -160,6 +163,7 @@ impl Service {
             outgoing: crate::Traffic::default(),
             maintenance: None,
             closed_routes: BTreeSet::new(),
+            inherited_hosts: BTreeSet::new(),
             served_before: BTreeMap::new(),
             guarded_version: 0,
             has_old_rules: false,

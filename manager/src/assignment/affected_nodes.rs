@@ -361,9 +361,9 @@ impl AffectedNodes {
         }
     }
 
-    /// Marks the services whose maintenance or authentication services changed.
+    /// Marks the services whose [`model::RouteState`] changed.
     fn add_route_states(&mut self, before: &State, after: &State) {
-        if before.services.ptr_eq(&after.services) {
+        if before.services.ptr_eq(&after.services) && before.grants == after.grants {
             return;
         }
 

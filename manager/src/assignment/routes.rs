@@ -51,8 +51,8 @@ pub(super) fn ended(state: &State) -> BTreeMap<String, EndedRoute> {
         return ended;
     }
 
-    let mut paths = Vec::from_iter(state.restricted_paths.values().flatten());
-    paths.sort_by_key(|(_, path)| path.importance());
+    let mut paths = Vec::from_iter(state.restricted_paths.values().flatten().filter(|(_, path)| !path.is_confined));
+    paths.sort_by_key(|(_, path)| path.recorded_at);
 
     while let Some((name, path)) = paths.pop().filter(|_| ended.len() < ENDED_MAX) {
         let mut route = RouteSpec::named(name);
@@ -71,7 +71,7 @@ pub(super) fn is_proxied(service: &Service) -> bool {
     service.is_routed() || standby_routes(service).next().is_some()
 }
 
-/// Returns the service's maintenance, its withheld versions, and the authentication services that its routes may use.
+/// Returns what the proxies need to know about the service's routes besides their specs.
 pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
     let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
     let versions = service.serving_version().min(service.guarded_version).max(1)..=service.guarded_version;
@@ -85,6 +85,7 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
             .chain(reserve)
             .filter(|it| service.withholds_requests(*it) && service.is_routed())
             .collect(),
+        ungranted_hosts: state.ungranted_hosts(service),
         counts_requests,
         holds_requests: counts_requests && service.wakes_on_request(),
         slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),

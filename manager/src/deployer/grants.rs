@@ -9,7 +9,7 @@ use model::{
 
 use super::ownership::Object;
 use super::{Forbidden, Refusal};
-use crate::state::{ANY_HOST, Event, State, changed_stack};
+use crate::state::{Event, State, changed_stack};
 
 /// The ports that only root can bind, and on which hosts run their own services.
 const LOW_PORTS: PortRange = PortRange { first: 0, last: 1023 };
@@ -203,24 +203,19 @@ impl Claims<'_> {
         Some((Grant::Route(grant), "that is the proxy's default host"))
     }
 
-    /// A stack takes all paths of a host from a node's project. A worker that lies about its projects can only make
-    /// a deployer ask for a grant. A standalone manager has the projects' routes itself.
+    /// The node of a project would not serve the route. A worker that lies about its projects can only make a
+    /// deployer ask for a grant. A standalone manager has the projects' routes itself.
     fn project_host(&self, route: &RouteSpec) -> Option<Missing> {
         self.after.cluster.as_ref()?.identity.as_ref()?;
-        if self.holds_host(route) || self.after.route_grant(self.stack, &RouteSpec::named(&route.host)).is_some() {
+        if self.holds_host(route) || self.after.is_host_granted(self.stack, &route.host) {
             return None;
         }
 
-        let hosts = || self.after.nodes.values().flat_map(|node| &node.description.proxy.project_hosts);
-        let reason = if hosts().any(|host| host_covers(host, &route.host) || host_covers(&route.host, host)) {
-            "a Compose project on a node uses that host"
-        } else {
-            hosts().find(|host| *host == ANY_HOST)?;
-            "the Compose projects of a node have too many hosts to check"
-        };
+        let mut hosts = self.after.nodes.values().flat_map(|node| &node.description.proxy.project_hosts);
+        hosts.find(|host| host_covers(host, &route.host) || host_covers(&route.host, host))?;
 
         let grant = RouteGrant { host: route.host.clone(), path: String::new() };
-        Some((Grant::Route(grant), reason))
+        Some((Grant::Route(grant), "a Compose project on a node uses that host"))
     }
 
     fn holds_host(&self, route: &RouteSpec) -> bool {

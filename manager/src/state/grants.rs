@@ -1,12 +1,29 @@
 //! Queries for the grants of stacks (ADR 89).
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use model::confinement::is_shared_with;
+use model::confinement::{CONFINED_LABEL, is_shared_with};
 use model::grants::{Grants, RouteGrant};
 use model::{Constraint, Network, PortRange, RouteSpec, Service};
 
 use super::State;
+use super::routes::all_routes;
+
+/// Returns the hosts of the newest spec, if an admin wrote it.
+fn hosts_declared_by_admin(service: &Service) -> impl Iterator<Item = &String> {
+    let spec = Some(&service.spec).filter(|spec| !spec.labels.contains_key(CONFINED_LABEL));
+    spec.into_iter().flat_map(|spec| &spec.routes).map(|route| &route.host)
+}
+
+fn hosts_from_admin(service: &Service) -> impl Iterator<Item = &String> {
+    hosts_declared_by_admin(service).chain(&service.inherited_hosts)
+}
+
+/// Returns the stack whose deployers can change `service`.
+fn deployable_stack(service: &Service) -> Option<&str> {
+    service.spec.owning_stack().filter(|_| service.spec.is_swarm())
+}
 
 impl State {
     /// Returns what the deployers of `stack` may use.
@@ -18,6 +35,35 @@ impl State {
     /// Returns the value that [`Service::granted_nodes`] must have.
     pub(super) fn granted_nodes(&self, service: &Service) -> &[Constraint] {
         service.confined_to().map(|stack| self.grants_of(stack).nodes.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns the [`Service::inherited_hosts`] of `service`, which belongs to the state after this one.
+    pub(super) fn inherited_hosts(&self, service: &Service) -> BTreeSet<String> {
+        let earlier = service.previous.iter().chain(&service.reserve).flat_map(|revision| &revision.spec.routes);
+        let hosts = BTreeSet::from_iter(all_routes(service).chain(earlier).map(|route| &route.host));
+        let wanted = &hosts - &hosts_declared_by_admin(service).collect();
+
+        let stack = deployable_stack(service).filter(|_| !wanted.is_empty());
+        let holders = stack.into_iter().flat_map(|stack| self.services_of_stack(stack));
+        holders.flat_map(hosts_from_admin).filter(|host| wanted.contains(host)).cloned().collect()
+    }
+
+    /// Computes [`model::RouteState::ungranted_hosts`].
+    pub(crate) fn ungranted_hosts(&self, service: &Service) -> BTreeSet<String> {
+        let Some(stack) = deployable_stack(service) else { return BTreeSet::new() };
+        let from_admin = BTreeSet::from_iter(hosts_from_admin(service));
+
+        let closed = service.closed_routes.iter().filter(|_| service.confined_to().is_some());
+        let closed = Vec::from_iter(closed.map(|name| RouteSpec::named(name)));
+        let routes = all_routes(service).chain(&service.interim_routes).chain(&closed);
+
+        let hosts = BTreeSet::from_iter(routes.map(|route| &route.host).filter(|host| !from_admin.contains(host)));
+        hosts.into_iter().filter(|host| !self.is_host_granted(stack, host)).cloned().collect()
+    }
+
+    /// Returns whether `stack` has a grant for all paths of `host`.
+    pub(crate) fn is_host_granted(&self, stack: &str, host: &str) -> bool {
+        self.route_grant(stack, &RouteSpec::named(host)).is_some()
     }
 
     /// Returns the networks whose label shares them with `stack`.

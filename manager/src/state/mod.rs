@@ -59,7 +59,7 @@ pub(crate) use moved_targets::MovedTargets;
 pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
-pub(crate) use routes::{ANY_HOST, standby_routes};
+pub(crate) use routes::standby_routes;
 pub use routes::{RestrictedPath, VacantRoute};
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};

@@ -6,10 +6,6 @@ use model::{EdgeSettings, Maintenance, RouteSpec, Service, Timestamp};
 
 use super::State;
 
-/// Replaces a node's [project hosts](model::proxy::ProxyStatus::project_hosts) if they are too many to store. No host
-/// counts as free then.
-pub(crate) const ANY_HOST: &str = "*";
-
 /// Returns [`Service::claimed_routes`] with duplicates. Removing them takes quadratic time, which is too slow for a
 /// lookup that runs once per host.
 pub(super) fn all_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {

@@ -11,7 +11,7 @@ use model::{
 use super::text::{is_control, sanitize_line, take_bytes};
 use super::{Rejection, Sender};
 use crate::assignment::attached_size;
-use crate::state::{ANY_HOST, BRIDGE, State};
+use crate::state::{BRIDGE, State};
 
 /// Maximum bytes in a host, container, volume or DNS name (RFC 1035, 2.3.4).
 const NAME_MAX: usize = 255;
@@ -232,13 +232,12 @@ fn project_backup_size(model::ProjectBackup { volume, service, project, policy }
 
 fn bound_proxy(ProxyStatus { error, warnings, project_hosts }: ProxyStatus, divisor: usize) -> ProxyStatus {
     let warnings = warnings.into_iter().take((PROXY_WARNINGS_MAX / divisor).max(1));
-    let names = project_hosts.iter().filter(|host| is_name(host));
-    let is_bounded = take_bytes(names, PROJECT_HOSTS_MAX / divisor, |host| host.len()).count() == project_hosts.len();
+    let hosts = project_hosts.into_iter().filter(|host| is_name(host));
 
     ProxyStatus {
         error: sanitize_line(&error, PROXY_ERROR_MAX),
         warnings: warnings.map(|(service, text)| (service, sanitize_line(&text, PROXY_WARNING_MAX))).collect(),
-        project_hosts: if is_bounded { project_hosts } else { [ANY_HOST.to_owned()].into() },
+        project_hosts: take_bytes(hosts, PROJECT_HOSTS_MAX / divisor, String::len).collect(),
     }
 }
 

@@ -211,7 +211,6 @@ fn every_node_description_field_is_size_limited_and_printable() {
 
     let stored = validate_description(&world.state, worker(1), sent).unwrap();
     assert!(!format!("{stored:?}").contains("\\u{"));
-    assert_eq!(stored.proxy.project_hosts, [crate::state::ANY_HOST.to_owned()].into());
     assert!(prost::Message::encoded_len(&api::types::NodeDescription::from(stored)) < 3 << 19);
 }
 

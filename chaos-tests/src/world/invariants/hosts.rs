@@ -1,5 +1,9 @@
 //! Without grants, a deployer shares no host with another stack, and each route has only one service. A
-//! service takes requests from another one of its stack only when it has a task that serves.
+//! service takes requests from another one of its stack only when it has a task that serves. A stack inherits only the
+//! hosts that an admin has declared for it.
+
+use model::Service;
+use model::confinement::CONFINED_LABEL;
 
 use super::{Invariant, Observation};
 use crate::world::World;
@@ -10,6 +14,15 @@ pub struct HostOwnership;
 impl Invariant for HostOwnership {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Entry { before, base_state, .. } = observation else { return Ok(()) };
+        for service in world.state().services.values() {
+            let of_stack =
+                || before.services.values().filter(|it| it.spec.owning_stack() == service.spec.owning_stack());
+            if let Some(host) = service.inherited_hosts.iter().find(|host| !of_stack().any(|it| is_entitled(it, host)))
+            {
+                return Err(format!("{} has inherited {host}, which no admin gave to its stack", service.spec.name));
+            }
+        }
+
         let services = world.state().services.values().filter(|service| !service.removing);
         let routes = Vec::from_iter(services.flat_map(|it| it.active_routes().map(move |route| (it, route))));
         for (one, route) in &routes {
@@ -37,6 +50,11 @@ impl Invariant for HostOwnership {
         }
         Ok(())
     }
+}
+
+fn is_entitled(service: &Service, host: &str) -> bool {
+    let is_declared = service.spec.routes.iter().any(|route| route.host == host);
+    is_declared && !service.spec.labels.contains_key(CONFINED_LABEL) || service.inherited_hosts.contains(host)
 }
 
 fn covers(pattern: &str, host: &str) -> bool {

@@ -42,6 +42,7 @@ messages! {
         maintenance: Optional<Message>,
         auth_services: Map<Same, Text>,
         withheld_versions: List<Same>,
+        ungranted_hosts: List<Same>,
         counts_requests,
         holds_requests,
         slots: List<Same>,

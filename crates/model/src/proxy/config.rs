@@ -47,7 +47,8 @@ pub struct RelayConfig {
     /// Each `HOST[/PATH]` that only this node closes. It asks the terminator to close them for what it relays.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub closed: BTreeSet<String>,
-    /// The `HOST[/PATH]` of each route of this node's projects. The terminator must not answer in their place.
+    /// The `HOST[/PATH]` of each route of this node's projects, and of those that it withholds for them. The
+    /// terminator must not answer in their place.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub project_routes: BTreeSet<String>,
     /// The routes that each service would have without those projects. Connections from other nodes get only these.

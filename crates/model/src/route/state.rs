@@ -19,6 +19,10 @@ pub struct RouteState {
     /// The spec versions whose tasks get no requests. A node that restarts without managers finds its own backends.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub withheld_versions: BTreeSet<u64>,
+    /// The hosts that a deployer has claimed without a grant for all their paths. Their routes have no effect on the
+    /// hosts of a node's projects, which the managers may not have known.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub ungranted_hosts: BTreeSet<String>,
     /// Whether the service is autoscaled, so that the proxies measure its load.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counts_requests: bool,

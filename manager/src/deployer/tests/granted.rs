@@ -167,11 +167,38 @@ fn host_of_a_project_needs_a_grant_for_all_paths() {
     }
 }
 
+fn with_routes(names: &str) -> impl FnOnce(&mut ServiceSpec) {
+    |spec| spec.routes = names.split(' ').map(|name| format!("{name}:80").parse().unwrap()).collect()
+}
+
+fn ungranted_hosts(world: &TestCluster) -> Vec<String> {
+    let endpoints = crate::assignment::assignments(&world.state, node(1)).endpoints;
+    endpoints.into_values().flat_map(|it| it.route_state.ungranted_hosts).collect()
+}
+
 #[test]
-fn no_host_is_free_while_those_of_a_node_are_unknown() {
+fn nodes_learn_which_hosts_lack_a_grant() {
     let mut world = TestCluster::joined();
-    world.state.nodes.modify(node(1), |it| it.description.proxy.project_hosts = [crate::state::ANY_HOST.into()].into());
-    assert_denied(deploy_web(&mut world, |it| it.routes = vec!["a.test:80".parse().unwrap()]), "too many hosts");
+    grant(&mut world, STACK, "route a.test/x");
+    deploy_web(&mut world, with_routes("a.test/x b.test")).unwrap();
+    assert_eq!(ungranted_hosts(&world), ["a.test", "b.test"]);
+
+    let before = world.state.clone();
+    grant(&mut world, STACK, "route b.test");
+    assert_eq!(ungranted_hosts(&world), ["a.test"]);
+    assert!(crate::assignment::AffectedNodes::between(&before, &world.state).contains(node(1)));
+}
+
+#[test]
+fn host_that_an_admin_has_declared_stays_with_the_stack() {
+    let mut world = TestCluster::joined();
+    world.up(stack([web(with_routes("a.test"))])).unwrap();
+    assert!(ungranted_hosts(&world).is_empty());
+
+    for routes in ["a.test b.test", "a.test/x b.test", "a.test/y b.test"] {
+        deploy_web(&mut world, with_routes(routes)).unwrap();
+        assert_eq!(ungranted_hosts(&world), ["b.test"], "{routes}");
+    }
 }
 
 #[test]

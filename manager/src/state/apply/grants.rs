@@ -7,6 +7,7 @@ use model::confinement::{SHARED_WITH_LABEL, shared_with};
 use model::grants::{Grant, GrantChange, Grants};
 
 use super::{ApplyError, BRIDGE, Draft};
+use crate::state::{Event, State};
 
 const KIND: &str = "stack";
 const STACKS_MAX: usize = 1000;
@@ -80,6 +81,18 @@ impl Draft<'_> {
         self.change_shared_networks(change)?;
         self.audit_setting(KIND, "grant", stack, [("detail".into(), describe(change))].into());
         Ok(())
+    }
+
+    /// Updates [`model::Service::inherited_hosts`]. Call this once, after an entry.
+    pub(super) fn inherit_hosts(&mut self, before: &State) {
+        let changed = self.changed_services(before).into_iter();
+        for id in Vec::from_iter(changed.filter(|id| self.events.contains(&Event::Service(*id)))) {
+            let Some(service) = self.state.services.get(&id) else { continue };
+            let hosts = before.inherited_hosts(service);
+            if hosts != service.inherited_hosts {
+                self.amend_service(id, |it| it.inherited_hosts = hosts);
+            }
+        }
     }
 
     fn change_shared_networks(&mut self, change: &GrantChange) -> Result<(), ApplyError> {

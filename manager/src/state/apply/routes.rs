@@ -51,7 +51,7 @@ fn grant_hint(state: &State, spec: &ServiceSpec, route: &RouteSpec, held: &Route
 
 /// Returns whether `route` names a certificate although its deployer controls only a path of the host.
 fn imposes_certificate(state: &State, service: &Service, route: &RouteSpec) -> bool {
-    let lacks_host = |stack: &str| state.route_grant(stack, &RouteSpec::named(&route.host)).is_none();
+    let lacks_host = |stack: &str| !state.is_host_granted(stack, &route.host);
     route.tls.names_certificate() && !route.path.is_empty() && service.confined_to().is_some_and(lacks_host)
 }
 

@@ -99,6 +99,7 @@ prop_compose! {
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
             maintenance: retiring.then(model::Maintenance::default),
+            inherited_hosts: spec.routes.iter().map(|route| route.host.clone()).collect(),
             closed_routes: spec.routes.iter().map(|route| route.name()).collect(),
             former_routes: spec.routes.clone(),
             former_endpoints: spec.endpoints.clone(),

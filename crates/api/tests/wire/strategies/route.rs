@@ -34,6 +34,7 @@ prop_compose! {
         model::RouteState {
             maintenance: allow.map(|allow| model::Maintenance { by_deployer: allow.is_empty(), allow }),
             withheld_versions: (1..).take(services.len()).collect(),
+            ungranted_hosts: services.clone().map(|(name, _)| name).collect(),
             counts_requests: services.len() > 1,
             holds_requests: services.len() == 1,
             slots: (2..).take(services.len()).collect(),
