@@ -42,6 +42,11 @@ pub fn check(list: &str, host: &str, path: &str, route: &RouteSpec) -> Result<()
             continue;
         }
 
+        // The relaying node has a route for this host, so the default host must serve none of its paths.
+        if !line.starts_with(CLOSED) && !host_covers(&route.host, host) {
+            return Err(rejection);
+        }
+
         // As in the table, an exact host comes first, and then a longer path before a shorter one.
         let prefix = Prefix::new(own_path);
         let is_first = if own_host == route.host { prefix.depth() >= least_depth } else { route.host != host };
@@ -51,4 +56,18 @@ pub fn check(list: &str, host: &str, path: &str, route: &RouteSpec) -> Result<()
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_host_serves_no_path_of_the_host_of_a_project() {
+        let passes = |host, route| check("a.test/admin\n", host, "/", &RouteSpec::named(route)).is_ok();
+
+        assert!(!passes("a.test", "default.example"));
+        assert!(passes("b.test", "default.example"));
+        assert!(passes("a.test", "*.test"));
+    }
 }
