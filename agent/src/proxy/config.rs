@@ -70,7 +70,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
     config
 }
 
-/// Removes the swarm's routes and keys for the hosts that projects keep.
+/// Removes the deployers' routes and keys for the hosts that projects keep.
 fn withhold_kept_hosts(config: &mut ProxyConfig, assigned: &Assignments) {
     let kept = KeptHosts::of(assigned);
     for service in &mut config.services {
@@ -80,9 +80,10 @@ fn withhold_kept_hosts(config: &mut ProxyConfig, assigned: &Assignments) {
         config.relay.project_routes.extend(withheld.map(|route| route.name()));
     }
 
-    // The credentials of a host that a project declares are its own. The others would hide those of its wildcard.
-    let declared = project_hosts(assigned);
-    for host in kept.withheld().filter(|host| !declared.contains(*host)) {
+    // The credentials of a host without routes would hide those of the project's wildcard.
+    let open = config.services.iter().flat_map(|it| &it.routes).filter(|route| !route.is_closed());
+    let routed = BTreeSet::from_iter(open.map(|route| &route.host));
+    for host in kept.withheld().filter(|host| !routed.contains(host)) {
         config.hosts.remove(host);
         config.relay.hosts.remove(host);
     }

@@ -5,21 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::route_lookup::find_route;
 use model::{ServiceEndpoint, ServiceSpec, host_covers};
 
-use crate::worker::{KeptHosts, ungranted_hosts};
+use crate::worker::{KeptHosts, is_authorized};
 
 /// Returns why the project's service `spec` cannot have one of its hosts: the `swarm` would keep it, or a deployer's
 /// service would lose it on this node. A host that is already `kept` changes nothing.
 pub fn refusal(spec: &ServiceSpec, swarm: &[&ServiceEndpoint], kept: &KeptHosts<'_>) -> Option<String> {
-    let ungranted = ungranted_hosts(swarm);
     let routes = swarm.iter().flat_map(|service| service.routes.iter().map(move |route| (service, route)));
     let mut served = routes.filter(|(service, route)| !route.is_closed() && !kept.withholds(service, route));
 
     served.find_map(|(service, route)| {
         spec.routes.iter().find(|own| host_covers(&own.host, &route.host))?;
         let remedy = if spec.routes.iter().any(|own| own.host == route.host) {
-            "choose another host".to_owned()
+            "choose another host, or remove its routes there first".to_owned()
         } else {
-            let stack = service.confined_to().filter(|_| ungranted.contains(&route.host))?;
+            let stack = service.confined_to().filter(|_| !is_authorized(service, route))?;
             format!("to exclude it from the wildcard, run `{}`", model::grants::command(stack, "route", &route.host))
         };
         Some(format!("host {} belongs to service {} of the swarm; {remedy}", route.host, service.name))
@@ -30,19 +29,19 @@ pub fn refusal(spec: &ServiceSpec, swarm: &[&ServiceEndpoint], kept: &KeptHosts<
 pub fn warnings(specs: &[ServiceSpec], swarm: &[&ServiceEndpoint]) -> Vec<String> {
     let declared = specs.iter().filter(|it| it.belongs_to_node()).flat_map(|it| &it.routes);
     let own = BTreeMap::from_iter(declared.map(|route| (route.name(), route)));
-    let of_swarm = || swarm.iter().flat_map(|it| it.routes.iter().map(move |route| (&it.name, route)));
-    let ungranted = ungranted_hosts(swarm);
+    let of_swarm = || swarm.iter().flat_map(|it| it.routes.iter().map(move |route| (*it, route)));
 
     let mut warnings = Vec::new();
     for host in BTreeSet::from_iter(own.values().map(|route| &route.host)) {
-        if let Some(claimed) = ungranted.iter().find(|it| host_covers(it, host)) {
+        let mut ungranted = swarm.iter().flat_map(|it| &it.route_state.ungranted_hosts);
+        if let Some(wildcard) = ungranted.find(|it| *it != host && host_covers(it, host)) {
             warnings.push(format!(
                 "this node will keep all paths of {host} for the project, and apply none of the routes and access \
-                 rules that a deployer has for {claimed}"
+                 rules that a deployer has for {wildcard}"
             ));
         }
 
-        let protected = of_swarm().filter(|(_, it)| it.is_protected() && !ungranted.contains(&it.host));
+        let protected = of_swarm().filter(|(service, it)| it.is_protected() && is_authorized(service, it));
         for (service, route) in protected.filter(|(_, it)| host_covers(&it.host, host)) {
             let name = format!("{host}{}", route.path);
 
@@ -52,8 +51,9 @@ pub fn warnings(specs: &[ServiceSpec], swarm: &[&ServiceEndpoint]) -> Vec<String
                 }));
             } else if find_route(&own, &name).is_some_and(|it| it.host == *host && !it.is_protected()) {
                 warnings.push(format!(
-                    "this node will serve {name} without the access rules of service {service}: if that is not \
-                     intended, declare it as a route, with rules"
+                    "this node will serve {name} without the access rules of service {}: if that is not \
+                     intended, declare it as a route, with rules",
+                    service.name
                 ));
             }
         }

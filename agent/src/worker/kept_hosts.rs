@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::route_lookup::matching_names;
 use model::{Assignments, RouteSpec, ServiceEndpoint};
 
-use super::projects::{authorized_routes, is_authorized, is_of_project, open_routes};
+use super::projects::{is_authorized, is_of_project, open_routes};
 
 /// The claims of deployers that overlap the hosts of projects.
 #[derive(Default)]
 pub struct KeptHosts<'a> {
-    /// The hosts for which the node serves no route of the swarm.
+    /// The hosts for which the node serves no ungranted route.
     withheld: BTreeSet<&'a String>,
     /// The hosts whose undeclared paths a deployer's wildcard would get, each with a route of its project.
     partial: BTreeMap<&'a String, (&'a ServiceEndpoint, &'a RouteSpec)>,
@@ -21,16 +21,16 @@ pub struct KeptHosts<'a> {
 impl<'a> KeptHosts<'a> {
     /// Finds them in `served`, which has the routes of both managers.
     pub fn of(served: &'a Assignments) -> Self {
-        let (projects, swarm): (Vec<_>, Vec<_>) = served.endpoints.values().partition(|it| is_of_project(it));
-        let own = projects.into_iter().flat_map(|service| open_routes(service).map(move |route| (service, route)));
+        let projects = served.endpoints.values().filter(|it| is_of_project(it));
+        let own = projects.flat_map(|service| open_routes(service).map(move |route| (service, route)));
         let own = Vec::from_iter(own);
         if own.is_empty() {
             return Self::default();
         }
 
         let hosts = BTreeSet::from_iter(own.iter().map(|(_, route)| &route.host));
-        let (withheld, others): (BTreeSet<_>, BTreeSet<_>) =
-            ungranted_hosts(&swarm).into_iter().partition(|host| is_covered(host, &hosts));
+        let ungranted = served.endpoints.values().flat_map(|it| &it.route_state.ungranted_hosts);
+        let (withheld, others): (BTreeSet<_>, BTreeSet<_>) = ungranted.partition(|host| is_covered(host, &hosts));
 
         let whole = BTreeSet::from_iter(own.iter().filter(|(_, it)| it.path.is_empty()).map(|(_, it)| &it.host));
         let partial = own.into_iter().filter(|(_, it)| !whole.contains(&it.host) && is_covered(&it.host, &others));
@@ -39,10 +39,10 @@ impl<'a> KeptHosts<'a> {
 
     /// Returns whether the node must not serve this route of `service`.
     pub fn withholds(&self, service: &ServiceEndpoint, route: &RouteSpec) -> bool {
-        !is_of_project(service) && self.withheld.contains(&route.host)
+        self.withheld.contains(&route.host) && !is_authorized(service, route)
     }
 
-    /// Returns the hosts for which the node serves no route of the swarm.
+    /// Returns the hosts for which the node serves no ungranted route.
     pub fn withheld(&self) -> impl Iterator<Item = &'a String> {
         self.withheld.iter().copied()
     }
@@ -60,15 +60,6 @@ impl<'a> KeptHosts<'a> {
         let partial = self.partial.keys().filter(|host| is_covered(host, &claimed));
         self.withheld.intersection(&claimed).chain(partial).copied().collect()
     }
-}
-
-/// Returns the hosts of the `swarm` that no admin has given to any of its services.
-pub fn ungranted_hosts<'a>(swarm: &[&'a ServiceEndpoint]) -> BTreeSet<&'a String> {
-    let mut hosts = BTreeSet::from_iter(swarm.iter().flat_map(|it| &it.route_state.ungranted_hosts));
-    for route in swarm.iter().copied().flat_map(authorized_routes) {
-        hosts.remove(&route.host);
-    }
-    hosts
 }
 
 /// Returns whether `hosts` has `host` or its wildcard.

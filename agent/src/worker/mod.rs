@@ -23,8 +23,8 @@ use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Times
 use crate::task::DesiredState;
 pub use backends::refresh_own_backends;
 pub use group::{Group, GroupAction, group_status, member_spec};
-pub use kept_hosts::{KeptHosts, ungranted_hosts};
-pub use projects::{is_of_project, with_projects};
+pub use kept_hosts::KeptHosts;
+pub use projects::{is_authorized, is_of_project, with_projects};
 pub use protected_routes::{ProtectedRoute, ProtectedRoutes};
 pub use writers::VolumeWriter;
 use writers::Writers;

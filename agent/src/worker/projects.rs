@@ -12,7 +12,7 @@ pub fn is_of_project(endpoint: &ServiceEndpoint) -> bool {
 }
 
 /// Returns whether an admin has declared or granted the host of `route`. No other route affects a project.
-pub(super) fn is_authorized(endpoint: &ServiceEndpoint, route: &RouteSpec) -> bool {
+pub fn is_authorized(endpoint: &ServiceEndpoint, route: &RouteSpec) -> bool {
     !endpoint.route_state.ungranted_hosts.contains(&route.host)
 }
 
@@ -21,7 +21,7 @@ pub(super) fn open_routes(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &R
 }
 
 /// Returns the routes that can take a host from a project.
-pub(super) fn authorized_routes(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &RouteSpec> {
+fn authorized_routes(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &RouteSpec> {
     open_routes(endpoint).filter(|route| is_authorized(endpoint, route))
 }
 

@@ -311,3 +311,19 @@ fn only_the_project_closes_paths_of_a_host_without_a_grant() {
     assert_eq!(node.claim("", "a.test a.test/y!"), "a.test a.test/y");
     assert_eq!(node.claim("a.test", ""), "+a.test -a.test/y");
 }
+
+#[test]
+fn deployer_with_a_path_does_not_share_the_host_with_a_project_during_an_outage() {
+    for is_down in [false, true] {
+        let mut swarm = Assignments::clone(&side(EndpointMode::Vip, "a.test"));
+        let admin = swarm.endpoints.values_mut().next().unwrap();
+        let routes = vec![RouteSpec::named("a.test/blog")];
+        let mut blog = ServiceEndpoint { service: ServiceId::from_random(3), routes, ..admin.clone() };
+        blog.route_state.ungranted_hosts.insert("a.test".into());
+        admin.backends.retain(|_| !is_down);
+        swarm.endpoints.insert(blog.service, blog.clone());
+
+        let served = with_projects(&Arc::new(swarm), &side(EndpointMode::Container, "a.test"), NodeId::from_random(1));
+        assert_eq!(super::KeptHosts::of(&served).withholds(&blog, &blog.routes[0]), is_down);
+    }
+}
