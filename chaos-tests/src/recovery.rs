@@ -298,6 +298,11 @@ fn add_group(service: &mut ServiceSpec, random: &mut Random) {
     proxy.is_health_awaited = random.chance(50);
     proxy.container.healthcheck = proxy.is_health_awaited.then(healthcheck);
 
+    if proxy.is_health_awaited {
+        service.group.stops_together = true;
+        service.container.pre_stop = vec![model::Hook { command: vec!["hook".into()], ..model::Hook::default() }];
+    }
+
     service.group.before = vec![init, proxy];
     service.group.after.extend(random.chance(50).then_some(shipper));
     if random.chance(50) {

@@ -431,6 +431,7 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
         probes: spec.probes.iter().map(|(kind, probe)| Check::of_probe(*kind, probe)).collect(),
         // Any task may get a route while it runs, and must then be drained from the proxy.
         hooks: HookCounts::from_spec(spec, record.task.is_some() && !record.is_member()),
+        stops_together: record.group_spec().is_some_and(|group| group.stops_together),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),
     };

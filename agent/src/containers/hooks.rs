@@ -27,7 +27,7 @@ impl ContainerManagerInner {
         }
 
         // A hook may already end the server.
-        if phase == HookPhase::PreStop && index == 0 {
+        if phase == HookPhase::PreStop && record.lifecycle.pre_stop_finished == 0 {
             self.finish_requests_after_scaling(&record).await;
         }
 

@@ -45,7 +45,7 @@ pub(super) struct MainState {
     waiting_run: u64,
     /// The last run that no longer had to wait.
     admitted_run: u64,
-    /// The last run that was due for its stop signal.
+    /// The last run that had no more requests to finish.
     drained_run: u64,
 }
 
@@ -85,6 +85,8 @@ pub enum MemberEvent {
     Begin,
     /// The sidecar has ended, and starts again after a backoff.
     Restart,
+    /// The sidecar runs its next `pre_stop` hook, although it is not yet its turn to stop.
+    RunStopHook,
     /// The member stops until its next turn. The duration replaces its grace period.
     Halt(Option<Duration>),
 }
@@ -180,6 +182,20 @@ impl StateMachine {
     pub fn is_drained(&self) -> bool {
         let is_due = self.main.as_ref().is_some_and(|main| main.drained_run == self.generation);
         is_due || self.is_shut_down() || !matches!(self.state, ContainerState::Running { .. })
+    }
+
+    /// Returns whether the member can act on [`MemberEvent::RunStopHook`].
+    pub fn can_run_stop_hook(&self) -> bool {
+        self.is_between_stop_steps() && self.next_pre_stop().is_some()
+    }
+
+    /// Returns whether the member has run a `pre_stop` hook, and now waits for its turn to stop.
+    pub fn has_run_stop_hook(&self) -> bool {
+        self.is_between_stop_steps() && self.pre_stop_finished > 0
+    }
+
+    fn is_between_stop_steps(&self) -> bool {
+        matches!(self.state, ContainerState::Running { .. }) && self.stopping.is_none() && self.hook.is_none()
     }
 
     /// Returns the grace period that a user has given for the current stop.
@@ -305,6 +321,7 @@ impl StateMachine {
                 self.count_restart(now.wall);
                 self.state = ContainerState::Waiting { until: now.monotonic + self.policy.delay(self.attempts) };
             }
+            MemberEvent::RunStopHook => {}
             MemberEvent::Halt(grace) => {
                 self.options.grace = grace.or(self.options.grace);
                 self.desired_state = DesiredState::Shutdown;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::ErrorText;
 
-use super::{Action, ContainerState, StateMachine};
+use super::{Action, ContainerState, DesiredState, StateMachine};
 use crate::clock::Now;
 use crate::health::Monitor;
 
@@ -53,7 +53,7 @@ pub struct HookCounts {
     /// The number of hooks that run after the start.
     pub post_start: u32,
     /// The number of hooks that run before the stop signal. Draining the container's connections counts as one extra,
-    /// final hook.
+    /// final hook. It runs first if the whole group stops together.
     pub pre_stop: u32,
 }
 
@@ -83,15 +83,31 @@ impl StateMachine {
 
     /// Returns the actions to take before the stop signal, or `None` once the signal may be sent.
     pub(super) fn pre_stop(&mut self) -> Option<Vec<Action>> {
-        if self.pre_stop_finished >= self.policy.hooks.pre_stop {
-            return None;
-        }
-        if matches!(self.hook, Some((HookPhase::PreStop, _))) {
+        if self.is_in_pre_stop() {
             return Some(Vec::new());
         }
-        self.hook = Some((HookPhase::PreStop, self.pre_stop_finished));
-        let thaw = std::mem::take(&mut self.paused);
-        Some(vec![Action::Hook { phase: HookPhase::PreStop, index: self.pre_stop_finished, thaw }])
+
+        let index = self.next_pre_stop()?;
+        self.hook = Some((HookPhase::PreStop, index));
+        Some(vec![Action::Hook { phase: HookPhase::PreStop, index, thaw: std::mem::take(&mut self.paused) }])
+    }
+
+    /// Returns whether a `pre_stop` hook or the drain is in progress.
+    pub(super) fn is_in_pre_stop(&self) -> bool {
+        matches!(self.hook, Some((HookPhase::PreStop, _)))
+    }
+
+    /// Returns the index of the next step before the stop signal.
+    pub(super) fn next_pre_stop(&self) -> Option<u32> {
+        let next = Some(self.pre_stop_finished).filter(|next| *next < self.policy.hooks.pre_stop)?;
+        // At the end of a lease, the members wait for nothing, and a drain could leave no time for the hooks.
+        if !self.policy.stops_together || self.needs_members() || self.desired_state == DesiredState::AwaitLease {
+            return Some(next);
+        }
+
+        // A hook may wait for a member, which stops only after the drain.
+        let drain = self.policy.hooks.pre_stop - 1;
+        if self.is_drained() { (next != drain).then_some(next) } else { Some(drain) }
     }
 
     /// Returns the timeout for a hook. Hooks of service tasks have a timeout, so that a hung hook cannot block a
@@ -114,8 +130,7 @@ impl StateMachine {
 
     /// Returns whether the managers have ended the running task, and neither a user nor the node waits for its exit.
     pub fn may_delay_stop(&self) -> bool {
-        let is_running = matches!(self.state, ContainerState::Running { .. });
-        is_running && self.is_ending() && !self.stopped && !self.is_interrupted()
+        !self.is_drained() && self.is_ending() && !self.stopped && !self.is_interrupted()
     }
 
     /// Handles a finished hook. A failed `post_start` hook fails the container, except that a container of `up` keeps
@@ -139,6 +154,8 @@ impl StateMachine {
                 self.error = Some(error);
                 self.post_start_killed = true;
             }
+            // The drain has run ahead of the hooks.
+            (HookPhase::PreStop, _) if index > self.pre_stop_finished => self.mark_drained(),
             (HookPhase::PreStop, result) => {
                 self.pre_stop_finished += 1;
                 // If the container is stopping because it is unhealthy, keep that more informative error.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{ErrorText, Health, TaskState, Timestamp};
 
-use super::group::{MainEvent, MainState};
+use super::group::{MainEvent, MainState, MemberEvent};
 use super::interrupt::Interruption;
 use super::policy::{BACKOFF_RESET_AFTER, PROBE_BACKOFF_RESET_AFTER};
 use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
@@ -248,8 +248,10 @@ impl StateMachine {
         if self.state == ContainerState::Removed {
             return Vec::new();
         }
-        if matches!(event, Event::Main(MainEvent::Admit)) {
-            return Vec::from_iter(self.admit());
+        match event {
+            Event::Main(MainEvent::Admit) => return Vec::from_iter(self.admit()),
+            Event::Member(MemberEvent::RunStopHook) => return self.pre_stop().unwrap_or_default(),
+            _ => {}
         }
 
         self.adjust_for_clock_change(now);

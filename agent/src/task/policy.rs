@@ -30,6 +30,8 @@ pub struct Policy {
     pub probes: Vec<Check>,
     /// The number of `post_start` and `pre_stop` hooks.
     pub hooks: HookCounts,
+    /// Whether this is the main container of a group with [`model::TaskGroup::stops_together`].
+    pub stops_together: bool,
     /// Whether to remove the container once it has stopped.
     pub auto_remove: bool,
     /// Whether the container is standalone (belongs to no task). A standalone container can be started again after it

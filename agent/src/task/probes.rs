@@ -54,7 +54,7 @@ impl StateMachine {
 
     /// Returns whether checks may run. Unlike Docker's health check, probes wait for the `post_start` hooks.
     pub(super) fn may_probe(&self) -> bool {
-        self.policy.probes.is_empty() || self.is_post_start_done()
+        !self.is_stopping() && (self.policy.probes.is_empty() || self.is_post_start_done())
     }
 
     /// Starts to monitor a new run, or one that the previous daemon started.

@@ -18,7 +18,7 @@ impl StateMachine {
                 None if self.awaits_later_sidecars() => None,
                 None if self.must_stop_unhealthy() => self.pre_stop_deadline,
                 // No health probes run in these states.
-                None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
+                None if self.paused || self.is_in_pre_stop() => None,
                 None if self.is_passive() => self.listen_wait?.deadline,
                 None => {
                     let probe = self.monitor.as_ref().filter(|_| self.may_probe()).and_then(Monitor::deadline);
@@ -39,7 +39,7 @@ impl StateMachine {
 
     /// Returns whether the current run is being stopped.
     pub fn is_stopping(&self) -> bool {
-        self.stopping.is_some() || self.pre_stop_finished > 0 || matches!(self.hook, Some((HookPhase::PreStop, _)))
+        self.stopping.is_some() || self.pre_stop_finished > 0 || self.is_in_pre_stop()
     }
 
     /// Returns the phase and zero-based index of the running hook.

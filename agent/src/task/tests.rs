@@ -28,6 +28,7 @@ pub(crate) fn policy(condition: RestartCondition) -> Policy {
         health: None,
         probes: Vec::new(),
         hooks: HookCounts::default(),
+        stops_together: false,
         auto_remove: false,
         standalone: false,
     }

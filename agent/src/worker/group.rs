@@ -248,6 +248,11 @@ impl<'a> Group<'a> {
     }
 
     fn restart_sidecar(&self) -> Option<GroupAction> {
+        // The group's stop was called off, but a hook may have disabled the sidecar.
+        if let Some(member) = self.members.iter().find(|it| it.has_begun() && it.machine.has_run_stop_hook()) {
+            return Some(member.send(MemberEvent::Halt(None)));
+        }
+
         let ended = self.members.iter().find(|it| it.has_ended() && it.is_prepared() && self.may_restart(it))?;
         Some(ended.send(MemberEvent::Restart))
     }
@@ -295,8 +300,21 @@ impl<'a> Group<'a> {
             return self.members.iter().rfind(|member| member.has_begun()).map(halt);
         }
 
-        let concurrent = |it: &&Member<'_>| self.spec.stops_together && self.is_later(it.index) && it.has_begun();
-        let last = self.members.iter().rfind(concurrent).unwrap_or(last);
+        // As in a pod, all hooks overlap, and only the sidecars that the others rely on wait for their stop signal.
+        if self.spec.stops_together && main.is_drained() {
+            let is_peer = |it: &Member<'_>| self.is_later(it.index) || it.spec.is_completing();
+            let begun = || self.members.iter().filter(|it| it.has_begun());
+
+            if let Some(peer) = begun().find(|it| is_peer(it)) {
+                return Some(halt(peer));
+            }
+            if let Some(sidecar) = begun().find(|it| it.machine.can_run_stop_hook()) {
+                return Some(sidecar.send(MemberEvent::RunStopHook));
+            }
+            if self.members.iter().any(|it| is_peer(it) && it.is_busy()) {
+                return None;
+            }
+        }
 
         let is_its_turn = if self.is_later(last.index) { main.is_drained() } else { is_main_down };
         (is_its_turn && last.has_begun()).then(|| halt(last))

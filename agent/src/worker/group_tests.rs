@@ -6,7 +6,9 @@ use super::{Group, GroupAction, group_status, member_spec};
 use crate::clock::Now;
 use crate::record::machine_status;
 use crate::task::tests::policy;
-use crate::task::{Action, ContainerState, DesiredState, Event, Exit, MainEvent, Policy, StateMachine};
+use crate::task::{
+    Action, ContainerState, DesiredState, Event, Exit, HookCounts, HookResult, MainEvent, Policy, StateMachine,
+};
 
 const NAMES: [&str; 4] = ["main", "proxy", "step", "logs"];
 
@@ -55,6 +57,28 @@ impl Harness {
         group.spec.before[0].role = MemberRole::CompletingSidecar;
         assert_eq!(group.send("main", Event::Tick), "");
         group
+    }
+
+    /// Returns a running group that stops together, and whose containers have one `pre_stop` hook each.
+    fn pod() -> Self {
+        let mut group = Self::serving(RestartCondition::Always);
+        group.spec.stops_together = true;
+        for (name, machine) in &mut group.machines {
+            let is_main = *name == "main";
+            let hooks = HookCounts { post_start: 0, pre_stop: 1 + u32::from(is_main) };
+            machine.set_policy(Policy { hooks, stops_together: is_main, ..machine.policy().clone() });
+        }
+        assert_eq!(group.send("main", Event::Tick), "");
+        group
+    }
+
+    fn finish_hook(&mut self, name: &str) -> String {
+        let machine = self.machine(name).unwrap();
+        let (phase, index) = machine.hook().unwrap();
+        self.send(
+            name,
+            Event::HookFinished { generation: machine.generation(), phase, index, result: HookResult::Passed },
+        )
     }
 
     fn machine(&self, name: &str) -> Option<&StateMachine> {
@@ -114,6 +138,8 @@ impl Harness {
                     self.log.push(format!("remove {name}"));
                     self.machines.retain(|(own, _)| *own != name);
                 }
+                Action::Hook { index: 0, .. } => self.log.push(format!("hook {name}")),
+                Action::Hook { .. } => self.log.push("drain".into()),
                 _ => self.log.push(format!("stop {name}")),
             }
         }
@@ -169,6 +195,51 @@ fn later_sidecars_can_stop_together_with_the_main_container() {
     assert_eq!(group.send("main", Event::SetDesiredState(DesiredState::Shutdown)), "stop main, stop logs");
     assert_eq!(group.exit("main", 0), "");
     assert_eq!(group.exit("logs", 0), "stop proxy");
+}
+
+#[test]
+fn hooks_of_a_pod_overlap_after_the_drain() {
+    let mut group = Harness::pod();
+    assert_eq!(group.send("main", Event::SetDesiredState(DesiredState::Shutdown)), "drain");
+    assert_eq!(group.restart_daemon(false), "drain");
+    assert_eq!(group.finish_hook("main"), "hook main, hook logs, hook proxy");
+
+    assert_eq!(group.finish_hook("proxy"), "");
+    assert_eq!(group.finish_hook("main"), "stop main");
+    assert_eq!(group.exit("main", 0), "");
+    assert_eq!(group.restart_daemon(false), "hook logs");
+    assert_eq!(group.finish_hook("logs"), "stop logs");
+    assert_eq!(group.exit("logs", 0), "stop proxy");
+}
+
+#[test]
+fn completing_sidecar_of_a_pod_does_not_wait_for_the_main_container() {
+    let mut group = Harness::pod();
+    group.spec.before[0].role = MemberRole::CompletingSidecar;
+    group.send("main", Event::SetDesiredState(DesiredState::Shutdown));
+
+    assert_eq!(group.finish_hook("main"), "hook main, hook proxy, hook logs");
+    assert_eq!(group.finish_hook("proxy"), "stop proxy");
+}
+
+#[test]
+fn hooks_of_a_pod_wait_for_no_drain_if_the_members_do_not() {
+    let restart = Event::Restart { count: None, options: Default::default() };
+    assert_eq!(Harness::pod().send("main", restart), "hook main");
+
+    let lease_ends = Event::SetDesiredState(DesiredState::AwaitLease);
+    assert_eq!(Harness::pod().send("main", lease_ends), "hook main, hook logs, hook proxy");
+}
+
+#[test]
+fn sidecar_that_has_run_its_hook_restarts_if_the_stop_is_called_off() {
+    let mut group = Harness::pod();
+    group.send("main", Event::Stop(Default::default()));
+    group.finish_hook("main");
+    assert_eq!(group.finish_hook("proxy"), "");
+
+    assert_eq!(group.send("main", Event::Run), "stop proxy");
+    assert_eq!(group.exit("proxy", 0), "start proxy");
 }
 
 #[test]

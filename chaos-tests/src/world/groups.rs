@@ -20,7 +20,7 @@ impl ContainerRecord {
         std::iter::once(&self.spec).chain(members.map(|member| &member.container))
     }
 
-    fn group_spec(&self) -> Option<&TaskGroup> {
+    pub(super) fn group_spec(&self) -> Option<&TaskGroup> {
         self.group.as_ref()?.spec()
     }
 
@@ -76,7 +76,7 @@ impl World {
         let Some(member) = owner.group_spec().and_then(|group| group.member(&name)) else { return };
 
         let spec = member_spec(member);
-        let machine = StateMachine::new(policy(&spec), DesiredState::Ready);
+        let machine = StateMachine::new(policy(&spec, None), DesiredState::Ready);
         let record = ContainerRecord {
             name: member.container_name(&owner.name),
             group: Some(GroupRole::Member { main, name }),

@@ -187,7 +187,7 @@ impl Node {
     }
 }
 
-pub(super) fn policy(spec: &model::ContainerSpec) -> Policy {
+pub(super) fn policy(spec: &model::ContainerSpec, group: Option<&model::TaskGroup>) -> Policy {
     Policy {
         restart: spec.restart.clone(),
         stop_signal: 15,
@@ -195,6 +195,7 @@ pub(super) fn policy(spec: &model::ContainerSpec) -> Policy {
         health: Check::resolve(spec.healthcheck.as_ref(), None).filter(|_| spec.probes.is_empty()),
         probes: spec.probes.iter().map(|(kind, probe)| Check::of_probe(*kind, probe)).collect(),
         hooks: HookCounts::from_spec(spec, true),
+        stops_together: group.is_some_and(|it| it.stops_together),
         auto_remove: false,
         standalone: false,
     }
@@ -282,7 +283,10 @@ impl World {
         }
 
         let shim = agent.shims.get(&id).filter(|_| !forgets).cloned();
-        agent.daemon.machines.insert(id, StateMachine::resume(policy(&record.spec), record.persisted.clone()));
+        agent
+            .daemon
+            .machines
+            .insert(id, StateMachine::resume(policy(&record.spec, record.group_spec()), record.persisted.clone()));
         match shim {
             Some(Shim { generation, exit: Some(exit), .. }) => {
                 self.on_container_event(node, id, TaskEvent::Exited { generation, exit });
@@ -536,7 +540,7 @@ impl World {
             ..PersistedState::default()
         };
 
-        let machine = StateMachine::resume(policy(&task.spec.container), persisted.clone());
+        let machine = StateMachine::resume(policy(&task.spec.container, Some(&task.spec.group)), persisted.clone());
         let service = self.state().services.get(&task.service);
         let record = ContainerRecord {
             name: task.name.clone(),

@@ -227,3 +227,29 @@ spec:
 "#;
     pipe(&start(), pod, "kube deploy --timeout 150s -f - shop", 0);
 }
+
+/// Deploys and removes a pod whose containers run in a directory of the host. Returns the file `log` that they write.
+fn log_of_stopped_pod(containers: &str) -> String {
+    let node = start();
+    let log = node.file("log", "");
+    let common = "image: busybox, workingDir: /out, volumeMounts: [{name: out, mountPath: /out}]";
+    let volume = format!("{{name: out, hostPath: {{path: {}}}}}", node.files().display());
+    let spec = format!("{{volumes: [{volume}], {}}}", containers.replace("COMMON", common).replace('\n', " "));
+
+    pipe(&node, &format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}"), DEPLOY, 0);
+    node.ok(&["stack", "rm", "--detach=false", "shop"]);
+    std::fs::read_to_string(log).unwrap()
+}
+
+#[test]
+fn stop_hooks_of_a_pod_can_wait_for_each_other() {
+    let container = |name: &str| {
+        let hook = format!("touch {name}; until ls app logs proxy; do sleep 0.1; done; echo met >>log");
+        let lifecycle = format!("{{stopSignal: SIGKILL, preStop: {{exec: {{command: [sh, -c, '{hook}']}}}}}}");
+        format!("name: {name}, COMMON, command: [sleep, '1000'], lifecycle: {lifecycle}")
+    };
+    let [app, logs, proxy] = ["app", "logs", "proxy"].map(container);
+
+    let pod = format!("containers: [{{{app}}}, {{{logs}}}], initContainers: [{{{proxy}, restartPolicy: Always}}]");
+    assert_eq!(log_of_stopped_pod(&pod), "met\nmet\nmet\n");
+}

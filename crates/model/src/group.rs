@@ -27,7 +27,8 @@ pub struct TaskGroup {
     pub after: Vec<GroupMember>,
     /// Whether those in `after` wait until the main container is healthy.
     pub awaits_main_health: bool,
-    /// Whether those in `after` stop at the same time as the main container, like the containers of a pod.
+    /// Whether the group stops like a pod: all `pre_stop` hooks overlap, and the completing sidecars and those in
+    /// `after` stop at the same time as the main container.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_together: bool,
 }

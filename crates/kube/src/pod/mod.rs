@@ -54,14 +54,15 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
         previous = Some((key, Role::Sidecar));
     }
 
-    for (container, role) in start_order(workload) {
+    let containers = start_order(workload);
+    let has_sidecars = containers.iter().any(|(_, role)| matches!(role, Role::Sidecar | Role::CompletingSidecar));
+    for (container, role) in containers {
         let mut service = pod.container(&container);
         let mut key = workload.key.clone();
         if role == Role::Main {
             identity(workload, &mut service);
             network(workload, &mut service);
-            let has_peers = !workload.is_job() && workload.pod.get("containers").items().len() > 1;
-            set(&mut service, "x-orca-stop-together", has_peers);
+            set(&mut service, "x-orca-stop-together", has_sidecars);
         } else {
             set(&mut service, "network_mode", format!("service:{key}"));
             set(&mut service, "x-orca-init-step", role == Role::InitStep);
@@ -132,11 +133,6 @@ fn start_order<'a>(workload: &Workload<'a>) -> Vec<(Field<'a>, Role)> {
     let list = workload.pod.get("containers");
     if list.items().is_empty() {
         list.error("a container is required");
-    }
-
-    let hooks = list.items().iter().filter(|it| it.get("lifecycle.preStop.exec").exists()).count();
-    if hooks > 1 {
-        list.warn("the main container's preStop hook runs before the others, so it times out if it waits for one");
     }
 
     let others = if workload.is_job() { Role::CompletingSidecar } else { Role::Sidecar };

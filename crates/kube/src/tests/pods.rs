@@ -87,7 +87,7 @@ fn containers_start_in_the_order_of_the_pod() {
 
     assert_eq!(names(group("Deployment").before), ["w-pause", "w-z", "w-proxy", "w-a"]);
     assert_eq!(names(group("Deployment").after), ["w-two"]);
-    assert!(group("Deployment").stops_together);
+    assert!(group("Deployment").stops_together && group("Job").stops_together);
     assert_eq!(names(group("Job").before), ["w-pause", "w-z", "w-proxy", "w-a", "w-one"]);
     assert_eq!(group("Job").before[4].role, model::MemberRole::CompletingSidecar);
 }
@@ -148,15 +148,5 @@ fn long_names_stay_valid() {
             model::check_object_name("service", &spec.name).unwrap();
             assert!(context.expand(&spec.container.hostname.unwrap()).len() <= 63);
         }
-    }
-}
-
-#[test]
-fn several_stop_hooks_warn_that_they_do_not_overlap() {
-    let hook = "image: a, lifecycle: {preStop: {exec: {command: [b]}}}";
-    for (second, expected) in [(hook, 1), ("image: a", 0)] {
-        let spec = format!("{{containers: [{{name: one, {hook}}}, {{name: two, {second}}}]}}");
-        let pod = format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}");
-        assert_eq!(converted(&pod).warnings.iter().filter(|it| it.message.contains("preStop")).count(), expected);
     }
 }
