@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::shim::ExecRequest;
-use model::{ContainerId, ContainerSpec, ErrorText, Hook};
+use model::{BuiltinHook, ContainerId, ContainerSpec, ErrorText, Hook, ProbeTest};
 
 use super::{ContainerManager, ContainerManagerInner};
 use crate::health::truncate_output;
@@ -45,11 +45,29 @@ impl ContainerManagerInner {
         self.dispatch(id, Event::HookFinished { generation, phase, index, result });
     }
 
-    async fn run_hook(&self, id: ContainerId, phase: HookPhase, index: u32, hook: &Hook) -> HookResult {
-        let what = format!("{phase} hook {} ({})", index + 1, hook.command.join(" "));
+    async fn run_hook(self: &Arc<Self>, id: ContainerId, phase: HookPhase, index: u32, hook: &Hook) -> HookResult {
         // Otherwise a restarted daemon could run the earlier hooks again.
         self.db.checkpoint().await;
         let limit = self.hook_timeout(id, phase);
+        let name = format!("{phase} hook {}", index + 1);
+
+        match &hook.builtin {
+            None => self.run_command_hook(id, &name, hook, limit).await,
+            Some(BuiltinHook::Sleep(time)) => {
+                tokio::time::sleep(limit.min(*time)).await;
+                HookResult::Passed
+            }
+            Some(BuiltinHook::Http(http)) => {
+                match self.run_network_test(id, &ProbeTest::Http(http.clone()), limit).await {
+                    (0, _) => HookResult::Passed,
+                    (_, output) => HookResult::Failed(ErrorText::public(format!("{name} failed: {output}"))),
+                }
+            }
+        }
+    }
+
+    async fn run_command_hook(&self, id: ContainerId, name: &str, hook: &Hook, limit: Duration) -> HookResult {
+        let what = format!("{name} ({})", hook.command.join(" "));
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
             return HookResult::Failed(ErrorText::public(format!("{what} timed out after {limit:?}")));
         };

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{ContainerId, NetworkMode, ProbeTest};
 
@@ -28,11 +29,8 @@ impl ContainerManagerInner {
             let (exit_code, output) = self.executor.probe(id, args.clone(), check.timeout).await;
             self.emit_event(id, "exec_die", &[exec, ("exitCode", exit_code.to_string())]);
             (exit_code, output)
-        } else if let Some(target) = self.probe_target(id) {
-            // Every action shares one future type, which should not grow by that of a TLS connection.
-            Box::pin(target.probe(&check.test, check.timeout)).await
         } else {
-            (INCONCLUSIVE, "the container is not running".to_owned())
+            self.run_network_test(id, &check.test, check.timeout).await
         };
 
         let is_same_run = self.state.lock().entries.get(&id).is_some_and(|it| it.machine.generation() == generation);
@@ -41,6 +39,20 @@ impl ContainerManagerInner {
             let sharers = if exit_code == 0 { Vec::new() } else { self.pid_sharers(id) };
             self.dispatch(id, Event::Probed(Probe { kind: check.kind, start, end: clock::wall(), exit_code, output }));
             self.restart_pid_sharers(id, sharers);
+        }
+    }
+
+    /// Returns the exit code and the public output of a network test.
+    pub(super) async fn run_network_test(
+        self: &Arc<Self>,
+        id: ContainerId,
+        test: &ProbeTest,
+        timeout: Duration,
+    ) -> (i32, String) {
+        match self.probe_target(id) {
+            // Every action shares one future type, which should not grow by that of a TLS connection.
+            Some(target) => Box::pin(target.probe(test, timeout)).await,
+            None => (INCONCLUSIVE, "the container is not running".to_owned()),
         }
     }
 

@@ -253,3 +253,17 @@ fn stop_hooks_of_a_pod_can_wait_for_each_other() {
     let pod = format!("containers: [{{{app}}}, {{{logs}}}], initContainers: [{{{proxy}, restartPolicy: Always}}]");
     assert_eq!(log_of_stopped_pod(&pod), "met\nmet\nmet\n");
 }
+
+#[test]
+fn sidecar_that_sleeps_gets_the_request_of_a_stop_hook() {
+    // The request ends the store, so the test does not wait for its sleep.
+    let pod = r#"terminationGracePeriodSeconds: 600, containers: [
+        {name: app, COMMON, command: [sleep, '1000'],
+            lifecycle: {stopSignal: SIGKILL, preStop: {httpGet: {port: 81, path: /flush}}}},
+        {name: store, COMMON, command: [sh, -c, 'sleep 1000 | nc -l -p 81 >log & until test -s log; do sleep 0.1; done'],
+            readinessProbe: {exec: {command: [grep, -qs, ':0051 ', /proc/net/tcp, /proc/net/tcp6]}, periodSeconds: 1},
+            lifecycle: {stopSignal: SIGKILL, preStop: {sleep: {seconds: 600}}}}]"#;
+
+    let log = log_of_stopped_pod(pod);
+    assert!(log.starts_with("GET /flush "), "{log}");
+}

@@ -33,7 +33,7 @@ fn probe(all: &Fields, kind: ProbeKind, diagnostics: &mut Diagnostics) -> Option
     let given = Vec::from_iter(TESTS.into_iter().filter(|name| fields.take(name).is_some()));
     let mut probe = match given[..] {
         ["command"] => ProbeSpec::new(command(&fields, diagnostics)?),
-        [name] => ProbeSpec::new(network_test(&fields, name, diagnostics)?),
+        [name] => ProbeSpec::new(network_test(&fields, name, name, diagnostics)?),
         _ => {
             all.invalid(kind.name(), "set exactly one of http, tcp, grpc and command", diagnostics);
             return None;
@@ -62,9 +62,15 @@ fn command(probe: &Fields, diagnostics: &mut Diagnostics) -> Option<ProbeTest> {
     test
 }
 
-fn network_test(probe: &Fields, name: &'static str, diagnostics: &mut Diagnostics) -> Option<ProbeTest> {
-    let fields = probe.mapping(name, "{port: 80}", diagnostics)?;
-    let mut test = ProbeTest::network(name)?;
+/// Reads the mapping under `key` as a test by `protocol`.
+pub fn network_test(
+    parent: &Fields,
+    key: &'static str,
+    protocol: &str,
+    diagnostics: &mut Diagnostics,
+) -> Option<ProbeTest> {
+    let fields = parent.mapping(key, "{port: 80}", diagnostics)?;
+    let mut test = ProbeTest::network(protocol)?;
     let mut known = test.keys().to_vec();
     fields.read_each(&known, |key, value| test.set(key, value), diagnostics);
 

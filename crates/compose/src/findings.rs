@@ -78,6 +78,7 @@ fn attributes(setting: Setting) -> &'static [&'static str] {
         Setting::HealthCheckStartInterval => &["healthcheck.start_interval"],
         Setting::HealthCheckStartPeriod => &["healthcheck.start_period"],
         Setting::HealthCheckTimeout => &["healthcheck.timeout"],
+        Setting::Hook => &["pre_stop", "post_start"],
         Setting::Probe => &[model::PROBES_ATTRIBUTE],
         Setting::Hostname => &["hostname"],
         Setting::Image | Setting::ImageVolume => &["image", "build"],

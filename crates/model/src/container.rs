@@ -222,8 +222,10 @@ impl AttachConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hook {
-    /// The command and its arguments.
+    /// The command and its arguments. It is empty if `builtin` is set.
     pub command: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub builtin: Option<BuiltinHook>,
     /// The user to run as: `USER[:GROUP]`. Defaults to the container's user.
     pub user: Option<String>,
     /// Run the hook with all capabilities.
@@ -232,6 +234,41 @@ pub struct Hook {
     pub working_dir: Option<String>,
     /// Environment variables, merged over those of the container.
     pub env: BTreeMap<String, String>,
+}
+
+/// A hook that the node performs itself, so that the image needs no program for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BuiltinHook {
+    Sleep(Duration),
+    /// A request to the container, with the reach of a probe.
+    Http(crate::HttpProbe),
+}
+
+impl BuiltinHook {
+    /// The key of [`Self::Sleep`] in a Compose file's hook.
+    pub const SLEEP_ATTRIBUTE: &str = "x-orca-sleep";
+    /// The key of [`Self::Http`].
+    pub const HTTP_ATTRIBUTE: &str = "x-orca-http";
+
+    /// Returns the hook's key in a Compose file.
+    pub fn attribute(&self) -> &'static str {
+        match self {
+            Self::Sleep(_) => Self::SLEEP_ATTRIBUTE,
+            Self::Http(_) => Self::HTTP_ATTRIBUTE,
+        }
+    }
+
+    /// Checks the hook's values.
+    ///
+    /// # Errors
+    /// Returns the first broken rule, which quotes no value.
+    pub fn validate(&self) -> Result<(), &'static str> {
+        match self {
+            Self::Sleep(_) => Ok(()),
+            Self::Http(http) => crate::ProbeTest::Http(http.clone()).validate(),
+        }
+    }
 }
 
 /// An entry in `/etc/hosts`.

@@ -75,6 +75,10 @@ impl ContainerSpec {
         for (kind, probe) in &self.probes {
             probe.validate(*kind).map_err(|reason| SettingError::new(Setting::Probe, kind, reason))?;
         }
+        for hook in self.post_start.iter().chain(&self.pre_stop).filter_map(|hook| hook.builtin.as_ref()) {
+            hook.validate().map_err(|reason| SettingError::new(Setting::Hook, hook.attribute(), reason))?;
+        }
+
         host_names(self)?;
         shared_network(self, network)?;
         sysctls(self, network)?;

@@ -63,6 +63,7 @@ settings! {
     HealthCheckStartInterval => "health check start interval",
     HealthCheckStartPeriod => "health check start period",
     HealthCheckTimeout => "health check timeout",
+    Hook => "hook",
     Hostname => "hostname",
     Image => "image",
     ImageMount => "image mount",

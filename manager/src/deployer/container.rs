@@ -94,7 +94,7 @@ fn opens_host(HostEntry { host: _, address }: &HostEntry) -> bool {
     }
 }
 
-fn is_privileged(Hook { privileged, command: _, user: _, working_dir: _, env: _ }: &Hook) -> bool {
+fn is_privileged(Hook { privileged, command: _, builtin: _, user: _, working_dir: _, env: _ }: &Hook) -> bool {
     *privileged
 }
 

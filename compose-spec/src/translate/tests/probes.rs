@@ -40,3 +40,17 @@ fn invalid_probe_is_an_error_with_its_line() {
         assert!(errors[0].contains(reason), "{errors:?}");
     }
 }
+
+#[test]
+fn invalid_builtin_hook_is_one_error() {
+    for (phase, keys, reason) in [
+        ("pre_stop", "x-orca-http: {path: /}", "a port from 1"),
+        ("pre_stop", "x-orca-http: {port: 1}, x-orca-sleep: 1s", "a hook of its own"),
+        ("pre_stop", "x-orca-sleep: soon", "x-orca-sleep"),
+        ("post_start", "x-orca-http: {port: 1}", "startup probe"),
+    ] {
+        let text: &str = format!("services: {{a: {{image: x, {phase}: [{{command: [], {keys}}}]}}}}").leak();
+        let errors = stack_errors(text);
+        assert!(matches!(&errors[..], [only] if only.contains(reason)), "{errors:?}");
+    }
+}

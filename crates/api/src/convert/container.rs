@@ -124,8 +124,12 @@ impl From<types::AttachConfig> for model::AttachConfig {
 
 impl From<model::Hook> for types::Hook {
     fn from(hook: model::Hook) -> Self {
-        let model::Hook { command, user, privileged, working_dir, env } = hook;
-        Self { command, user, privileged, working_dir, env }
+        let model::Hook { command, builtin, user, privileged, working_dir, env } = hook;
+        let builtin = builtin.map(|builtin| match builtin {
+            model::BuiltinHook::Sleep(time) => types::hook::Builtin::Sleep(Nanos::encode(time)),
+            model::BuiltinHook::Http(http) => types::hook::Builtin::Http(http.into()),
+        });
+        Self { command, builtin, user, privileged, working_dir, env }
     }
 }
 
@@ -133,10 +137,15 @@ impl TryFrom<types::Hook> for model::Hook {
     type Error = Error;
 
     fn try_from(hook: types::Hook) -> Result<Self, Error> {
-        let types::Hook { command, user, privileged, working_dir, env } = hook;
-        if command.is_empty() {
-            return Err(Error::Missing("hook.command"));
-        }
-        Ok(Self { command, user, privileged, working_dir, env })
+        let types::Hook { command, builtin, user, privileged, working_dir, env } = hook;
+        let builtin = match builtin {
+            Some(types::hook::Builtin::Sleep(time)) => {
+                Some(model::BuiltinHook::Sleep(Nanos::decode("hook.sleep", time)?))
+            }
+            Some(types::hook::Builtin::Http(http)) => Some(model::BuiltinHook::Http(http.try_into()?)),
+            None if command.is_empty() => return Err(Error::Missing("hook.command")),
+            None => None,
+        };
+        Ok(Self { command, builtin, user, privileged, working_dir, env })
     }
 }

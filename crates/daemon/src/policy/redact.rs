@@ -87,7 +87,19 @@ fn drop_optional_private(text: &mut Option<String>, public: Option<&str>) {
 }
 
 fn hide_probe_values(probe: &mut types::ProbeSpec) {
-    let Some(types::probe_spec::Test::Http(http)) = &mut probe.test else { return };
+    if let Some(types::probe_spec::Test::Http(http)) = &mut probe.test {
+        hide_request_values(http);
+    }
+}
+
+fn hide_hook_values(hook: &mut types::Hook) {
+    hook.env.values_mut().for_each(hide);
+    if let Some(types::hook::Builtin::Http(http)) = &mut hook.builtin {
+        hide_request_values(http);
+    }
+}
+
+fn hide_request_values(http: &mut types::HttpProbe) {
     http.headers.values_mut().for_each(hide);
     if let Some(start) = http.path.find('?') {
         http.path.replace_range(start + 1.., REDACTED);
@@ -96,7 +108,7 @@ fn hide_probe_values(probe: &mut types::ProbeSpec) {
 
 fn hide_container_values(spec: &mut types::ContainerSpec) {
     spec.env.values_mut().for_each(hide);
-    spec.post_start.iter_mut().chain(&mut spec.pre_stop).flat_map(|hook| hook.env.values_mut()).for_each(hide);
+    spec.post_start.iter_mut().chain(&mut spec.pre_stop).for_each(hide_hook_values);
     spec.probes.values_mut().for_each(hide_probe_values);
     hide_config_hash(&mut spec.labels);
     if let Some(log) = &mut spec.log {

@@ -92,12 +92,13 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     labels.insert(model::STACK_LABEL.into(), "shop".into());
     let volume = message!(types::VolumeMount { spec: Some(message!(types::VolumeSpec { driver_opts: canary("o") })) });
     let http = message!(types::HttpProbe { headers: canary("Token"), path: format!("/?token={CANARY}") });
+    let builtin = Some(types::hook::Builtin::Http(http.clone()));
     let liveness = message!(types::ProbeSpec { test: Some(types::probe_spec::Test::Http(http)) });
     let container = Some(message!(types::ContainerSpec {
         probes: BTreeMap::from([("liveness".to_owned(), liveness)]),
         env: canary("PASSWORD"),
         labels: labels.clone(),
-        pre_stop: vec![message!(types::Hook { env: canary("PASSWORD") })],
+        pre_stop: vec![message!(types::Hook { env: canary("PASSWORD"), builtin })],
         log: Some(message!(types::LogConfig { options: canary("tag") })),
         mounts: vec![message!(types::Mount { source: Some(types::mount::Source::Volume(volume)) })]
     }));

@@ -243,10 +243,8 @@ impl Settings {
         }
 
         for (name, hooks) in [("post_start", take(&mut rest.post_start)), ("pre_stop", take(&mut rest.pre_stop))] {
-            for (index, mut hook) in hooks.into_iter().enumerate() {
-                self.set(&format!("{name}[{index}].command"), command_line(&take(&mut hook.command)));
-                self.sensitive(&format!("{name}[{index}].environment"), take(&mut hook.env));
-                self.fields(&format!("{name}[{index}]"), &hook);
+            for (index, hook) in hooks.into_iter().enumerate() {
+                self.hook(&format!("{name}[{index}]"), hook);
             }
         }
 
@@ -255,6 +253,20 @@ impl Settings {
         self.set_some("x-orca-fresh-root", take(&mut rest.fresh_root).then_some(true));
         self.set_some("x-orca-expand", take(&mut rest.expand).then_some(true));
         self.fields("", &rest);
+    }
+
+    fn hook(&mut self, path: &str, mut hook: model::Hook) {
+        let key = format!("{path}.{}", hook.builtin.as_ref().map_or("command", model::BuiltinHook::attribute));
+        match hook.builtin.take() {
+            None => self.set(&key, command_line(&take(&mut hook.command))),
+            Some(model::BuiltinHook::Sleep(time)) => self.set(&key, model::duration::format_duration(time)),
+            Some(model::BuiltinHook::Http(mut http)) => {
+                self.sensitive(&format!("{key}.headers"), take(&mut http.headers));
+                self.set(&key, model::ProbeTest::Http(http));
+            }
+        }
+        self.sensitive(&format!("{path}.environment"), take(&mut hook.env));
+        self.fields(path, &hook);
     }
 
     fn resources(&mut self, Resources { limits, reservations }: &mut Resources) {

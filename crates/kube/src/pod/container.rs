@@ -47,6 +47,16 @@ fn lifecycle(pod: &Field, container: &Field, service: &mut Value) {
         if !command.is_empty() {
             push(service, key, json!({ "command": command }));
         }
+        if let Some(time) = container.get(path).get("sleep.seconds").seconds() {
+            push(service, key, json!({ "command": [], "x-orca-sleep": time }));
+        }
+    }
+
+    let http = container.get("lifecycle.preStop.httpGet");
+    if has_other_host(&http) {
+        http.no_effect("a hook connects only to its own container");
+    } else if http.exists() {
+        push(service, "pre_stop", json!({ "command": [], "x-orca-http": request(&http, container) }));
     }
 
     let grace = pod.get("terminationGracePeriodSeconds").number().unwrap_or(30);
@@ -77,7 +87,11 @@ fn probe(field: &Field, container: &Field, environment: &Environment) -> Option<
     Some(probe)
 }
 
-/// Converts the action of a network probe. The schema has ruled out the fields of other protocols.
+fn has_other_host(action: &Field) -> bool {
+    action.get("host").text().is_some_and(|host| !matches!(host, "localhost" | "127.0.0.1" | "::1"))
+}
+
+/// Converts the action of a network probe or hook. The schema has ruled out the fields of other protocols.
 fn request(action: &Field, container: &Field) -> Value {
     let port = resolve_port(&action.get("port"), &container.get("ports").items());
     let port = port.or_else(|| action.get("port").fail("expected a number, or the name of a port of this container"));
@@ -86,7 +100,7 @@ fn request(action: &Field, container: &Field) -> Value {
     set(&mut request, "path", action.get("path").text());
     set(&mut request, "service", action.get("service").text());
     set(&mut request, "scheme", (action.get("scheme").choice(&["HTTP", "HTTPS"]) == "HTTPS").then_some("https"));
-    if action.get("host").text().is_some_and(|host| !matches!(host, "localhost" | "127.0.0.1" | "::1")) {
+    if has_other_host(action) {
         action.get("host").no_effect("a probe connects only to its own container");
     }
 

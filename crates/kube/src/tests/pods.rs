@@ -150,3 +150,19 @@ fn long_names_stay_valid() {
         }
     }
 }
+
+#[test]
+fn hooks_without_a_command_need_no_program_in_the_image() {
+    let http = model::HttpProbe { port: 81, path: "/flush".into(), ..Default::default() };
+    for (hook, expected) in [
+        ("sleep: {seconds: 5}", Some(model::BuiltinHook::Sleep(std::time::Duration::from_secs(5)))),
+        ("httpGet: {port: 81, path: flush}", Some(model::BuiltinHook::Http(http))),
+        ("httpGet: {port: 81, host: other}", None),
+    ] {
+        let spec = format!("{{containers: [{{name: one, image: a, lifecycle: {{preStop: {{{hook}}}}}}}]}}");
+        let result = converted(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}"));
+
+        assert_eq!(result.warnings.len(), usize::from(expected.is_none()), "{hook}");
+        assert_eq!(load(&result).services.remove(0).container.pre_stop.pop().and_then(|it| it.builtin), expected);
+    }
+}

@@ -120,18 +120,22 @@ impl ProbeSpec {
         require(self.initial_delay <= DURATION_MAX, "the initial delay must be at most 24h")?;
         require(self.retries > 0 && self.successes > 0, "retries and successes must be at least 1")?;
         require(self.successes == 1 || kind == ProbeKind::Readiness, "only readiness can require several successes")?;
-        require(self.test.port() != Some(0), "a port from 1 to 65535 is required")?;
-
-        match &self.test {
-            ProbeTest::Http(http) => http.validate(),
-            ProbeTest::Tcp(_) => Ok(()),
-            ProbeTest::Grpc(grpc) => require(grpc.service.len() <= REQUEST_MAX_BYTES, "the service exceeds 8 KiB"),
-            ProbeTest::Command(args) => require(args.first().is_some_and(|it| !it.is_empty()), "the command is empty"),
-        }
+        self.test.validate()
     }
 }
 
 impl ProbeTest {
+    pub(crate) fn validate(&self) -> Result<(), &'static str> {
+        require(self.port() != Some(0), "a port from 1 to 65535 is required")?;
+
+        match self {
+            Self::Http(http) => http.validate(),
+            Self::Tcp(_) => Ok(()),
+            Self::Grpc(grpc) => require(grpc.service.len() <= REQUEST_MAX_BYTES, "the service exceeds 8 KiB"),
+            Self::Command(args) => require(args.first().is_some_and(|it| !it.is_empty()), "the command is empty"),
+        }
+    }
+
     /// Returns a test that runs `script` with `/bin/sh -c`.
     pub fn shell(script: &str) -> Self {
         Self::Command(vec!["/bin/sh".into(), "-c".into(), script.into()])

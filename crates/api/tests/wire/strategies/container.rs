@@ -206,7 +206,12 @@ prop_compose! {
         working_dir in maybe(text()),
         env in labels(),
     ) -> Hook {
-        Hook { command: [vec![first], rest].concat(), user, privileged, working_dir, env }
+        let builtin = match rest.len() {
+            0 => None,
+            1 => Some(model::BuiltinHook::Sleep(std::time::Duration::from_secs(5))),
+            _ => Some(model::BuiltinHook::Http(HttpProbe { port: 80, headers: env.clone(), ..HttpProbe::default() })),
+        };
+        Hook { command: [vec![first], rest].concat(), builtin, user, privileged, working_dir, env }
     }
 }
 
