@@ -25,7 +25,7 @@ impl Draft<'_> {
     }
 
     /// Updates the former endpoints, and drops those that are no longer needed. Call this once, after an entry.
-    pub(super) fn release_former_endpoints(&mut self, before: &State) {
+    pub(super) fn update_former_endpoints(&mut self, before: &State) {
         let after = self.state.clone();
         let changed = self.changed_services(before);
         let members = changed.iter().filter_map(|id| after.services.get(id)?.spec.stack.as_ref());

@@ -109,7 +109,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     draft.settle_places();
     draft.inherit_hosts(before);
     draft.keep_protection(before);
-    draft.release_former_endpoints(before);
+    draft.update_former_endpoints(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();
     draft.note_change_for_backup(before);
