@@ -45,9 +45,12 @@ impl Drain {
 
 /// Returns whether the process owes a response on this connection or is sending one.
 fn is_busy(connection: &Connection) -> bool {
-    let Connection { open, pending, received, since_last_received, since_last_sent, .. } = *connection;
+    let Connection { open, pending, received, sent, since_last_received, since_last_sent, .. } = *connection;
     let expects_request = received == 0 && since_last_received < FIRST_REQUEST_TIMEOUT;
-    let owes_response = received > 0 && since_last_received < since_last_sent;
+    // The times are equal if the request came in the same clock tick as the handshake. A FIN counts as one byte.
+    let owes_first_response = received > 1 && sent == 0;
+    let owes_response = owes_first_response || received > 0 && since_last_received < since_last_sent;
+
     pending || open && (expects_request || owes_response || since_last_received.min(since_last_sent) < QUIET_PERIOD)
 }
 
@@ -66,12 +69,15 @@ mod tests {
         for (what, connection, waits) in [
             ("a client that has just connected", connection(1, 0, 10, 10), true),
             ("a client that never sends a request", connection(1, 0, 2_000, 2_000), false),
-            ("a request without a response", connection(1, 9, 3_000, 4_000), true),
-            ("a response in progress", connection(1, 9, 3_000, 20), true),
-            ("an idle connection", connection(1, 9, 3_000, 2_900), false),
+            ("a request without a response", Connection { sent: 1, ..connection(1, 9, 3_000, 4_000) }, true),
+            ("a response in progress", Connection { sent: 1, ..connection(1, 9, 3_000, 20) }, true),
+            ("a request that came with the handshake", connection(1, 9, 3_000, 3_000), true),
+            ("a client that has left without a request", connection(1, 1, 3_000, 3_000), false),
+            ("an idle connection", Connection { sent: 1, ..connection(1, 9, 3_000, 2_900) }, false),
+            ("an immediate response", Connection { sent: 1, ..connection(1, 9, 3_000, 3_000) }, false),
             (
                 "data that the client has not yet received",
-                Connection { pending: true, ..connection(1, 9, 3_000, 2_900) },
+                Connection { pending: true, sent: 1, ..connection(1, 9, 3_000, 2_900) },
                 true,
             ),
             ("a connection that was closed locally", Connection { open: false, ..connection(1, 9, 3_000, 20) }, false),
