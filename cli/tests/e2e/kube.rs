@@ -237,6 +237,7 @@ fn log_of_stopped_pod(containers: &str) -> String {
     let spec = format!("{{volumes: [{volume}], {}}}", containers.replace("COMMON", common).replace('\n', " "));
 
     pipe(&node, &format!("{{apiVersion: v1, kind: Pod, metadata: {{name: web}}, spec: {spec}}}"), DEPLOY, 0);
+    assert!(node.ok(&["service", "inspect", "--pretty", "shop_web"]).contains("Hook (pre_stop):"));
     node.ok(&["stack", "rm", "--detach=false", "shop"]);
     std::fs::read_to_string(log).unwrap()
 }

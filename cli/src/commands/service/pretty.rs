@@ -116,6 +116,8 @@ pub fn pretty(service: &Service) -> String {
     for (kind, probe) in &spec.container.probes {
         line(&format!("Probe ({kind}):\t"), &probe.to_string());
     }
+    hooks(&spec.container).for_each(|words| line(&words, ""));
+
     if !spec.routes.is_empty() {
         line("Routes:", "");
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
@@ -134,6 +136,17 @@ pub fn pretty(service: &Service) -> String {
         }
     }
     text + "\n"
+}
+
+fn hooks(container: &model::ContainerSpec) -> impl Iterator<Item = String> {
+    let describe = |hook: &model::Hook| match &hook.builtin {
+        None => hook.command.join(" "),
+        Some(model::BuiltinHook::Sleep(time)) => format!("sleep={}", duration(*time)),
+        Some(model::BuiltinHook::Http(http)) => model::ProbeTest::Http(http.clone()).to_string(),
+    };
+
+    let phases = [("post_start", &container.post_start), ("pre_stop", &container.pre_stop)].into_iter();
+    phases.flat_map(move |(phase, hooks)| hooks.iter().map(move |hook| format!("Hook ({phase}):\t{}", describe(hook))))
 }
 
 fn route(route: &model::RouteSpec) -> Vec<String> {
