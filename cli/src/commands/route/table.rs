@@ -20,13 +20,7 @@ pub async fn fetch(client: &Client) -> Result<RouteTable> {
         swarm => swarm?,
     };
 
-    let served = || table.routes.iter().filter(|route| route.ready_backends() > 0 || route.spec.redirect.is_some());
-    for route in own.routes.extract_if(.., |route| served().any(|it| it.spec.host == route.spec.host)) {
-        options::warn(&format!(
-            "route {} of project {} is not served: the swarm uses its host",
-            route.url, route.stack
-        ));
-    }
+    // If both have a host, the node's warning says which of them serves it.
     table.routes.extend(own.routes);
     table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
 
