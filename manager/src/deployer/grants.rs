@@ -97,9 +97,10 @@ impl Claims<'_> {
                 .or_else(|| self.assigned_port(service, spec).filter(|_| service.wants_containers()))
                 .or_else(|| {
                     routes.find_map(|route| {
-                        self.route(route)
+                        self.project_host(route)
+                            .or_else(|| self.route(route))
+                            .or_else(|| self.certificate(route))
                             .or_else(|| self.default_host(route))
-                            .or_else(|| self.project_host(route))
                             .or_else(|| self.dns_challenge(route))
                             .or_else(|| self.shared_host(service, route))
                     })
@@ -167,17 +168,30 @@ impl Claims<'_> {
         Some((Grant::Port(taken), "a service outside the stack uses it"))
     }
 
-    /// A host is no longer free once any part of it is granted, because a route there could block the grant.
+    /// A host is no longer free once any part of it is granted. A route there could block another stack's grant, and
+    /// a stack must not outgrow its own while the rest of the host is vacant.
     fn route(&self, route: &RouteSpec) -> Option<Missing> {
-        let others = self.after.grants.iter().filter(|(other, _)| other.as_str() != self.stack);
-        let mut hosts = others.flat_map(|(_, grants)| &grants.routes).map(|grant| &grant.host);
+        let mut hosts = self.after.grants.values().flat_map(|grants| &grants.routes).map(|grant| &grant.host);
         let is_reserved = hosts.any(|host| host_covers(host, &route.host) || host_covers(&route.host, host));
         if !is_reserved || self.after.route_grant(self.stack, route).is_some() {
             return None;
         }
 
         let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
-        Some((Grant::Route(grant), "another stack has a grant on that host"))
+        Some((Grant::Route(grant), "a grant reserves that host"))
+    }
+
+    /// The state machine checks this only against other stacks, which may be absent for a while.
+    fn certificate(&self, route: &RouteSpec) -> Option<Missing> {
+        self.after.route_grant(self.stack, route).filter(|_| route.tls.names_certificate())?;
+        let is_shared =
+            self.after.routes_of_host(&route.host).any(|(it, _)| it.spec.owning_stack() != Some(self.stack));
+        if is_shared || self.after.is_host_granted(self.stack, &route.host) {
+            return None;
+        }
+
+        let grant = RouteGrant { host: route.host.clone(), path: String::new() };
+        Some((Grant::Route(grant), "a grant for a path does not include the certificate"))
     }
 
     /// The state machine lets an admin's specs share a host, and a deployer's rollback can restore such a spec.

@@ -177,6 +177,20 @@ fn ungranted_hosts(world: &TestCluster) -> Vec<String> {
 }
 
 #[test]
+fn grant_does_not_grow_while_the_rest_of_the_host_is_vacant() {
+    let mut world = TestCluster::new(1);
+    grant(&mut world, STACK, "route www.a.test/x");
+    deploy_web(&mut world, with_routes("www.a.test/x")).unwrap();
+
+    for routes in ["www.a.test", "www.a.test/y", "*.a.test"] {
+        assert_denied(deploy_web(&mut world, with_routes(routes)), "a grant reserves that host");
+    }
+
+    let local = "host=www.a.test,path=/x,target=80,tls=local".parse().unwrap();
+    assert_denied(deploy_web(&mut world, |it| it.routes = vec![local]), "does not include the certificate");
+}
+
+#[test]
 fn nodes_learn_which_hosts_lack_a_grant() {
     let mut world = TestCluster::joined();
     grant(&mut world, STACK, "route a.test/x");
