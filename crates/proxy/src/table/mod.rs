@@ -145,7 +145,11 @@ impl Table {
         let is_default = self.default_host().is_some_and(|default| std::ptr::eq(default, host));
         let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         let covering = wildcard.filter(|it| self.hosts.contains_key(it)).unwrap_or_else(|| name.to_owned());
-        !crate::overrides::added_hosts(sent, &self.overrides).any(|it| is_default || model::host_covers(&covering, it))
+        let shares_certificate =
+            |other| self.for_connection(true).host(other).is_some_and(|it| it.shares_certificate(host));
+
+        let mut added = crate::overrides::added_hosts(sent, &self.overrides);
+        !added.any(|it| is_default || model::host_covers(&covering, it) || shares_certificate(it))
     }
 
     /// Returns the current version of a route that may belong to an earlier table. If another service has taken it
@@ -198,6 +202,13 @@ impl Table {
 }
 
 impl Host {
+    /// Returns whether both hosts take their certificate from the same secrets.
+    fn shares_certificate(&self, other: &Self) -> bool {
+        let supplied =
+            self.routes.iter().map(|it| &it.spec.tls).find(|it| matches!(it, model::RouteTls::Secrets { .. }));
+        other.routes.iter().any(|it| Some(&it.spec.tls) == supplied)
+    }
+
     /// Returns the route with the longest prefix of `path`.
     pub fn route(&self, path: &str) -> Result<&Arc<Route>, Rejection> {
         if let [only] = self.routes.as_slice()

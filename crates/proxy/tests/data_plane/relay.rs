@@ -261,6 +261,23 @@ async fn relayed_connection_ends_only_for_a_new_project_that_it_could_reach() {
 }
 
 #[tokio::test]
+async fn relayed_connection_ends_when_a_project_gets_another_host_of_its_certificate() {
+    let (manager, certificate) = terminator(NO_LIMITS).await;
+    let mut worker = worker(&manager, Limits { shutdown_grace: Duration::ZERO, ..NO_LIMITS }).await;
+    let supplied = RouteTls::Secrets { certificate: "chain".into(), key: "key".into() };
+    worker.route().tls = supplied.clone();
+    worker.add("b.example", "", 2).tls = supplied;
+    worker.apply();
+
+    let mut relayed = visit(7, &worker, &certificate).await.unwrap();
+    assert_eq!(relayed.get("a.test", "/").await.status, 200);
+
+    worker.config.relay.project_routes.insert("b.example".into());
+    worker.apply();
+    eventually(|| manager.proxy.counters().open_connections == 0).await;
+}
+
+#[tokio::test]
 async fn node_without_the_password_file_asks_a_node_that_has_it() {
     let (mut manager, _) = terminator(NO_LIMITS).await;
     apply_password(&mut manager, "old");
