@@ -88,7 +88,16 @@ impl ContainerManagerInner {
     }
 
     fn hook_timeout(&self, id: ContainerId, phase: HookPhase) -> Duration {
-        self.state.lock().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_timeout(phase))
+        let assigned = self.executor.contents().borrow().clone();
+        let state = self.state.lock();
+        let Some(entry) = state.entries.get(&id) else { return Duration::MAX };
+
+        let is_automatic = entry.record.task.is_some_and(|owner| {
+            let endpoint = assigned.endpoints.get(&owner.service);
+            let is_autoscaled = endpoint.is_some_and(|it| it.reports_usage || it.route_state.counts_requests);
+            is_autoscaled || assigned.tasks.get(&owner.task).is_some_and(|task| task.run.is_some())
+        });
+        entry.machine.hook_timeout(phase, is_automatic)
     }
 
     /// Executes a hook and returns its exit code and output. The shim kills the hook if the daemon disconnects, because

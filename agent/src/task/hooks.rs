@@ -111,10 +111,12 @@ impl StateMachine {
     }
 
     /// Returns the timeout for a hook. Hooks of service tasks have a timeout, so that a hung hook cannot block a
-    /// rollout. Hooks of containers started by `up` have none, as in Docker Compose, unless the node shuts down.
-    pub fn hook_timeout(&self, phase: HookPhase) -> Duration {
+    /// rollout. Hooks of containers started by `up` have none, as in Docker Compose, unless no user may be there to
+    /// end them. `is_automatic` says that an autoscaler or a schedule starts and stops the container.
+    pub fn hook_timeout(&self, phase: HookPhase, is_automatic: bool) -> Duration {
+        let is_unattended = is_automatic || self.is_being_repaired || self.is_interrupted();
         match phase {
-            _ if !self.policy.restart.ends_unhealthy && !self.is_interrupted() => Duration::MAX,
+            _ if !self.policy.restart.ends_unhealthy && !is_unattended => Duration::MAX,
             HookPhase::PostStart => POST_START_TIMEOUT,
             HookPhase::PreStop => {
                 let grace = self.options.grace.unwrap_or_default().max(self.policy.grace);
@@ -185,5 +187,6 @@ impl StateMachine {
         (self.hook, self.post_start_killed, self.post_start_failed, self.pre_stop_deadline) =
             (None, false, false, None);
         (self.post_start_passed, self.pre_stop_finished) = (0, 0);
+        self.is_being_repaired = false;
     }
 }

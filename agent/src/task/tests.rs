@@ -562,24 +562,35 @@ fn custom_grace_period_applies_after_hooks() {
 }
 
 #[test]
+fn hooks_of_a_project_time_out_if_no_user_has_asked_for_the_stop() {
+    assert_eq!(Harness::running(with_hooks(0, 1)).machine.hook_timeout(HookPhase::PreStop, true), 10 * SECOND);
+
+    for event in [Event::MountLost, Event::NamespaceLost] {
+        let mut harness = Harness::running(with_hooks(0, 1));
+        assert_eq!(harness.step(event), [hook(HookPhase::PreStop, 0)]);
+        assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, false), 10 * SECOND);
+    }
+}
+
+#[test]
 fn service_hooks_time_out_so_rollouts_continue() {
     let mut harness = Harness::running(with_hooks(0, 1));
     for phase in [HookPhase::PostStart, HookPhase::PreStop] {
-        assert_eq!(harness.machine.hook_timeout(phase), Duration::MAX, "no timeout, as in Docker Compose");
+        assert_eq!(harness.machine.hook_timeout(phase, false), Duration::MAX, "no timeout, as in Docker Compose");
     }
 
     let restart = RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() };
     harness.machine.set_policy(Policy { restart: restart.clone(), ..with_hooks(0, 1) });
-    assert_eq!(harness.machine.hook_timeout(HookPhase::PostStart), 600 * SECOND);
+    assert_eq!(harness.machine.hook_timeout(HookPhase::PostStart, false), 600 * SECOND);
     for (requested, limit) in [(1, 10), (60, 60)] {
         harness.step(Event::Stop(StopOptions { grace: Some(requested * SECOND), ..StopOptions::default() }));
-        assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop), limit * SECOND, "stop -t {requested}");
+        assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, false), limit * SECOND, "stop -t {requested}");
     }
 
     let mut harness = Harness::running(Policy { restart, grace: Duration::ZERO, ..with_hooks(0, 1) });
     harness.step(Event::SetDesiredState(DesiredState::Shutdown));
     assert_eq!(
-        harness.machine.hook_timeout(HookPhase::PreStop),
+        harness.machine.hook_timeout(HookPhase::PreStop, false),
         10 * SECOND,
         "the default timeout applies if the grace period is zero"
     );

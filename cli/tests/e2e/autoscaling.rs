@@ -99,3 +99,18 @@ fn drain_fails_if_an_idle_service_could_not_wake() {
     assert!(!drained.status.success());
     assert!(error.contains("Service app_web: Idle"), "{error}");
 }
+
+#[test]
+fn hung_stop_hook_does_not_keep_a_project_from_waking() {
+    let node = Node::start().with_busybox();
+    let hook = r#"command: sh -c "touch /data/page; exec httpd -f -h /data"
+    stop_grace_period: 1s
+    pre_stop: [{command: sleep 100000}]"#;
+    node.file("compose.yml", &IDLE_STACK.replace("command: httpd -f", hook));
+    node.ok(&["up", "-d", "-p", "app"]);
+    node.wait_for("the replica stops", || node.ok(&["ps", "-q"]).is_empty());
+
+    let mut curl = node.host_command("curl");
+    curl.args(["-sf", "--noproxy", "*", "-H", "Host: idle.test", "http://127.0.0.1/page"]);
+    assert!(curl.status().unwrap().success());
+}
