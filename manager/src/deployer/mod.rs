@@ -236,6 +236,8 @@ impl<'a> Change<'a> {
                 let Some(spec) = find(self.after) else { return Ok(()) };
                 network::check_network(spec).map_err(|setting| spec.forbids(setting))
             }
+            // No admitted command names a certificate. A host keeps its old one while its route changes the source.
+            Event::Certificates => Ok(()),
             _ => Err(Refusal::AdminOnly),
         }
     }

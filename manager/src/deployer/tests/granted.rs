@@ -8,7 +8,9 @@ use model::{AttachmentSpec, NetworkMode, PortRange, PortSpec, ServiceMode, Servi
 use super::{Case, assert_denied, cluster, deploy, other_stack, pair, run, web};
 use crate::deployer::{Refusal, usage};
 use crate::state::{Command, Entry, IdSource, codec};
-use crate::test_fixture::{STACK, TestCluster, config, config_file, hourly, network, node, on, port, replicas, stack};
+use crate::test_fixture::{
+    STACK, TestCluster, config, config_file, hourly, network, node, on, port, replicas, secret, stack,
+};
 
 fn change(stack: &str, edit: impl FnOnce(&mut GrantChange)) -> Command {
     let mut change = GrantChange { stack: stack.into(), ..GrantChange::default() };
@@ -188,6 +190,19 @@ fn grant_does_not_grow_while_the_rest_of_the_host_is_vacant() {
 
     let local = "host=www.a.test,path=/x,target=80,tls=local".parse().unwrap();
     assert_denied(deploy_web(&mut world, |it| it.routes = vec![local]), "does not include the certificate");
+}
+
+#[test]
+fn deployer_can_give_up_its_own_certificate() {
+    let mut world = TestCluster::new(1);
+    let mut own = stack([web(with_routes("a.test"))]);
+    own.secrets = vec![secret("shop_pair", "x")];
+    own.services[0].routes[0].tls =
+        model::RouteTls::Secrets { certificate: "shop_pair".into(), key: "shop_pair".into() };
+    deploy(&mut world, own).unwrap();
+
+    deploy_web(&mut world, with_routes("a.test")).unwrap();
+    assert!(world.state.certificates.hosts["a.test"].retained.is_some());
 }
 
 #[test]
