@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca route inspect`.
 #[derive(Debug, clap::Args)]
@@ -25,8 +25,15 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let table = super::table::fetch(&client).await?;
     format::print_all(args.format.as_deref(), &args.routes, async |given| {
         let name = RouteSpec::named(given).name();
-        let route = table.routes.iter().find(|route| route.spec.name() == name || route.url == name);
-        route.map(|it| describe(&table, it)).ok_or_else(|| Error::NotFound { kind: "route", name: given.to_owned() })
+        let mut routes = table.routes.iter().filter(|route| route.spec.name() == name || route.url == name);
+        let route = routes.next().ok_or_else(|| Error::NotFound { kind: "route", name: given.to_owned() })?;
+        for other in routes {
+            options::warn(&format!(
+                "service {} also has {name}; `orca route ls` says which one serves it",
+                other.service
+            ));
+        }
+        Ok(describe(&table, route))
     })
     .await
 }
