@@ -12,7 +12,7 @@ use super::state::Entry;
 use super::{ContainerManagerInner, State};
 use crate::bundle::{self, NamespaceOwner, NamespaceOwners};
 use crate::record::ContainerRecord;
-use crate::task::{ContainerState, Event};
+use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result};
 
 /// How long a task's container waits for another container to start before joining that container's namespaces.
@@ -82,7 +82,7 @@ impl ContainerManagerInner {
         }
 
         for id in sharers {
-            self.dispatch(id, Event::NamespaceLost);
+            self.dispatch(id, Event::Restart { count: None, options: StopOptions::default() });
         }
     }
 
@@ -100,7 +100,7 @@ impl ContainerManagerInner {
                 _ => continue,
             }
             tracing::info!(container = %id.short(), namespace, "restarting the container because the owner of its shared namespace has a new namespace");
-            self.dispatch(id, Event::NamespaceLost);
+            self.dispatch(id, Event::Restart { count: None, options: StopOptions::default() });
         }
     }
 }

@@ -27,8 +27,6 @@ pub enum Event {
     UserSignaled,
     /// A mount of the current run has died. The container restarts, unless it is being stopped.
     MountLost,
-    /// The container must restart, because the owner of a namespace that it has joined does.
-    NamespaceLost,
     /// A user started the container.
     Run,
     /// A user restarted the container.

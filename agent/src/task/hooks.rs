@@ -18,6 +18,10 @@ const POST_START_TIMEOUT: Duration = Duration::from_secs(600);
 /// rely on it to stop the process cleanly.
 const ZERO_GRACE_PRE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Timeout for a `pre_stop` hook in a restart under `up`. The node also restarts a container that has lost a mount or a
+/// namespace. That may follow from a user's command, so the hook gets ample time.
+const RESTART_PRE_STOP_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// The point in a container's lifecycle at which a hook runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HookPhase {
@@ -114,14 +118,16 @@ impl StateMachine {
     /// rollout. Hooks of containers started by `up` have none, as in Docker Compose, unless no user may be there to
     /// end them. `is_automatic` says that an autoscaler or a schedule starts and stops the container.
     pub fn hook_timeout(&self, phase: HookPhase, is_automatic: bool) -> Duration {
-        let is_unattended = is_automatic || self.is_being_repaired || self.is_interrupted();
+        let is_unattended = is_automatic && !self.stopped && !self.rerun || self.is_interrupted();
+        let is_limited = self.policy.restart.ends_unhealthy || is_unattended;
+        let grace = self.options.grace.unwrap_or_default().max(self.policy.grace);
+
         match phase {
-            _ if !self.policy.restart.ends_unhealthy && !is_unattended => Duration::MAX,
-            HookPhase::PostStart => POST_START_TIMEOUT,
-            HookPhase::PreStop => {
-                let grace = self.options.grace.unwrap_or_default().max(self.policy.grace);
-                if grace.is_zero() { ZERO_GRACE_PRE_STOP_TIMEOUT } else { grace }
-            }
+            HookPhase::PostStart if is_limited => POST_START_TIMEOUT,
+            HookPhase::PreStop if is_limited && grace.is_zero() => ZERO_GRACE_PRE_STOP_TIMEOUT,
+            HookPhase::PreStop if is_limited => grace,
+            HookPhase::PreStop if self.rerun && !self.is_held() => grace.max(RESTART_PRE_STOP_TIMEOUT),
+            _ => Duration::MAX,
         }
     }
 
@@ -187,6 +193,5 @@ impl StateMachine {
         (self.hook, self.post_start_killed, self.post_start_failed, self.pre_stop_deadline) =
             (None, false, false, None);
         (self.post_start_passed, self.pre_stop_finished) = (0, 0);
-        self.is_being_repaired = false;
     }
 }

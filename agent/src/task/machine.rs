@@ -91,8 +91,6 @@ pub struct StateMachine {
     pub(super) post_start_passed: u32,
     /// The number of `pre_stop` hooks of the current run that have finished.
     pub(super) pre_stop_finished: u32,
-    /// Whether the node restarts the current run, because it has lost a mount or a namespace.
-    pub(super) is_being_repaired: bool,
     /// Whether a `post_start` hook was killed, in which case the current run must be stopped.
     pub(super) post_start_killed: bool,
     /// Whether a `post_start` hook has failed, in which case the container is stopped and not restarted. The task is
@@ -202,7 +200,6 @@ impl StateMachine {
             post_start_failed,
             user_signaled,
             pre_stop_deadline: None,
-            is_being_repaired: false,
             starts_suspended: false,
             is_quarantined: false,
             is_in_safe_mode: false,
@@ -276,10 +273,6 @@ impl StateMachine {
             Event::InterruptSaved => self.on_interrupt_saved(),
             Event::UserSignaled => self.on_user_signal(),
             Event::MountLost => self.on_mount_lost(),
-            Event::NamespaceLost => {
-                self.is_being_repaired = true;
-                self.apply_event(Event::Restart { count: None, options: StopOptions::default() }, now);
-            }
             // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
             Event::Run => self.handle_start_request(),
@@ -404,7 +397,6 @@ impl StateMachine {
         let is_ending = self.is_stopping() || self.user_signaled || self.interruption.is_some();
         if matches!(self.state, ContainerState::Running { .. }) && self.should_run() && !is_ending {
             self.rerun = true;
-            self.is_being_repaired = true;
             // No user waits for this start, so the restart policy retries it if it fails.
             self.attempts = 1;
         }

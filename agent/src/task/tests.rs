@@ -562,13 +562,21 @@ fn custom_grace_period_applies_after_hooks() {
 }
 
 #[test]
-fn hooks_of_a_project_time_out_if_no_user_has_asked_for_the_stop() {
+fn hooks_of_a_project_time_out_if_no_user_may_be_there() {
     assert_eq!(Harness::running(with_hooks(0, 1)).machine.hook_timeout(HookPhase::PreStop, true), 10 * SECOND);
 
-    for event in [Event::MountLost, Event::NamespaceLost] {
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, true), Duration::MAX);
+
+    for event in [Event::MountLost, Event::Restart { count: None, options: StopOptions::default() }] {
         let mut harness = Harness::running(with_hooks(0, 1));
         assert_eq!(harness.step(event), [hook(HookPhase::PreStop, 0)]);
-        assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, false), 10 * SECOND);
+
+        let resumed = StateMachine::resume(with_hooks(0, 1), harness.machine.save());
+        for machine in [&harness.machine, &resumed] {
+            assert_eq!(machine.hook_timeout(HookPhase::PreStop, false), 600 * SECOND);
+        }
     }
 }
 
