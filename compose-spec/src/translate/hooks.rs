@@ -20,7 +20,7 @@ pub fn translate_hooks(fields: &Fields, key: &'static str, diagnostics: &mut Dia
                 hook.invalid("command", "a hook needs a command", diagnostics);
             }
             [false, false] => {}
-            [true, true] => hook.invalid(HTTP, format!("put {SLEEP} in a hook of its own"), diagnostics),
+            [true, true] => hook.invalid(HTTP, format!("put {SLEEP} in a separate hook"), diagnostics),
             [_, true] if key != "pre_stop" => {
                 hook.invalid(HTTP, "the container may not listen yet; use a startup probe", diagnostics);
             }

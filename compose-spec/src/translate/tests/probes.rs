@@ -45,7 +45,7 @@ fn invalid_probe_is_an_error_with_its_line() {
 fn invalid_builtin_hook_is_one_error() {
     for (phase, keys, reason) in [
         ("pre_stop", "x-orca-http: {path: /}", "a port from 1"),
-        ("pre_stop", "x-orca-http: {port: 1}, x-orca-sleep: 1s", "a hook of its own"),
+        ("pre_stop", "x-orca-http: {port: 1}, x-orca-sleep: 1s", "a separate hook"),
         ("pre_stop", "x-orca-sleep: soon", "x-orca-sleep"),
         ("post_start", "x-orca-http: {port: 1}", "startup probe"),
     ] {
