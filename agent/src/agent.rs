@@ -26,7 +26,7 @@ use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
-use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET};
+use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET, SessionStatus};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
@@ -35,7 +35,7 @@ use crate::paths::Paths;
 use crate::proxy::config::{LocalFacts, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::{BUILD_LABEL, ContainerRecord};
-use crate::session::{ManagerUpdates, ReverseTunnel, Session, SessionStatus, Source};
+use crate::session::{ManagerUpdates, ReverseTunnel, Session, Source};
 use crate::task::DesiredState;
 use crate::volume_mover::VolumeMover;
 use crate::{Reexec, Result};
@@ -234,7 +234,7 @@ impl Agent {
         let image_sources = Arc::new(ImageSources::new(
             registries,
             images.clone(),
-            ImagePeers::new(managers.clone(), networks.clone()),
+            ImagePeers::new(managers.clone(), session.subscribe(), networks.clone()),
         ));
         let lease = Arc::new(Lease::load(paths.lease()));
         let default_log = logging.default.clone();

@@ -12,9 +12,10 @@ use crate::db::{Db, startable_assignments};
 use crate::events::Events;
 use crate::identity::Origin;
 use crate::lease::Lease;
+use crate::managers::SessionStatus;
 use crate::node::Node;
 use crate::proxy::config::{LocalFacts, isolation, proxy_config, stored_proxy_config};
-use crate::session::{ManagerUpdates, MessageId, SessionStatus, Source, Submitted};
+use crate::session::{ManagerUpdates, MessageId, Source, Submitted};
 use crate::volume_mover::VolumeMover;
 use crate::worker::{ProtectedRoutes, is_of_project, refresh_own_backends};
 

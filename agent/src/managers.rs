@@ -1,4 +1,4 @@
-//! The managers' endpoints, and the ID under which the managers know this node.
+//! The managers' endpoints, the status of the session with them, and the ID under which they know this node.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::remote::ClientConfig;
 use api::tls::Identity;
-use model::NodeId;
+use model::{NodeId, NodeRole};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -73,6 +73,34 @@ impl ManagerEndpoints {
             _ => Err(Error::Session("no manager address is known".into())),
         }
     }
+}
+
+/// The state of the agent's connection to the managers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SessionStatus {
+    /// The cluster information that the managers sent. `None` until the cluster accepts other nodes.
+    pub view: Option<ClusterInfo>,
+    /// The error that ended or prevented the last session. `None` while a session is open.
+    pub error: Option<String>,
+    /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
+    pub certificate_error: Option<String>,
+    /// The node that a manager has reported as removed from the cluster since the last session opened.
+    pub removed: Option<NodeId>,
+    /// The node whose identity this machine may not use, because the managers keep another machine that has it.
+    pub clone_of: Option<NodeId>,
+}
+
+/// Information about the cluster, as reported by the managers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterInfo {
+    /// The managers' addresses.
+    pub managers: Vec<String>,
+    /// The role that this node should have.
+    pub role: NodeRole,
+    /// The trusted CA certificates in PEM format, or empty if the managers sent none.
+    pub ca: String,
+    /// Whether secrets and configs may be stored, encrypted, on this node's disk.
+    pub persists_secrets: bool,
 }
 
 /// The ID by which clients and managers know this node. It changes when the node joins or leaves a cluster.

@@ -23,12 +23,12 @@ use api::dispatcher::{
     ManagerMessage, TaskReport,
 };
 use api::tables::AssignmentReceiver;
-use model::{AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
+use model::{AssignmentsDiff, IpSubnet, NodeDescription, NodeId, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 
 use crate::barrier::DescriptionBarrier;
 use crate::containers::ContainerManager;
-use crate::managers::ManagerEndpoints;
+use crate::managers::{ClusterInfo, ManagerEndpoints, SessionStatus};
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
@@ -60,34 +60,6 @@ const PROJECTS_TIMEOUT: Duration = Duration::from_secs(2);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a rejected clone reports to the managers that it still exists.
 const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(3);
-
-/// The state of the agent's connection to the managers.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SessionStatus {
-    /// The cluster information that the managers sent. `None` until the cluster accepts other nodes.
-    pub view: Option<ClusterInfo>,
-    /// The error that ended or prevented the last session. `None` while a session is open.
-    pub error: Option<String>,
-    /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
-    pub certificate_error: Option<String>,
-    /// The node that a manager has reported as removed from the cluster since the last session opened.
-    pub removed: Option<NodeId>,
-    /// The node whose identity this machine may not use, because the managers keep another machine that has it.
-    pub clone_of: Option<NodeId>,
-}
-
-/// Information about the cluster, as reported by the managers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClusterInfo {
-    /// The managers' addresses.
-    pub managers: Vec<String>,
-    /// The role that this node should have.
-    pub role: NodeRole,
-    /// The trusted CA certificates in PEM format, or empty if the managers sent none.
-    pub ca: String,
-    /// Whether secrets and configs may be stored, encrypted, on this node's disk.
-    pub persists_secrets: bool,
-}
 
 /// The state and dependencies of the agent's session loop.
 #[derive(Clone)]

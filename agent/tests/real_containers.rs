@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::containers::{CreateContainer, WaitCondition};
-use agent::managers::ManagerEndpoints;
-use agent::session::SessionStatus;
+use agent::managers::{ManagerEndpoints, SessionStatus};
 use agent::{Agent, AgentConfig, Reexec};
 use image::Unpacker;
 use model::{ContainerSpec, HealthTest, Healthcheck, Mount, MountSource, NetworkMode, RestartCondition, VolumeSpec};

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::cluster_registry::TagReplicator;
 use super::pull_progress::ActivePulls;
-use crate::managers::ManagerEndpoints;
+use crate::managers::{ManagerEndpoints, SessionStatus};
 use crate::network::NetworkController;
 use crate::{Result, clock};
 
@@ -32,13 +32,18 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 pub struct ImagePeers {
     managers: watch::Receiver<ManagerEndpoints>,
+    session: watch::Receiver<SessionStatus>,
     networks: Arc<NetworkController>,
 }
 
 impl ImagePeers {
     /// Creates the view of the other nodes from the manager list and the node's assignments.
-    pub fn new(managers: watch::Receiver<ManagerEndpoints>, networks: Arc<NetworkController>) -> Self {
-        Self { managers, networks }
+    pub fn new(
+        managers: watch::Receiver<ManagerEndpoints>,
+        session: watch::Receiver<SessionStatus>,
+        networks: Arc<NetworkController>,
+    ) -> Self {
+        Self { managers, session, networks }
     }
 
     /// Returns whether this node is a manager.
@@ -56,17 +61,22 @@ impl ImagePeers {
     /// A worker cannot pose as a manager: the addresses come from the managers, and the role is verified from the
     /// certificate.
     pub fn managers(&self) -> Vec<Peer> {
-        let ManagerEndpoints { identity, addresses, image_addr: own, .. } = self.managers.borrow().clone();
+        let ManagerEndpoints { identity, image_addr: own, .. } = self.managers.borrow().clone();
         let Some(identity) = identity else { return Vec::new() };
         let config = identity.client_for_manager();
         let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from managers"));
         let Ok(config) = config.map(Arc::new) else { return Vec::new() };
         let peer = |address| Peer { address, config: Arc::clone(&config), is_upstream: false, is_manager: true };
-        addresses.into_iter().filter(|address| Some(*address) != own).map(peer).collect()
+        self.manager_addresses().into_iter().filter(|address| Some(*address) != own).map(peer).collect()
     }
 
-    fn is_manager_address(&self, address: SocketAddr) -> bool {
-        self.managers.borrow().addresses.contains(&address)
+    /// Returns the addresses that arrived with the assignments, or the saved ones until there is a session. The saved
+    /// list lags behind, so it may lack the only manager that has a new task's image.
+    fn manager_addresses(&self) -> Vec<SocketAddr> {
+        match &self.session.borrow().view {
+            Some(view) => view.managers.iter().filter_map(|address| address.parse().ok()).collect(),
+            None => self.managers.borrow().addresses.clone(),
+        }
     }
 
     /// Returns the address and TLS configuration of each node that serves images.
@@ -74,12 +84,14 @@ impl ImagePeers {
         let Some(identity) = self.managers.borrow().identity.clone() else { return Vec::new() };
         let own = self.networks.node();
         let known = self.networks.assignments();
+        let managers = self.manager_addresses();
+
         let peer = |(node, endpoint): (&NodeId, &WireGuardEndpoint)| {
             let config = identity.client_for_node(*node);
             let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from another node"));
             let address = endpoint.images?;
             let config = Arc::new(config.ok()?);
-            Some(Peer { address, config, is_upstream: *node < own, is_manager: self.is_manager_address(address) })
+            Some(Peer { address, config, is_upstream: *node < own, is_manager: managers.contains(&address) })
         };
         with_managers(rotate_from(&known.peers, own).filter_map(peer).collect(), self.managers())
     }
@@ -111,7 +123,7 @@ impl ImagePeers {
         let endpoint = self.networks.assignments().peers.get(&peer.node).copied();
         let endpoint = endpoint.ok_or("the managers do not list this node as a cluster member")?;
         // A demoted manager's certificate stays valid until it expires, but its address is no longer listed.
-        let is_listed = endpoint.images.is_some_and(|address| self.is_manager_address(address));
+        let is_listed = endpoint.images.is_some_and(|address| self.manager_addresses().contains(&address));
         Ok(if peer.role == NodeRole::Manager && is_listed { CallerRole::Manager } else { CallerRole::Worker })
     }
 }

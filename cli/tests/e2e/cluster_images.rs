@@ -46,6 +46,31 @@ pub fn peer_request(from: &Host, to: &Host, path: &str, extra_args: &[&str]) -> 
 }
 
 #[test]
+fn new_manager_supplies_images_before_its_address_is_saved() {
+    let mut cluster = start(2);
+    cluster.form(1, 0);
+    let first = cluster.host(1);
+    let second = cluster.host(2);
+    with_busybox(second);
+
+    // A directory in place of the temporary file makes every save fail.
+    let membership = first.data_dir().join("swarm/node.json");
+    let obstacle = sys::fs::staging_path(&membership);
+    cluster.wait_for("no save is in progress", || std::fs::create_dir(&obstacle).is_ok());
+
+    let token = first.ok(&["swarm", "join-token", "-q", "manager"]);
+    second.ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
+
+    let file = stack_file(2);
+    let args = ["stack", "deploy", "-d", "-c", file.path().to_str().unwrap(), "shop"];
+    cluster.wait_for("the tag resolves on the new manager", || first.orca(&args).status.success());
+    cluster.wait_for("the first manager runs the image", || !first.ok(&["ps", "-q"]).is_empty());
+
+    assert!(!std::fs::read_to_string(membership).unwrap().contains(&second.address()));
+    std::fs::remove_dir(obstacle).unwrap();
+}
+
+#[test]
 fn local_image_is_distributed_to_all_nodes() {
     let mut cluster = start(3);
     cluster.form(1, 2);

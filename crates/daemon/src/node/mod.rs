@@ -41,9 +41,8 @@ use std::sync::Arc;
 
 use agent::containers::ContainerManager;
 use agent::images::PeerImageServer;
-use agent::managers::ManagerEndpoints;
+use agent::managers::{ManagerEndpoints, SessionStatus};
 use agent::network::NetworkController;
-use agent::session::SessionStatus;
 use agent::volume_mover::VolumeMover;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;

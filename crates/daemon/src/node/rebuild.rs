@@ -2,7 +2,7 @@
 //!
 //! Images and local networks come first. Activating the state is the commit point, and the leader does the rest.
 
-use agent::session::SessionStatus;
+use agent::managers::SessionStatus;
 use api::backup::{RebuildStatus, SavedImage};
 use api::chunks::ChunkReader;
 use api::network::CreateRequest;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent::session::ClusterInfo;
+use agent::managers::ClusterInfo;
 use model::{NodeRole, Timestamp, UnlockKey};
 use tokio::sync::watch;
 use tonic::Status;

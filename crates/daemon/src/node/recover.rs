@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::session::SessionStatus;
+use agent::managers::SessionStatus;
 use api::control::BackupRequest;
 use api::control::control_client::ControlClient;
 use api::identity::NodeKey;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use agent::session::SessionStatus;
+use agent::managers::SessionStatus;
 use api::swarm::{InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest};
 use manager::raft::Leadership;
 use manager::state::InitSwarm;

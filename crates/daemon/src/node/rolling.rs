@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use agent::session::SessionStatus;
+use agent::managers::SessionStatus;
 use api::client::{Connection, status_message};
 use api::daemon::GetUpgradeStatusRequest;
 use model::{Node, NodeRole};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent::session::SessionStatus;
+use agent::managers::SessionStatus;
 use api::backup::RebuildStatus;
 use api::swarm::swarm_server::{Swarm, SwarmServer};
 use api::swarm::{
