@@ -70,6 +70,10 @@ impl HookCounts {
     }
 }
 
+fn pre_stop_timeout(grace: Duration) -> Duration {
+    if grace.is_zero() { ZERO_GRACE_PRE_STOP_TIMEOUT } else { grace }
+}
+
 impl StateMachine {
     /// Returns whether all `post_start` hooks of the current run have passed.
     pub(super) fn is_post_start_done(&self) -> bool {
@@ -124,8 +128,7 @@ impl StateMachine {
 
         match phase {
             HookPhase::PostStart if is_limited => POST_START_TIMEOUT,
-            HookPhase::PreStop if is_limited && grace.is_zero() => ZERO_GRACE_PRE_STOP_TIMEOUT,
-            HookPhase::PreStop if is_limited => grace,
+            HookPhase::PreStop if is_limited => pre_stop_timeout(grace),
             HookPhase::PreStop if self.rerun && !self.is_held() => grace.max(RESTART_PRE_STOP_TIMEOUT),
             _ => Duration::MAX,
         }
@@ -185,7 +188,9 @@ impl StateMachine {
         if self.pre_stop_deadline.is_none() {
             self.error = self.monitor.as_ref().map(Monitor::failure_message);
         }
-        *self.pre_stop_deadline.get_or_insert(now.monotonic.saturating_add(self.policy.grace)) <= now.monotonic
+
+        let deadline = now.monotonic.saturating_add(pre_stop_timeout(self.policy.grace));
+        *self.pre_stop_deadline.get_or_insert(deadline) <= now.monotonic
     }
 
     /// Resets the hook state when a run starts or ends.

@@ -99,6 +99,16 @@ fn pre_stop_hooks_of_unhealthy_container_are_limited_to_grace_period() {
 }
 
 #[test]
+fn unhealthy_container_without_a_grace_period_runs_its_pre_stop_hook() {
+    let mut harness = checked(true, on(RestartCondition::Always), 1);
+    harness.machine.set_policy(Policy { grace: Duration::ZERO, ..harness.machine.policy().clone() });
+
+    assert_eq!(probe(&mut harness, &[1, 1]), [Action::Hook { phase: HookPhase::PreStop, index: 0, thaw: false }]);
+    assert_eq!(harness.after(9 * SECOND), []);
+    assert_eq!(harness.after(SECOND).last(), Some(&Action::Kill));
+}
+
+#[test]
 fn user_pause_and_stop_take_precedence_over_health() {
     let mut harness = checked(true, on(RestartCondition::Always), 0);
     probe(&mut harness, &[1]);
