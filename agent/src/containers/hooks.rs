@@ -58,7 +58,8 @@ impl ContainerManagerInner {
                 HookResult::Passed
             }
             Some(BuiltinHook::Http(http)) => {
-                match self.run_network_test(id, &ProbeTest::Http(http.clone()), limit).await {
+                // The server may report progress for as long as it works. The body is discarded as it arrives.
+                match self.run_network_test(id, &ProbeTest::Http(http.clone()), limit, u64::MAX).await {
                     (0, _) => HookResult::Passed,
                     (_, output) => HookResult::Failed(ErrorText::public(format!("{name} failed: {output}"))),
                 }

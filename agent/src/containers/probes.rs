@@ -10,7 +10,7 @@ use super::readiness::hides_sockets;
 use super::{ContainerManager, ContainerManagerInner};
 use crate::clock;
 use crate::health::{Check, INCONCLUSIVE, Probe};
-use crate::network_probe::Target;
+use crate::network_probe::{READ_MAX_BYTES, Target};
 use crate::task::Event;
 
 impl ContainerManagerInner {
@@ -30,7 +30,7 @@ impl ContainerManagerInner {
             self.emit_event(id, "exec_die", &[exec, ("exitCode", exit_code.to_string())]);
             (exit_code, output)
         } else {
-            self.run_network_test(id, &check.test, check.timeout).await
+            self.run_network_test(id, &check.test, check.timeout, READ_MAX_BYTES).await
         };
 
         let is_same_run = self.state.lock().entries.get(&id).is_some_and(|it| it.machine.generation() == generation);
@@ -48,15 +48,16 @@ impl ContainerManagerInner {
         id: ContainerId,
         test: &ProbeTest,
         timeout: Duration,
+        read_limit: u64,
     ) -> (i32, String) {
-        match self.probe_target(id) {
+        match self.probe_target(id, read_limit) {
             // Every action shares one future type, which should not grow by that of a TLS connection.
             Some(target) => Box::pin(target.probe(test, timeout)).await,
             None => (INCONCLUSIVE, "the container is not running".to_owned()),
         }
     }
 
-    fn probe_target(self: &Arc<Self>, id: ContainerId) -> Option<Target<'_>> {
+    fn probe_target(self: &Arc<Self>, id: ContainerId, read_limit: u64) -> Option<Target<'_>> {
         let mut namespace = ContainerManager { shared: self.clone() }.network_namespace(id).ok()?;
         let state = self.state.lock();
         let entry = state.entries.get(&id)?;
@@ -79,6 +80,7 @@ impl ContainerManagerInner {
             addresses,
             has_own_stack,
             node_namespace: self.executor.networks().netns().path().map(Path::to_owned),
+            read_limit,
         })
     }
 }

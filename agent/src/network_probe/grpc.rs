@@ -12,7 +12,7 @@ use prost::Message;
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use super::{Failure, bounded, failed, not_run};
+use super::{Failure, READ_MAX_BYTES, bounded, failed, not_run};
 
 /// The length of the compression flag and the size that precede a message.
 const PREFIX_BYTES: usize = 5;
@@ -32,7 +32,7 @@ impl Drop for Closer {
 pub(super) async fn check(stream: TcpStream, service: &str) -> Result<String, Failure> {
     let _closer = Closer(stream.as_fd().try_clone_to_owned().map_err(not_run)?.into());
     let request = request(&stream, service)?;
-    let transport = TokioIo::new(bounded(stream));
+    let transport = TokioIo::new(bounded(stream, READ_MAX_BYTES));
     let (mut sender, connection) =
         http2::handshake::<_, _, Full<Bytes>>(TokioExecutor::new(), transport).await.map_err(failed)?;
 

@@ -20,8 +20,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::health::INCONCLUSIVE;
 use crate::offload::blocking;
 
-/// The most bytes that are read from one connection, whatever the protocol makes of them.
-const READ_MAX_BYTES: u64 = 64 * 1024;
+/// The most bytes that a probe reads from one connection, whatever the protocol makes of them.
+pub const READ_MAX_BYTES: u64 = 64 * 1024;
 
 /// Why a probe has not passed.
 #[derive(Debug)]
@@ -50,6 +50,8 @@ pub struct Target<'a> {
     pub has_own_stack: bool,
     /// The namespace of the node's bridges, or `None` for the host's.
     pub node_namespace: Option<PathBuf>,
+    /// The most bytes that are read from one HTTP connection.
+    pub read_limit: u64,
 }
 
 impl Target<'_> {
@@ -138,10 +140,10 @@ fn unreachable_port(port: u16, error: &io::Error) -> Failure {
     }
 }
 
-/// Returns a stream that ends after [`READ_MAX_BYTES`].
-fn bounded(stream: TcpStream) -> impl AsyncRead + AsyncWrite + Unpin + Send + 'static {
+/// Returns a stream that ends after `limit` bytes.
+fn bounded(stream: TcpStream, limit: u64) -> impl AsyncRead + AsyncWrite + Unpin + Send + 'static {
     // Without this option, a probe is only slower.
     let _ = stream.set_nodelay(true);
     let (reader, writer) = stream.into_split();
-    tokio::io::join(reader.take(READ_MAX_BYTES), writer)
+    tokio::io::join(reader.take(limit), writer)
 }

@@ -17,8 +17,14 @@ use super::*;
 
 async fn probe_in(namespace: Option<PathBuf>, text: &str) -> (i32, String) {
     let sockets = SocketOpener::default();
-    let target =
-        Target { sockets: &sockets, namespace, addresses: Vec::new(), has_own_stack: false, node_namespace: None };
+    let target = Target {
+        sockets: &sockets,
+        namespace,
+        addresses: Vec::new(),
+        has_own_stack: false,
+        node_namespace: None,
+        read_limit: READ_MAX_BYTES,
+    };
     let spec = ProbeSpec::parse(ProbeKind::Readiness, text).unwrap();
     target.probe(&spec.test, Duration::from_secs(60)).await
 }

@@ -11,7 +11,6 @@ use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use model::HttpProbe;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use url::{Position, Url};
@@ -26,6 +25,7 @@ pub(super) async fn check(target: &Target<'_>, probe: &HttpProbe) -> Result<Stri
     for _ in 0..=REDIRECTS_MAX {
         let stream = target.connect(probe.address(), probe.port).await?;
         let peer = stream.peer_addr().map_err(failed)?;
+        let stream = bounded(stream, target.read_limit);
         let authority = authority(probe, peer);
         let request = request(probe, &authority, &path).map_err(failed)?;
 
@@ -33,7 +33,7 @@ pub(super) async fn check(target: &Target<'_>, probe: &HttpProbe) -> Result<Stri
             let name = authority.split(':').next().and_then(|host| ServerName::try_from(host.to_owned()).ok());
             Box::pin(exchange_tls(stream, name.unwrap_or(ServerName::IpAddress(peer.ip().into())), request)).await?
         } else {
-            exchange(bounded(stream), request).await?
+            exchange(stream, request).await?
         };
 
         let status = response.status.as_u16();
@@ -79,12 +79,12 @@ fn redirect(response: &Parts, url: &str) -> Option<String> {
 }
 
 async fn exchange_tls(
-    stream: TcpStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     name: ServerName<'static>,
     request: Request<Empty<Bytes>>,
 ) -> Result<Parts, Failure> {
     let config = sys::tls::client_config(sys::tls::Trust::Anyone, Vec::new()).map_err(not_run)?;
-    let connected = TlsConnector::from(Arc::new(config)).connect(name, bounded(stream)).await;
+    let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
     exchange(connected.map_err(|error| failed(format!("TLS handshake: {error}")))?, request).await
 }
 

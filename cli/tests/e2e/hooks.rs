@@ -323,3 +323,28 @@ volumes: {log: {}}
     assert_eq!(order(), "first\nsecond\napp\n", "each step ran once");
     node.ok(&["down", "-v", "-f", &file]);
 }
+
+#[test]
+fn http_hook_waits_for_the_end_of_a_long_response() {
+    let node = Node::start().with_busybox();
+    let text = r##"
+name: flushing
+services:
+  db:
+    image: busybox
+    command: httpd -f -h /www
+    init: true
+    volumes: ["data:/data"]
+    configs: [{source: flush, target: /www/cgi-bin/flush, mode: 0755}]
+    x-orca-probes: {readiness: {tcp: {port: 80}, interval: 200ms}}
+    pre_stop: [{command: [], x-orca-http: {port: 80, path: /cgi-bin/flush}}]
+configs:
+  flush: {content: "#!/bin/sh\necho; head -c 1000000 /dev/zero && sleep 1 && touch /data/flushed"}
+volumes: {data: {}}
+"##;
+    node.file("compose.yml", text);
+    node.ok(&["up", "-d", "--wait"]);
+
+    node.ok(&["down"]);
+    assert_eq!(node.ok(&["run", "--rm", "-v", "flushing_data:/data", "busybox", "ls", "/data"]), "flushed\n");
+}
