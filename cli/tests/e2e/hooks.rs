@@ -149,6 +149,32 @@ volumes: {log: {}}
 }
 
 #[test]
+fn down_waits_for_slow_hooks_and_reports_failed_ones() {
+    let node = Node::start().with_busybox();
+    let text = r#"
+name: slow
+services:
+  plain: &plain
+    image: busybox
+    command: sleep 1000
+    init: true
+    stop_grace_period: 1s
+    pre_stop: [{command: sh -c "sleep 3; exit 7"}]
+  scaled: {<<: *plain, deploy: {x-orca-autoscale: {min: 1, max: 2, cpu: 70%}}}
+  job: {<<: *plain, deploy: {x-orca-schedule: {cron: "* * * * * *"}}}
+"#;
+    node.file("compose.yml", text);
+    node.ok(&["up", "-d"]);
+    node.wait_for("all services run", || node.ok(&["ps", "-q"]).lines().count() == 3);
+
+    let down = node.orca(&["down"]);
+    let progress = String::from_utf8_lossy(&down.stderr);
+    assert!(down.status.success(), "{progress}");
+    assert_eq!(progress.matches("exited with status 7").count(), 2, "{progress}");
+    assert!(progress.lines().any(|line| line.contains("job") && line.contains("timed out after 1s")), "{progress}");
+}
+
+#[test]
 fn hung_pre_stop_hook_does_not_block_a_reset() {
     let mut node = Node::start().with_busybox();
     let text = r"

@@ -116,7 +116,10 @@ pub async fn remove_services(
     let client = lifecycle.session.connection();
     let remove = || client::services::remove_stack(client, &request.stack, request.services.clone());
 
-    let stopped = if lifecycle.timeout.is_some() { lifecycle.stop(&graph, keys, progress).await } else { Ok(()) };
+    // A removal stops containers too, but it takes no timeout, may limit hooks, and deletes their errors.
+    let has_hooks = view.tasks_of_keys(keys).any(|task| !task.spec.container.pre_stop.is_empty());
+    let stops_first = lifecycle.timeout.is_some() || has_hooks;
+    let stopped = if stops_first { lifecycle.stop(&graph, keys, progress).await } else { Ok(()) };
     let requested = match stopped {
         Ok(()) => remove().await.map_err(Error::from),
         Err(error) => Err(error),

@@ -8,7 +8,7 @@ use api::control::{ControlTasksRequest, IntentAction};
 use client::containers::Holds;
 use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
-use model::{ContainerPhase, Service, Task, TaskState};
+use model::{ContainerPhase, Service, Task, TaskId, TaskState};
 
 use crate::converge::{WaitCondition, WaitStatus};
 use crate::error::{Error, Result};
@@ -184,9 +184,13 @@ impl<'a> Lifecycle<'a> {
     async fn pause_schedules(self, view: &ProjectState, keys: &[String], progress: &mut Progress) -> Result<()> {
         for job in keys.iter().filter_map(|key| view.service(key)).filter(|service| service.is_scheduled()) {
             progress.working(&job.spec.name, "Stopping");
-            self.stop_within_timeout(&Vec::from_iter(view.tasks_of(job).into_iter().cloned())).await?;
+            let tasks = Vec::from_iter(view.tasks_of(job).into_iter().cloned());
+            self.stop_within_timeout(&tasks).await?;
             let since = set_paused(self.session.connection(), job, true).await?;
+
+            let mut warned = BTreeSet::new();
             self.wait(since, |view| {
+                tasks.iter().for_each(|task| self.warn_about_hook(task, view, &mut warned));
                 let is_paused = view.service(job.spec.key()).is_some_and(|job| job.runs.paused);
                 let runs = view.tasks_of(job).iter().any(|task| !task.status.state.is_terminal());
                 if is_paused && runs { WaitStatus::Pending } else { WaitStatus::Reached }
@@ -217,21 +221,25 @@ impl<'a> Lifecycle<'a> {
                     return WaitStatus::Pending;
                 }
 
-                let error = view.tasks.iter().find(|now| now.id == task.id).and_then(|now| now.status.error.as_ref());
-                if let Some(error) = error
-                    && !task.spec.container.pre_stop.is_empty()
-                    && task.status.error.as_ref() != Some(error)
-                    && warned.insert(task.id)
-                {
-                    self.session.reporter().warn(&format!("{}: {error}", task.name));
-                }
-
+                self.warn_about_hook(task, view, &mut warned);
                 progress.done(&task.name, "Stopped");
                 WaitStatus::Reached
             };
             tasks.iter().map(check).collect()
         })
         .await
+    }
+
+    /// Reports the error that a task with `pre_stop` hooks has gained in `view`, unless the task is in `warned`.
+    fn warn_about_hook(self, task: &Task, view: &ProjectState, warned: &mut BTreeSet<TaskId>) {
+        let error = view.tasks.iter().find(|now| now.id == task.id).and_then(|now| now.status.error.as_ref());
+        if let Some(error) = error
+            && !task.spec.container.pre_stop.is_empty()
+            && task.status.error.as_ref() != Some(error)
+            && warned.insert(task.id)
+        {
+            self.session.reporter().warn(&format!("{}: {error}", task.name));
+        }
     }
 
     /// Stops the containers of these tasks for as long as `holds` lasts, and waits until the managers know that.
