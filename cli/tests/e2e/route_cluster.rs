@@ -259,6 +259,8 @@ fn project_of_a_node_that_joins_later_keeps_its_host_from_a_deployer() {
     std::fs::write(path, whoami_service("app").replace("hostname: app", "hostname: ci").replace("}]", routes)).unwrap();
     let orca = cluster.host(1).command(crate::support::orca_binary());
     users::run(users::as_user(orca, &bundle, &["stack", "deploy", "-c", path, "shop"])).unwrap();
+    let audit = cluster.host(1).ok(&["system", "audit"]);
+    assert!(!audit.contains("deny"), "{audit}");
 
     std::fs::write(path, whoami_service("app")).unwrap();
     run(cluster.host(2), "up -d -p mine -f", path);

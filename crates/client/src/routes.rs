@@ -271,12 +271,13 @@ pub async fn wait_for_renewal(client: &mut Connection, host: &str) -> Result<Cer
 /// Returns the reasons why the proxy cannot listen for `route` on the connected node. Only an admin may run a node's
 /// checks, so there are none for other users.
 pub async fn proxy_port_problems(client: &Connection, route: &RouteSpec) -> Result<Vec<String>, Status> {
+    if !crate::is_admin(client).await {
+        return Ok(Vec::new());
+    }
+
     // The tasks may run on other nodes, so the service's other settings are not checked.
     let services = vec![ServiceSpec { routes: vec![route.clone()], ..ServiceSpec::default() }.into()];
-    let mut findings = match client.node.clone().preflight(PreflightRequest { services }).await {
-        Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(Vec::new()),
-        reply => reply?.into_inner().findings,
-    };
+    let mut findings = client.node.clone().preflight(PreflightRequest { services }).await?.into_inner().findings;
 
     findings.retain(|it| it.is_error && Setting::from_name(&it.setting) == Some(Setting::Routes));
     Ok(findings.into_iter().map(|finding| finding.reason).collect())
