@@ -12,16 +12,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::StreamExt;
 use model::ProbeTest;
 use net::dns::{SocketOpener, Transport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio_util::io::{ReaderStream, StreamReader};
 
 use crate::health::INCONCLUSIVE;
 use crate::offload::blocking;
 
 /// The most bytes that a probe reads from one connection, whatever the protocol makes of them.
 pub const READ_MAX_BYTES: u64 = 64 * 1024;
+const CHUNK_BYTES: usize = 4096;
+/// The pause before each chunk beyond [`READ_MAX_BYTES`].
+const CHUNK_DELAY: Duration = Duration::from_millis(1);
 
 /// Why a probe has not passed.
 #[derive(Debug)]
@@ -145,5 +150,20 @@ fn bounded(stream: TcpStream, limit: u64) -> impl AsyncRead + AsyncWrite + Unpin
     // Without this option, a probe is only slower.
     let _ = stream.set_nodelay(true);
     let (reader, writer) = stream.into_split();
-    tokio::io::join(reader.take(limit), writer)
+    tokio::io::join(throttled(reader.take(limit)), writer)
+}
+
+/// Slows down a long response. Otherwise, parsing endless `100 Continue` replies would occupy the daemon's threads.
+fn throttled(reader: impl AsyncRead + Send + 'static) -> impl AsyncRead + Unpin + Send + 'static {
+    let mut total = 0;
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES).then(move |chunk| {
+        total += chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        async move {
+            if total > READ_MAX_BYTES {
+                tokio::time::sleep(CHUNK_DELAY).await;
+            }
+            chunk
+        }
+    });
+    StreamReader::new(chunks.boxed())
 }

@@ -2,6 +2,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -73,6 +74,18 @@ async fn http_probe_stays_with_its_server_and_reads_a_bounded_response() {
     ] {
         assert_eq!(probe_in(None, &format!("http={port},{setting}")).await, (code, output.to_owned()), "{setting}");
     }
+}
+
+#[tokio::test]
+async fn only_a_long_response_yields_the_thread() {
+    let read = |size| async move {
+        let mut reader = throttled(tokio::io::repeat(0).take(size));
+        tokio::task::unconstrained(reader.read_to_end(&mut Vec::new())).await.unwrap() as u64
+    };
+
+    assert_eq!(read(READ_MAX_BYTES).now_or_never(), Some(READ_MAX_BYTES));
+    assert_eq!(read(1 << 20).now_or_never(), None);
+    assert_eq!(read(1 << 20).await, 1 << 20);
 }
 
 #[tokio::test]
