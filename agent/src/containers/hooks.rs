@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::shim::ExecRequest;
 use model::{BuiltinHook, ContainerId, ContainerSpec, ErrorText, Hook, ProbeTest};
+use tokio::time::Instant;
 
 use super::{ContainerManager, ContainerManagerInner};
 use crate::health::truncate_output;
@@ -16,6 +17,8 @@ use crate::{Error, Result, random};
 
 /// The exit code of a process killed by `SIGKILL`.
 const KILLED: u8 = 137;
+/// How often the timeout of a running hook is looked up again.
+const TIMEOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ContainerManagerInner {
     /// Runs one hook to completion and reports the result to the state machine.
@@ -48,18 +51,30 @@ impl ContainerManagerInner {
     async fn run_hook(self: &Arc<Self>, id: ContainerId, phase: HookPhase, index: u32, hook: &Hook) -> HookResult {
         // Otherwise a restarted daemon could run the earlier hooks again.
         self.db.checkpoint().await;
-        let limit = self.hook_timeout(id, phase);
-        let name = format!("{phase} hook {}", index + 1);
+        let name = match hook.builtin {
+            None => format!("{phase} hook {} ({})", index + 1, hook.command.join(" ")),
+            Some(_) => format!("{phase} hook {}", index + 1),
+        };
 
+        tokio::select! {
+            result = self.run_without_timeout(id, &name, hook) => result,
+            limit = wait_for_timeout(|| self.hook_timeout(id, phase)) => match hook.builtin {
+                Some(BuiltinHook::Sleep(_)) => HookResult::Passed,
+                _ => HookResult::Failed(ErrorText::public(format!("{name} timed out after {limit:?}"))),
+            },
+        }
+    }
+
+    async fn run_without_timeout(self: &Arc<Self>, id: ContainerId, name: &str, hook: &Hook) -> HookResult {
         match &hook.builtin {
-            None => self.run_command_hook(id, &name, hook, limit).await,
+            None => self.run_command_hook(id, name, hook).await,
             Some(BuiltinHook::Sleep(time)) => {
-                tokio::time::sleep(limit.min(*time)).await;
+                tokio::time::sleep(*time).await;
                 HookResult::Passed
             }
             Some(BuiltinHook::Http(http)) => {
                 // The server may report progress for as long as it works. The body is discarded as it arrives.
-                match self.run_network_test(id, &ProbeTest::Http(http.clone()), limit, u64::MAX).await {
+                match self.run_network_test(id, &ProbeTest::Http(http.clone()), Duration::MAX, u64::MAX).await {
                     (0, _) => HookResult::Passed,
                     (_, output) => HookResult::Failed(ErrorText::public(format!("{name} failed: {output}"))),
                 }
@@ -67,13 +82,8 @@ impl ContainerManagerInner {
         }
     }
 
-    async fn run_command_hook(&self, id: ContainerId, name: &str, hook: &Hook, limit: Duration) -> HookResult {
-        let what = format!("{name} ({})", hook.command.join(" "));
-        let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
-            return HookResult::Failed(ErrorText::public(format!("{what} timed out after {limit:?}")));
-        };
-
-        match ended {
+    async fn run_command_hook(&self, id: ContainerId, what: &str, hook: &Hook) -> HookResult {
+        match self.exec_hook(id, hook).await {
             Ok((0, _)) => HookResult::Passed,
             Ok((KILLED, _)) => HookResult::Killed(ErrorText::public(format!("{what} was killed"))),
             Ok((code, output)) => {
@@ -136,6 +146,25 @@ impl ContainerManager {
     }
 }
 
+/// Waits until a timeout expires, and returns it. Each value of `current` counts from when it first appears: a hook
+/// that began without a limit gets one when its container is started again, or when the node shuts down.
+async fn wait_for_timeout(current: impl Fn() -> Duration) -> Duration {
+    let mut since = Instant::now();
+    let mut timeout = current();
+    loop {
+        let remaining = timeout.saturating_sub(since.elapsed());
+        if remaining.is_zero() {
+            return timeout;
+        }
+
+        let latest = current();
+        if latest < remaining {
+            (since, timeout) = (Instant::now(), latest);
+        }
+        tokio::time::sleep(remaining.min(latest).min(TIMEOUT_POLL_INTERVAL)).await;
+    }
+}
+
 fn get_hook(spec: &ContainerSpec, phase: HookPhase, index: u32) -> Option<&Hook> {
     let hooks = match phase {
         HookPhase::PostStart => &spec.post_start,
@@ -158,5 +187,19 @@ fn request(hook: &Hook) -> ExecRequest {
         no_new_privileges: None,
         privileged: hook.privileged,
         kill_on_disconnect: true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn later_timeout_can_end_a_hook_but_not_extend_it() {
+        let short = Duration::from_millis(10);
+        for (first, later) in [(Duration::MAX, short), (short, Duration::MAX)] {
+            let current = std::cell::Cell::new(first);
+            assert_eq!(wait_for_timeout(|| current.replace(later)).await, short);
+        }
     }
 }

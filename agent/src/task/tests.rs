@@ -568,6 +568,8 @@ fn hooks_of_a_project_time_out_if_no_user_may_be_there() {
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Stop(StopOptions::default()));
     assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, true), Duration::MAX);
+    harness.step(Event::Run);
+    assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop, false), 600 * SECOND);
 
     for event in [Event::MountLost, Event::Restart { count: None, options: StopOptions::default() }] {
         let mut harness = Harness::running(with_hooks(0, 1));
