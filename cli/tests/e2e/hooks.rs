@@ -175,6 +175,39 @@ services:
 }
 
 #[test]
+fn up_during_a_stop_hook_cancels_down_and_keeps_the_dependencies() {
+    let node = Node::start().with_busybox();
+    let text = r"
+name: raced
+services:
+  db: {image: busybox, command: sleep 1000, init: true}
+  app:
+    image: busybox
+    command: sleep 1000
+    init: true
+    depends_on: [db]
+    volumes: [log:/log]
+    pre_stop: [{command: sh -c 'touch /log/begun; until test -e /log/go; do sleep 0.05; done'}]
+volumes: {log: {}}
+";
+    node.file("compose.yml", text);
+    node.ok(&["up", "-d"]);
+    let log = node.data_dir().join("volumes/raced_log/_data");
+    let db_pid = || node.ok(&["inspect", "-f", "{{.State.Pid}}", "raced-db-1"]);
+    let before = db_pid();
+
+    let mut down = node.orca_command(&["down"]).spawn().unwrap();
+    node.wait_for("the hook is running", || log.join("begun").exists());
+    let mut up = node.orca_command(&["up", "-d"]).spawn().unwrap();
+    node.wait_for("down has ended", || down.try_wait().unwrap().is_some());
+    assert!(!down.wait().unwrap().success());
+
+    std::fs::write(log.join("go"), "").unwrap();
+    assert!(up.wait().unwrap().success());
+    assert_eq!(db_pid(), before);
+}
+
+#[test]
 fn hung_pre_stop_hook_does_not_block_a_reset() {
     let mut node = Node::start().with_busybox();
     let text = r"

@@ -10,7 +10,7 @@ use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
 use model::{ContainerPhase, Service, Task, TaskId, TaskState};
 
-use crate::converge::{WaitCondition, WaitStatus};
+use crate::converge::{Failure, WaitCondition, WaitStatus};
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
 use crate::progress::Progress;
@@ -215,7 +215,15 @@ impl<'a> Lifecycle<'a> {
         let mut warned = BTreeSet::new();
         self.wait(since, |view| {
             let check = |task: &Task| {
-                // A container that has been started again in the meantime has stopped too.
+                // Its hook may still be running, and may need the services that would stop next.
+                let is_restarted = |now: &Task| now.name == task.name && !now.intent.stopped && !is_stopped(now);
+                let has_hook = is_active(task) && !task.spec.container.pre_stop.is_empty();
+                if has_hook && view.tasks.iter().any(is_restarted) {
+                    let reason = format!("{} was started again while it was stopping; repeat the command", task.name);
+                    return WaitStatus::Failed(Failure::Container(reason));
+                }
+
+                // Any other container that has been started again in the meantime has stopped too.
                 let runs = |now: &&Task| now.id == task.id && now.intent.stopped && !is_stopped(now);
                 if view.tasks.iter().any(|now| runs(&now)) {
                     return WaitStatus::Pending;
