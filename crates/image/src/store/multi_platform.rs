@@ -78,8 +78,8 @@ impl Store {
         self.reachable_digests(root).is_ok_and(|tree| tree.iter().all(|digest| self.content.contains(digest)))
     }
 
-    /// Returns whether the manifest that `root` (a manifest or index) selects for `platform` is stored, with all of its
-    /// layers.
+    /// Returns whether the manifest that `root` (a manifest or index) selects for `platform` is stored, with its
+    /// config and layers.
     pub fn has_platform(&self, root: &Digest, platform: &Platform) -> bool {
         let found = self.select_manifest("the index", root, |index| Ok(index.pick("the index", platform)?.digest));
         found.is_ok_and(|(digest, _)| self.complete_manifest(&digest).is_some())

@@ -219,12 +219,13 @@ impl Store {
         if is_known || is_retained() { self.complete_manifest(digest) } else { None }
     }
 
-    /// Returns the manifest or index `digest` if all layers that it lists are stored. They may be missing if the image
-    /// was pulled through another manifest with differently compressed layers.
+    /// Returns the manifest or index `digest` if its config and layers are stored. They may be missing during a pull,
+    /// or if the image was pulled through another manifest with differently compressed layers.
     pub(super) fn complete_manifest(&self, digest: &Digest) -> Option<Vec<u8>> {
         let bytes = self.document(digest)?;
-        let layers = Manifest::parse("a manifest", &bytes).map(|manifest| manifest.layers).unwrap_or_default();
-        layers.iter().all(|layer| self.content.contains(&layer.digest)).then_some(bytes)
+        let manifest = Manifest::parse("a manifest", &bytes).ok();
+        let mut blobs = manifest.iter().flat_map(|it| it.layers.iter().chain([&it.config]));
+        blobs.all(|blob| self.content.contains(&blob.digest)).then_some(bytes)
     }
 
     /// Returns the ID of the image with the manifest `digest`. Returns `None` if the manifest is not stored, or if

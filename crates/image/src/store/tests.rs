@@ -530,6 +530,20 @@ fn manifest_is_served_only_if_its_layers_are_stored() {
     assert_eq!(store.resolve_tag(&name).unwrap().digest, Digest::sha256(&own));
 }
 
+#[test]
+fn platform_is_missing_until_a_pull_has_stored_the_config() {
+    let (_dir, store) = open();
+    store.import(&tar_of(&[("hello", b"world")])[..], &options("app:1", &[])).unwrap();
+
+    let mut manifest = store.get("app:1").unwrap().manifest;
+    manifest.config.digest = Digest::sha256(b"{}");
+    let digest = store.put_document(&to_json("manifest", &manifest).unwrap()).unwrap();
+    assert!(!store.has_platform(&digest, &Platform::host()));
+
+    store.put_document(b"{}").unwrap();
+    assert!(store.has_platform(&digest, &Platform::host()));
+}
+
 /// Regression test for containerd CVE-2023-25153.
 #[test]
 fn load_limits_size_and_number_of_documents() {
