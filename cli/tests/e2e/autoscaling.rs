@@ -114,3 +114,23 @@ fn hung_stop_hook_does_not_keep_a_project_from_waking() {
     curl.args(["-sf", "--noproxy", "*", "-H", "Host: idle.test", "http://127.0.0.1/page"]);
     assert!(curl.status().unwrap().success());
 }
+
+#[test]
+fn stop_waits_for_a_replica_that_is_scaling_down() {
+    let node = Node::start().with_busybox();
+    let services = r#"services:
+  db: {image: busybox, command: httpd -f -h /etc, stop_signal: SIGKILL}
+  web:
+    depends_on: [db]
+    stop_grace_period: 60s
+    pre_stop: [{command: sh -c "touch /data/begun; sleep 4; wget db/hostname -O /data/flushed"}]"#;
+    node.file("compose.yml", &IDLE_STACK.replace("services:\n  web:", services));
+    node.ok(&["up", "-d", "-p", "app"]);
+
+    let data = node.data_dir().join("volumes/app_data/_data");
+    node.wait_for("the hook is running", || data.join("begun").exists());
+    node.ok(&["compose", "-p", "app", "stop"]);
+
+    assert_eq!(node.ok(&["ps", "-q"]), "");
+    assert_ne!(std::fs::read_to_string(data.join("flushed")).unwrap(), "");
+}

@@ -129,7 +129,11 @@ impl<'a> Lifecycle<'a> {
     /// Stops the named services of `graph`, or all of them if none is named, each after its dependents have stopped.
     pub async fn stop(self, graph: &ServiceGraph, named: &[String], progress: &mut Progress) -> Result<()> {
         for level in stop_order(graph, named) {
-            let view = self.stop_idle(&level, progress).await?;
+            let mut view = self.stop_idle(&level, progress).await?;
+            if self.finish_departures(&view, &level).await? {
+                view = self.stop_idle(&level, progress).await?;
+            }
+
             self.pause_schedules(&view, &level, progress).await?;
             let services = level.iter().filter_map(|key| view.service(key)).filter(|service| !service.is_scheduled());
             let tasks: Vec<Task> =
@@ -137,6 +141,24 @@ impl<'a> Lifecycle<'a> {
             self.stop_tasks(&tasks, progress).await?;
         }
         Ok(())
+    }
+
+    /// Waits for the containers that autoscaling is already stopping, and for the tasks that replace them.
+    /// A stop request does not reach either. Returns whether there were any.
+    async fn finish_departures(self, view: &ProjectState, keys: &[String]) -> Result<bool> {
+        let departing = Vec::from_iter(departing_tasks(view, keys).cloned());
+        if departing.is_empty() {
+            return Ok(false);
+        }
+        client::containers::stop_all(self.session.connection(), unfinished_containers(&departing), self.timeout)
+            .await?;
+
+        let reported = self.wait(view.version, |view| match departing_tasks(view, keys).next() {
+            Some(_) => WaitStatus::Pending,
+            None => WaitStatus::Reached,
+        });
+        tokio::time::timeout(REPORT_TIMEOUT, reported).await.unwrap_or(Ok(()))?;
+        Ok(true)
     }
 
     /// Keeps requests from starting the idle services among `keys`. Returns a state in which none of them is idle.
@@ -366,6 +388,15 @@ fn stop_order(graph: &ServiceGraph, named: &[String]) -> Vec<Vec<String>> {
 /// Returns whether the task has no running process and will not start one.
 fn is_stopped(task: &Task) -> bool {
     task.status.state.is_terminal() || task.desired > TaskState::Running || task.intent.stopped && !is_active(task)
+}
+
+/// Returns the tasks of autoscaled services that the managers have ended, and that still run or await a replacement.
+fn departing_tasks<'a>(view: &'a ProjectState, keys: &'a [String]) -> impl Iterator<Item = &'a Task> {
+    let services = keys.iter().filter_map(|key| view.service(key)).filter(|it| it.spec.autoscale.is_some());
+    services.flat_map(|service| {
+        let ended = view.tasks_of(service).into_iter().filter(|task| !task.is_live());
+        ended.filter(|task| is_active(task) || service.has_slot(task.slot))
+    })
 }
 
 fn is_active(task: &Task) -> bool {
