@@ -407,3 +407,32 @@ volumes: {data: {}}
     node.ok(&["down"]);
     assert_eq!(node.ok(&["run", "--rm", "-v", "flushing_data:/data", "busybox", "ls", "/data"]), "flushed\n");
 }
+
+#[test]
+fn down_keeps_the_dependencies_of_a_replica_that_is_already_stopping() {
+    let node = Node::start().with_busybox();
+    let text = r#"
+name: scaled
+services:
+  db: {image: busybox, command: httpd -f -h /etc, stop_signal: SIGKILL}
+  app:
+    image: busybox
+    command: sleep 1000
+    init: true
+    depends_on: [db]
+    volumes: [data:/data]
+    pre_stop: [{command: sh -c "touch /data/begun; sleep 4; wget db/hostname -O /data/flushed"}]
+volumes: {data: {}}
+"#;
+    node.file("compose.yml", text);
+    node.ok(&["up", "-d"]);
+
+    let data = node.data_dir().join("volumes/scaled_data/_data");
+    let mut scale = node.orca_command(&["up", "-d", "--scale", "app=0"]).spawn().unwrap();
+    node.wait_for("the hook is running", || data.join("begun").exists());
+    scale.kill().unwrap();
+    scale.wait().unwrap();
+
+    node.ok(&["down"]);
+    assert_ne!(std::fs::read_to_string(data.join("flushed")).unwrap(), "");
+}

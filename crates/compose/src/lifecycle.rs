@@ -143,7 +143,7 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
-    /// Waits for the containers that autoscaling is already stopping, and for the tasks that replace them.
+    /// Waits for the containers that the managers are already stopping, and for the tasks that replace them.
     /// A stop request does not reach either. Returns whether there were any.
     async fn finish_departures(self, view: &ProjectState, keys: &[String]) -> Result<bool> {
         let departing = Vec::from_iter(departing_tasks(view, keys).cloned());
@@ -390,12 +390,15 @@ fn is_stopped(task: &Task) -> bool {
     task.status.state.is_terminal() || task.desired > TaskState::Running || task.intent.stopped && !is_active(task)
 }
 
-/// Returns the tasks of autoscaled services that the managers have ended, and that still run or await a replacement.
+/// Returns the tasks that the managers have ended, and that still run or await a replacement. They matter only if a
+/// hook may need other services, or if autoscaling may start the replacement.
 fn departing_tasks<'a>(view: &'a ProjectState, keys: &'a [String]) -> impl Iterator<Item = &'a Task> {
-    let services = keys.iter().filter_map(|key| view.service(key)).filter(|it| it.spec.autoscale.is_some());
+    let services = keys.iter().filter_map(|key| view.service(key)).filter(|it| !it.is_scheduled());
     services.flat_map(|service| {
         let ended = view.tasks_of(service).into_iter().filter(|task| !task.is_live());
-        ended.filter(|task| is_active(task) || service.has_slot(task.slot))
+        ended
+            .filter(|task| service.spec.autoscale.is_some() || !task.spec.container.pre_stop.is_empty())
+            .filter(|task| is_active(task) || service.has_slot(task.slot))
     })
 }
 
