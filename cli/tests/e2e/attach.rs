@@ -231,8 +231,10 @@ fn run_proxies_signals_to_container() {
         assert_eq!(child.wait().unwrap().code(), Some(11), "{name}");
     }
 
-    // Repeated SIGINT detaches the client from a process that ignores the signal.
-    let mut run = node.orca_command(&["run", "--name", "deaf", "busybox", "sh", "-c", "echo ready; exec sleep 1000"]);
+    // Repeated SIGINT detaches the client from a process that ignores the signal. Being PID 1 is not enough, because
+    // `sh -c` has a handler for SIGINT until it calls `exec`.
+    let script = "trap '' INT; echo ready; exec sleep 1000";
+    let mut run = node.orca_command(&["run", "--name", "deaf", "busybox", "sh", "-c", script]);
     let mut child = run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
     let pid = rustix::process::Pid::from_child(&child);
