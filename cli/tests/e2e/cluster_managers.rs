@@ -352,6 +352,7 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
     // A manager's certificate loses its rights on demotion, even on a stream that was opened earlier.
     first.ok(&["node", "promote", "host2"]);
+    assert_eq!(first.ok(&["node", "inspect", "-f", "{{if .ManagerStatus}}joined{{end}}", "host2"]), "joined\n");
     cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 1) == 2);
 
     let manager = identity(cluster.host(2));

@@ -1,11 +1,9 @@
 //! `orca node add|ls|inspect|ps|promote|demote|drain|update|rm`.
 
 pub(super) mod add;
-mod demote;
 mod drain;
 pub mod inspect;
 mod list;
-mod promote;
 pub mod ps;
 mod remove;
 mod role;
@@ -13,7 +11,7 @@ mod update;
 
 use api::control::GetClusterResponse;
 use clap::Subcommand;
-use model::Node;
+use model::{Node, NodeRole};
 
 use crate::client::{Client, DaemonTarget};
 use crate::context::ConnectionOptions;
@@ -48,11 +46,11 @@ pub enum Command {
 pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Add(args) => add::add(choice, args).await,
-        Command::Demote(args) => demote::demote(host, args).await,
+        Command::Demote(args) => role::set_roles(host, args, NodeRole::Worker).await,
         Command::Drain(args) => drain::drain(host, args).await,
         Command::Inspect(args) => inspect::inspect(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
-        Command::Promote(args) => promote::promote(host, args).await,
+        Command::Promote(args) => role::set_roles(host, args, NodeRole::Manager).await,
         Command::Ps(args) => ps::list(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Update(args) => update::update(host, args).await,

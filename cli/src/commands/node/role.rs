@@ -1,13 +1,14 @@
-//! Changes to a node's role, shared by `orca node promote`, `demote` and `update`.
+//! `orca node promote` and `orca node demote`, and the wait that they share with `update`.
 
 use std::time::Duration;
 
-use model::{Node, NodeRole, NodeSpec};
+use model::{Node, NodeRole, NodeSpec, NodeState};
 
-use super::ClusterNodes;
 use super::update::update_spec;
-use crate::client::Client;
+use super::{ClusterNodes, combine_errors};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
+use crate::output::{format, options};
 
 /// Arguments of `orca node promote` and `orca node demote`.
 #[derive(Debug, clap::Args)]
@@ -17,33 +18,57 @@ pub struct RoleArgs {
     pub nodes: Vec<String>,
 }
 
-/// How long to wait for a demoted manager to be removed from the Raft group.
-const DEMOTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for a node to join or leave the Raft group.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Interval between checks while waiting for a demotion.
+/// Interval between checks while waiting for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until a demoted manager has left the Raft group, which must happen before the node can be removed. Prints a
-/// warning on timeout.
-pub async fn wait_for_demotion(client: &mut Client, name: &str) {
-    let demoted = async {
-        // An error also ends the wait, because a node that has demoted itself can no longer query the cluster.
-        while let Ok(nodes) = ClusterNodes::fetch(client).await
-            && nodes.find(name).is_ok_and(|node| node.manager.is_some())
-        {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
+/// Gives `role` to each node in turn, and waits until it takes effect.
+pub async fn set_roles(host: &DaemonTarget, args: RoleArgs, role: NodeRole) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let edit = |node: &Node| (node.spec.role != role).then(|| NodeSpec { role, ..node.spec.clone() });
 
-    if tokio::time::timeout(DEMOTE_TIMEOUT, demoted).await.is_err() {
-        eprintln!(
-            "node {name} is still a member of the Raft group: it can be removed once `orca node ls` shows it as a worker"
-        );
+    let mut failed = Vec::new();
+    for name in &args.nodes {
+        let changed = update_spec(&mut client, name, edit).await;
+        if changed.is_ok() {
+            wait_for_role(&mut client, name, role).await;
+        }
+        match (changed, role) {
+            (Ok(true), NodeRole::Manager) => {
+                format::write(&format!("Node {name} promoted to a manager in the swarm.\n"))?
+            }
+            (Ok(true), NodeRole::Worker) => format::write(&format!("Manager {name} demoted in the swarm.\n"))?,
+            (Ok(false), _) => format::write(&format!("Node {name} is already a {role}.\n"))?,
+            (Err(error), _) => failed.push(error.to_string()),
+        }
     }
+    combine_errors(failed)
 }
 
-/// Sets the role of a node. Returns `false` if the node already had that role.
-pub async fn set_role(client: &mut Client, name: &str, role: NodeRole) -> Result<bool> {
-    let edit = |node: &Node| (node.spec.role != role).then(|| NodeSpec { role, ..node.spec.clone() });
-    update_spec(client, name, edit).await
+/// Waits until a node has joined or left the Raft group. Until then, the image tags of a promoted node are ignored, and
+/// a demoted one cannot be removed. Prints a warning on timeout, or if a promoted node is down.
+pub async fn wait_for_role(client: &mut Client, name: &str, role: NodeRole) {
+    let is_promotion = role == NodeRole::Manager;
+    let has_role = async {
+        // An error also ends the wait, because a node that has demoted itself can no longer query the cluster.
+        while let Ok(nodes) = ClusterNodes::fetch(client).await
+            && let Ok(node) = nodes.find(name)
+            && node.manager.is_some() != is_promotion
+        {
+            if is_promotion && node.state == NodeState::Down {
+                return false;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        true
+    };
+
+    if !tokio::time::timeout(ROLE_TIMEOUT, has_role).await.unwrap_or(false) {
+        let change = if is_promotion { "joined" } else { "left" };
+        options::warn(&format!(
+            "node {name} has not {change} the Raft group yet; wait until `orca node ls` shows it as a {role}"
+        ));
+    }
 }

@@ -4,7 +4,7 @@ use client::{ConflictRetries, swarm};
 use model::{Availability, Node, NodeRole, NodeSpec};
 
 use super::ClusterNodes;
-use super::role::wait_for_demotion;
+use super::role::wait_for_role;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, options};
@@ -81,8 +81,8 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     };
 
     update_spec(&mut client, &args.node, edit).await?;
-    if args.role == Some(NodeRole::Worker) {
-        wait_for_demotion(&mut client, &args.node).await;
+    if let Some(role) = args.role {
+        wait_for_role(&mut client, &args.node, role).await;
     }
     format::write(&format!("{}\n", args.node))
 }
