@@ -431,13 +431,18 @@ impl AffectedNodes {
         self.changes.add_static_address_networks(after, both.flat_map(|task| task.spec.network.attachments()));
         let addressed = |task: &Task| task.spec.network.attachments().iter().any(has_static_address);
 
-        // A task affects other nodes only as a backend, as an orphan, or through a static address.
+        // A task affects other nodes only as a possible backend, as an orphan, or through a static address.
+        let holds_requests = |state: &State| {
+            let service = old.or(new).and_then(|task| state.services.get(&task.service));
+            service.is_some_and(|service| routes::holds_requests(state, service))
+        };
         let serves_as_before = old.and_then(Backend::from_task) == new.and_then(Backend::from_task);
         let orphaned_ips = |state: &'a State, task: Option<&'a Task>| {
             task.into_iter().flat_map(move |task| orphaned_addresses(state, task))
         };
 
         if serves_as_before
+            && holds_requests(before) == holds_requests(after)
             && old.and_then(Backend::from_starting_task) == new.and_then(Backend::from_starting_task)
             && old.is_some_and(|task| routes::is_unready(before, task))
                 == new.is_some_and(|task| routes::is_unready(after, task))

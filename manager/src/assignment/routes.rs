@@ -87,9 +87,18 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
             .collect(),
         ungranted_hosts: state.ungranted_hosts(service),
         counts_requests,
-        holds_requests: counts_requests && service.wakes_on_request(),
+        holds_requests: holds_requests(state, service),
         slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),
     }
+}
+
+/// Computes [`RouteState::holds_requests`]. No request starts a container that a user has stopped.
+pub(super) fn holds_requests(state: &State, service: &Service) -> bool {
+    if !service.wakes_on_request() || !service.is_routed() {
+        return false;
+    }
+    let mut live = state.tasks_of(service.id).filter(|task| task.is_live() && service.has_slot(task.slot)).peekable();
+    service.spec.is_swarm() || live.peek().is_none() || live.any(|task| !task.intent.stopped)
 }
 
 /// Returns whether every node balances traffic to the service, through an ingress port or its proxy.
@@ -142,6 +151,7 @@ mod tests {
     use super::*;
     use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables, assignments};
     use crate::state::certificates::{AcmeOrder, HostCertificate};
+    use crate::state::{Command, IdSource, IntentAction};
     use crate::test_fixture::{TestCluster, node, secret, service, stack};
 
     /// Builds a cluster in which node 1 runs a Compose container with a route, and node 2 runs nothing.
@@ -188,13 +198,28 @@ mod tests {
     }
 
     #[test]
+    fn requests_do_not_wait_for_a_container_that_a_user_has_stopped() {
+        let mut world = routed();
+        world.update("web", |spec| spec.autoscale = Some("min=0,max=1".parse().unwrap()));
+        world.finish();
+        let task = world.task("web");
+
+        // The backend is unready throughout, so that only the intent changes.
+        world.run(&task, Health::Unhealthy);
+        for (action, holds) in [(IntentAction::Stop, false), (IntentAction::Start, true)] {
+            let command = Command::SetIntent { tasks: vec![task.id], action, ids: IdSource::new(9) };
+            let assigned = after(&mut world, |world| drop(world.apply([command])));
+            assert_eq!(assigned.endpoints[&task.service].route_state.holds_requests, holds);
+        }
+    }
+
+    #[test]
     fn maintenance_reaches_every_node() {
         let mut world = routed();
         let id = world.service("web").id;
 
         for maintenance in [Some(model::Maintenance::default()), None] {
-            let command =
-                crate::state::Command::SetMaintenance { services: vec![id], maintenance: maintenance.clone() };
+            let command = Command::SetMaintenance { services: vec![id], maintenance: maintenance.clone() };
             let assigned = after(&mut world, |world| drop(world.apply([command])));
             assert_eq!(assigned.endpoints[&id].route_state.maintenance, maintenance);
         }
@@ -215,7 +240,7 @@ mod tests {
         }
 
         let sso = world.service("sso");
-        let remove = crate::state::Command::WithdrawService { service: sso.id, expected_version: sso.meta.version };
+        let remove = Command::WithdrawService { service: sso.id, expected_version: sso.meta.version };
         let assigned = after(&mut world, |world| drop(world.apply([remove])));
         assert!(assigned.endpoints[&id].route_state.auth_services.is_empty());
     }
