@@ -78,7 +78,9 @@ fn debian_build_runs_on_single_node_and_cluster() {
         progress
     };
     assert!(up(&cluster).contains("compiled, as 0"), "the build stage's output is shown");
-    assert_eq!(cluster.host(1).ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]), "compiled, as 1\n");
+    let logs = || first.ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]);
+    cluster.wait_for("the program has printed its line", || !logs().is_empty());
+    assert_eq!(logs(), "compiled, as 1\n");
 
     cluster.form(1, 4);
     std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();

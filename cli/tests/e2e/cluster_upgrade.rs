@@ -54,6 +54,7 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     host.ok(&["network", "create", "n"]);
     let web = "mkdir /w; printf ok > /w/index.html; exec httpd -f -h /w";
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
+    cluster.wait_for("web listens", || host.ok(&["exec", "web", "netstat", "-ltn"]).contains(":80"));
 
     let client_script = "while :; do at=$(nslookup -type=a web | sed -n 's/^Address: //p' | head -n 1); \
                printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 $at 80 | grep ok || echo lost; usleep 20000; done";

@@ -124,11 +124,16 @@ fn attached_up_shows_logs_and_returns_service_exit_code() {
         r#"
 name: jobs
 services:
-  helper: { image: busybox, command: [sh, -c, "echo helping; echo aside >&2; exec sleep 1000"], stop_signal: SIGKILL }
+  helper:
+    image: busybox
+    command: [sh, -c, "echo helping; echo aside >&2; touch /app/helped; exec sleep 1000"]
+    volumes: [".:/app"]
+    stop_signal: SIGKILL
   first: { image: busybox, command: [sh, -c, "echo one; test -e /again || { touch /again; exit 1; }"], restart: on-failure }
   job:
     image: busybox
-    command: [sh, -c, "echo working; exit 7"]
+    command: [sh, -c, "until [ -e /app/helped ]; do sleep 0.05; done; echo working; exit 7"]
+    volumes: [".:/app"]
     depends_on: { first: { condition: service_completed_successfully }, helper: { condition: service_started }, quiet: { condition: service_completed_successfully } }
   quiet: { image: busybox, attach: false, command: [sh, -c, "echo hidden"] }
 "#,

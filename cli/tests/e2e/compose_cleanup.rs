@@ -54,6 +54,9 @@ services:
 
     let error = node.fails(1, &["compose", "start", "--wait", "--wait-timeout", "1", "never"]);
     assert!(error.contains("application not healthy after 1s"), "{error}");
+    node.wait_for("the container runs", || {
+        node.ok(&["inspect", "-f", "{{.State.Running}}", "shop-never-1"]) == "true\n"
+    });
     assert_eq!(health("shop-never-1"), "starting\n");
     node.ok(&["compose", "start", "never"]);
     node.ok(&["compose", "down", "-t", "0"]);

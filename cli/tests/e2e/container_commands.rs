@@ -88,7 +88,10 @@ fn rename_updates_dns_shell_completion_and_stored_state() {
 fn top_lists_processes_without_ps_binary() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "cu", "-u", "1000", "busybox", "sh", "-c", "sleep 987 & sleep 654"]);
-    node.wait_for("both sleep processes are running", || node.ok(&["top", "cu"]).matches("sleep").count() >= 2);
+    node.wait_for("both sleep processes are running", || {
+        let table = node.ok(&["top", "cu"]);
+        table.contains("sleep 987") && table.contains("sleep 654") && !table.contains("sh -c")
+    });
     let table = node.ok(&["top", "cu"]);
     let header: Vec<&str> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(header, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
@@ -112,15 +115,15 @@ fn top_lists_processes_without_ps_binary() {
 #[test]
 fn stop_kill_and_restart_honor_signals_and_timeouts() {
     let node = Node::start().with_busybox();
-    let traps =
-        "for s in USR1 USR2 HUP TERM; do trap \"exit $(kill -l $s)\" $s; done; while :; do sleep 0.05 & wait $!; done";
+    let traps = "for s in USR1 USR2 HUP TERM; do trap \"exit $(kill -l $s)\" $s; done; echo ready; \
+                 while :; do sleep 0.05 & wait $!; done";
+    let wait_for_traps = |name: &str, runs: usize| {
+        node.wait_for("the signal traps are set", || node.ok(&["logs", name]).matches("ready").count() == runs);
+    };
     let run = |name: &str, extra: &[&str]| {
         let args = [&["run", "-d", "--name", name], extra, &["busybox", "sh", "-c", traps]].concat();
         node.ok(&args);
-        node.wait_for("the signal traps are set", || !node.ok(&["top", name, "-o", "pid,args"]).is_empty());
-        node.wait_for("the container is in its sleep loop", || {
-            node.ok(&["top", name, "-o", "pid,args"]).contains("sleep 0.05")
-        });
+        wait_for_traps(name, 1);
     };
 
     for (name, signal) in [("an", "SIGUSR1"), ("by", "1"), ("cu", "usr2")] {
@@ -140,10 +143,12 @@ fn stop_kill_and_restart_honor_signals_and_timeouts() {
     node.ok(&["restart", "-s", "USR1", "-t", "30", "er"]);
     assert_ne!(inspect(&node, "er")["State"]["Pid"], pid);
 
-    let sleeps = || String::from_utf8_lossy(&node.orca(&["top", "er", "-o", "pid,args"]).stdout).contains("sleep 0.05");
-    node.wait_for("the signal traps are set", sleeps);
+    wait_for_traps("er", 2);
     node.ok(&["kill", "-s", "sigusr1", "er"]);
-    node.wait_for("the container has restarted", || inspect(&node, "er")["RestartCount"] == 1 && sleeps());
+    wait_for_traps("er", 3);
+    node.wait_for("the container has restarted", || {
+        inspect(&node, "er")["RestartCount"] == 1 && state(&node, "er") == "running"
+    });
     node.ok(&["kill", "-s", "term", "er"]);
     assert_eq!(node.ok(&["wait", "er"]), "15\n", "a container terminated by the user is not restarted");
 

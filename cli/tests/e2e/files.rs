@@ -166,6 +166,7 @@ fn cp_symlink_race_cannot_reach_host() {
          while :; do mv -T /a/d /a/t; mv -T /a/l /a/d; mv -T /a/t /a/l; mv -T /a/d /a/t; mv -T /a/l /a/d; mv -T /a/t /a/l; done"
     );
     node.ok(&["run", "-d", "--name", "evil", "busybox", "sh", "-c", &swap]);
+    node.wait_for("the symlinks exist", || node.orca(&["exec", "evil", "test", "-L", "/fixed"]).status.success());
     node.file("planted", "x");
 
     let got = node.files().join("got");

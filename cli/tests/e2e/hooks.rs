@@ -40,6 +40,7 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
     let order = || node.ok(&["run", "--rm", "-v", "hooked_log:/log", "busybox", "cat", "/log/order"]);
     compose(&["up", "-d"]);
     node.wait_for("the dependent service has started", || order().contains("dependent"));
+    node.wait_for("the signal trap is set", || node.ok(&["logs", "hooked-db-1"]).contains("begun"));
 
     let after_start = "post 1000 /tmp container hook\ndependent\n";
     assert_eq!(order(), after_start, "a dependent waits for the hooks");
@@ -224,7 +225,12 @@ services:
 const PRE_START_FILE: &str = r#"
 name: stepped
 services:
-  db: {image: busybox, command: [sh, -c, "mkdir /www && echo up > /www/index.html; exec httpd -f -p 80 -h /www"], stop_signal: SIGKILL}
+  db:
+    image: busybox
+    command: [sh, -c, "mkdir /www && echo up > /www/index.html; exec httpd -f -p 80 -h /www"]
+    stop_signal: SIGKILL
+    # Holds back the steps until the server listens.
+    post_start: [{command: [sh, -c, "until netstat -ltn | grep -q :80; do sleep 0.05; done"]}]
   app:
     image: busybox
     user: "1000"
@@ -426,6 +432,7 @@ volumes: {data: {}}
 "#;
     node.file("compose.yml", text);
     node.ok(&["up", "-d"]);
+    node.wait_for_listener("scaled-db-1", 80);
 
     let data = node.data_dir().join("volumes/scaled_data/_data");
     let mut scale = node.orca_command(&["up", "-d", "--scale", "app=0"]).spawn().unwrap();

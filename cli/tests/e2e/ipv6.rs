@@ -41,6 +41,7 @@ fn dual_stack_network_serves_ipv4_and_ipv6() {
 
     run(&node, &["--name", "web", "--network", "name=dual,ip6=fd00:77::99,alias=site", "-p", "8080:80"]);
     run(&node, &["--name", "other", "--network", "dual", "-p", "[::1]:8081:80", "-p", "0.0.0.0:8082:80"]);
+    node.wait_for_listener("web", 80);
     let settings = first_object(&node, &["inspect", "web"])["NetworkSettings"].clone();
     let settings = &settings["Networks"]["dual"];
     assert_eq!(settings["GlobalIPv6Address"], "fd00:77::99");

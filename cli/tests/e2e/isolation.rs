@@ -59,8 +59,8 @@ fn namespace_sharing_flags_are_applied() {
         "-c",
         "echo hello > /dev/shm/greeting; sleep 1000",
     ]);
-    node.wait_for("the donor has written to /dev/shm", || {
-        node.orca(&["exec", "donor", "test", "-s", "/dev/shm/greeting"]).status.success()
+    node.wait_for("the donor has written to /dev/shm and runs sleep", || {
+        node.ok(&["exec", "donor", "cat", "/proc/1/comm"]) == "sleep\n"
     });
     assert_eq!(run(&["--ipc=container:donor", "busybox", "cat", "/dev/shm/greeting"]), "hello\n");
     run(&["--ipc=container:donor", "busybox", "sh", "-c", "echo back > /dev/shm/answer"]);

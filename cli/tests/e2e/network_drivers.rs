@@ -27,6 +27,7 @@ fn macvlan_network_supports_full_lifecycle() {
     create(&["--subnet", "198.51.100.0/24", "-o", "parent=far0", "-o", "macvlan_mode=private"], "second");
     assert_eq!(node.ok(&["network", "ls", "--filter", "driver=macvlan", "--format", "{{.Name}}"]), "lan\nsecond\n");
     node.ok(&["run", "-d", "--name", "web", "--network", "lan", "busybox", "httpd", "-f", "-h", "/etc"]);
+    node.wait_for_listener("web", 80);
     node.ok(&["run", "-d", "--name", "tool", "--network", "name=lan,ip=192.0.2.99", "busybox", "sleep", "1000"]);
     let check = |node: &Node| {
         assert!(

@@ -143,7 +143,7 @@ fn remote_container_is_accessible_from_every_manager() {
     let attached = spawn(first, &["attach", "--no-stdin", &name]);
     let attaches = ["events", "--since", "10m", "--until", "0s", "--filter", "event=attach"];
     cluster.wait_for("the client has attached", || first.ok(&attaches).contains("node=host3"));
-    first.ok(&["exec", &name, "touch", "/stop"]);
+    first.ok(&["exec", "-d", &name, "touch", "/stop"]);
     assert_eq!(wait_for_output(follower), (Some(0), "end\n".into(), String::new()));
     assert_eq!(wait_for_output(attached), (Some(0), "end\n".into(), String::new()));
 

@@ -58,7 +58,7 @@ fn check_matches_builtin_runtime(runtime: &str) {
     ]);
     let id = id.trim();
     node.wait_for("the line is in the log", || node.ok(&["logs", id]) == "started\n");
-    assert_eq!(node.ok(&["exec", id, "cat", "/proc/1/comm"]), "sleep\n");
+    node.wait_for("sleep is PID 1", || node.ok(&["exec", id, "cat", "/proc/1/comm"]) == "sleep\n");
     assert_eq!(
         node.ok(&["exec", "-u", "user", "-w", "/tmp", "-e", "A=b", id, "sh", "-c", "id -u; pwd; echo $A"]),
         "1000\n/tmp\nb\n"

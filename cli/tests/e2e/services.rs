@@ -127,7 +127,7 @@ fn services_work_on_standalone_node() {
     create(host, &[&["--name", "frail", "--restart-delay", "0s", "-q"], &check[..]].concat(), &["sleep", "600"]);
     let healthy = || host.ok(&["ps", "-q", "--filter", "health=healthy"]);
     let before = healthy();
-    host.ok(&["exec", before.trim(), "touch", "/sick"]);
+    host.ok(&["exec", "-d", before.trim(), "touch", "/sick"]);
     cluster.wait_for("a replacement task is healthy", || !["", &before].contains(&&*healthy()));
 
     let why = host.ok(&["why", "frail.1"]);
@@ -326,7 +326,7 @@ fn interrupted_wait_is_reported_and_operation_continues() {
         (&["--health-cmd", "false", "--health-interval", "100ms"][..], "sleep 600", "its health check fails"),
         (&["--restart-max-attempts", "1"][..], "exit 3", "exited with code 3"),
     ] {
-        let args = [&CREATE[..], &["-q", "--update-monitor", "1s"], flags, &["busybox", "sh", "-c", command]].concat();
+        let args = [&CREATE[..], &["-q", "--update-monitor", "15s"], flags, &["busybox", "sh", "-c", command]].concat();
         let (exit, error) = exit_code_and_stderr(host, &args);
         assert!(exit == Some(122), "{exit:?} {error}");
         assert!(error.contains(why), "{exit:?} {error}");
