@@ -242,7 +242,7 @@ fn application(random: &mut Random) -> Stack {
     let replicas = random.pick(&[1, 2, 4]).unwrap_or(1);
     web.mode = ServiceMode::Replicated { replicas };
     web.min_available = (replicas > 1 && random.chance(35)).then_some(replicas / 2);
-    web.depends_on = BTreeMap::from([("migrate".into(), Dependency { condition, restart: false, required: true })]);
+    web.depends_on = BTreeMap::from([("migrate".into(), Dependency::new(condition))]);
     web.routes = vec![RouteSpec { host: "app.test".into(), target: 80, tls: RouteTls::Off, ..RouteSpec::default() }];
 
     let mut worker = service("worker", random);

@@ -153,7 +153,7 @@ impl Release {
             Gate::CompletedService => {}
         }
 
-        let on = Dependency { condition, restart: false, required: true };
+        let on = Dependency::new(condition);
         let web = ServiceSpec {
             mode: ServiceMode::Replicated { replicas: REPLICAS },
             depends_on: BTreeMap::from([("gate".to_owned(), on)]),

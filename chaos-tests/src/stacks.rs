@@ -238,7 +238,7 @@ fn dependency(other: &ServiceSpec, random: &mut Random) -> Dependency {
         _ if other.container.healthcheck.is_some() && random.chance(70) => DependencyCondition::ServiceHealthy,
         _ => DependencyCondition::ServiceStarted,
     };
-    Dependency { condition, restart: random.chance(30), required: true }
+    Dependency { condition, restart: random.chance(30), required: true, skipped: false }
 }
 
 fn container(secret: &SecretSpec, random: &mut Random) -> ContainerSpec {

@@ -55,7 +55,7 @@ impl Project {
     /// Like [`group_dependencies`](Self::group_dependencies), but returns the entries of `depends_on`.
     pub(crate) fn outer_dependencies(&self, main: Service) -> Map {
         let strictness = |node: &Node| {
-            let Dependency { condition, required, restart } = dependency(node);
+            let Dependency { condition, required, restart, .. } = dependency(node);
             (condition != DependencyCondition::ServiceStarted, required, restart)
         };
 

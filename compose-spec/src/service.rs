@@ -97,5 +97,5 @@ pub(crate) fn dependency(node: &Node) -> Dependency {
         Some("service_completed_successfully") => DependencyCondition::ServiceCompletedSuccessfully,
         _ => DependencyCondition::ServiceStarted,
     };
-    Dependency { condition, restart: flag("restart", false), required: flag("required", true) }
+    Dependency { condition, restart: flag("restart", false), required: flag("required", true), skipped: false }
 }

@@ -425,5 +425,5 @@ pub fn port(published: Option<u16>) -> PortSpec {
 
 /// Returns a required dependency that does not trigger restarts.
 pub fn dependency(condition: DependencyCondition) -> Dependency {
-    Dependency { condition, restart: false, required: true }
+    Dependency::new(condition)
 }

@@ -414,10 +414,8 @@ volumes: {data: {}}
     assert_eq!(node.ok(&["run", "--rm", "-v", "flushing_data:/data", "busybox", "ls", "/data"]), "flushed\n");
 }
 
-#[test]
-fn down_keeps_the_dependencies_of_a_replica_that_is_already_stopping() {
-    let node = Node::start().with_busybox();
-    let text = r#"
+/// Project whose slow hook needs another service.
+const FLUSH_FILE: &str = r#"
 name: scaled
 services:
   db: {image: busybox, command: httpd -f -h /etc, stop_signal: SIGKILL}
@@ -430,7 +428,31 @@ services:
     pre_stop: [{command: sh -c "touch /data/begun; sleep 4; wget db/hostname -O /data/flushed"}]
 volumes: {data: {}}
 "#;
-    node.file("compose.yml", text);
+
+#[test]
+fn no_deps_keeps_the_stop_order() {
+    let node = Node::start().with_busybox();
+    node.file("compose.yml", FLUSH_FILE);
+    let flushed = node.data_dir().join("volumes/scaled_data/_data/flushed");
+
+    for stop in [&["down"][..], &["compose", "-p", "scaled", "stop"]] {
+        node.ok(&["up", "-d"]);
+        node.ok(&["up", "-d", "--no-deps", "--force-recreate", "app"]);
+        node.wait_for_listener("scaled-db-1", 80);
+        std::fs::write(&flushed, "").unwrap();
+
+        node.ok(stop);
+        assert_ne!(std::fs::read_to_string(&flushed).unwrap(), "", "{stop:?}");
+    }
+
+    node.ok(&["up", "-d", "--no-deps", "--force-recreate", "app"]);
+    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "scaled-app-1\n");
+}
+
+#[test]
+fn down_keeps_the_dependencies_of_a_replica_that_is_already_stopping() {
+    let node = Node::start().with_busybox();
+    node.file("compose.yml", FLUSH_FILE);
     node.ok(&["up", "-d"]);
     node.wait_for_listener("scaled-db-1", 80);
 

@@ -16,8 +16,8 @@ const SERVICE_HASH_VARIABLE: &str = "ORCA_SERVICE_HASH";
 /// The labels by which a node finds the related containers of a stack. Compose claims no object because of them.
 const KEPT_IN_STACK: [&str; 2] = [label::SERVICE, label::DEPENDS_ON];
 
-/// Adds the labels that all containers of a service share. The node adds those of the individual container.
-pub fn add_to_service(project: &Project, service: Service, options: &TranslateOptions, spec: &mut ServiceSpec) {
+/// Sets the label that lists the service's dependencies outside its group.
+pub fn set_dependencies(project: &Project, service: Service, spec: &mut ServiceSpec) {
     let entry = |(name, node): (&str, &Node)| {
         let condition = node.get("condition").and_then(Node::as_str).unwrap_or("service_started");
         let restart = spec.depends_on.get(name).is_some_and(|dependency| dependency.restart);
@@ -27,6 +27,13 @@ pub fn add_to_service(project: &Project, service: Service, options: &TranslateOp
     let outer = service.map("depends_on").filter(|(name, _)| project.main_of(name).is_none());
     let mut dependencies: Vec<String> = outer.map(entry).collect();
     dependencies.sort();
+    spec.container.labels.insert(label::DEPENDS_ON.to_owned(), dependencies.join(","));
+}
+
+/// Adds the labels that all containers of a service share. The node adds those of the individual container.
+pub fn add_to_service(project: &Project, service: Service, options: &TranslateOptions, spec: &mut ServiceSpec) {
+    set_dependencies(project, service, spec);
+
     let mut put = |key: &str, value: String| {
         spec.container.labels.insert(key.to_owned(), value);
     };
@@ -36,7 +43,6 @@ pub fn add_to_service(project: &Project, service: Service, options: &TranslateOp
     put(label::CONFIG_HASH, project.label_hash(service.name).unwrap_or_default());
     put(label::WORKING_DIR, path_string(&project.directory));
     put(label::CONFIG_FILES, project.files.join(","));
-    put(label::DEPENDS_ON, dependencies.join(","));
     put(label::VERSION, label::IMPLEMENTED_VERSION.into());
     if !options.env_files.is_empty() {
         put(label::ENVIRONMENT_FILE, options.env_files.join(","));

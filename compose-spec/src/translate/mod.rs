@@ -168,6 +168,9 @@ fn build_stack(
     files: &dyn Files,
     diagnostics: &mut Diagnostics,
 ) -> Result<Stack, Error> {
+    // Problems of the services that are left out do not matter, and the others are reported below.
+    let whole =
+        options.no_deps.then(|| groups::fold(project, options.is_stack, &mut Diagnostics::default()).into_owned());
     profiles::select(project, &options.services, !options.no_deps)?;
     profiles::prune(project);
     if let Some(name) = options.scale.keys().find(|name| !project.services.contains_key(*name)) {
@@ -193,6 +196,9 @@ fn build_stack(
             providers::check_provider(service, fields, diagnostics);
         } else {
             let mut spec = self::service_spec(project, service, options, files, &stack, diagnostics);
+            if let Some(whole) = &whole {
+                add_skipped_dependencies(whole, &mut spec);
+            }
             stack.services.extend(pre_start::hook_services(project, service, &mut spec, diagnostics));
             networks::declare_external(&spec.network, &mut stack);
             stack.services.push(spec);
@@ -207,6 +213,17 @@ fn build_stack(
         labels::add_to_resources(project, &mut stack);
     }
     Ok(stack)
+}
+
+/// Adds the dependencies that the service has in the `whole` project, and that `--no-deps` has left out. Later commands
+/// and the node need them to stop the containers in order.
+fn add_skipped_dependencies(whole: &Project, spec: &mut ServiceSpec) {
+    let Some(service) = whole.service(spec.key()) else { return };
+    let declared = providers::dependencies(whole, service);
+    for (key, dependency) in declared.into_iter().filter(|(key, _)| whole.main_of(key).is_none()) {
+        spec.depends_on.entry(key).or_insert(model::Dependency { skipped: true, ..dependency });
+    }
+    labels::set_dependencies(whole, service, spec);
 }
 
 fn service_spec(

@@ -75,7 +75,7 @@ pub fn hook_services(
 
 fn completed() -> Dependency {
     let condition = DependencyCondition::ServiceCompletedSuccessfully;
-    Dependency { condition, restart: false, required: true }
+    Dependency::new(condition)
 }
 
 /// Returns the mode of a hook service: one replica, or zero if the owning service has no replicas.

@@ -129,7 +129,7 @@ fn translates_complete_project() {
     assert_eq!(web.endpoint_mode, model::EndpointMode::Container);
     assert_eq!(
         web.depends_on["db"],
-        Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true }
+        Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true, skipped: false }
     );
     assert_eq!(web.container.resources.limits.nano_cpus, Some(500_000_000));
     assert_eq!(
@@ -463,7 +463,8 @@ fn applies_service_selection_and_scale() {
     let stack = stack_of(APP, &only).unwrap();
     assert_eq!(stack.services.len(), 1);
     assert_eq!(stack.services[0].mode, ServiceMode::Replicated { replicas: 5 });
-    assert!(stack.services[0].depends_on.is_empty());
+    assert!(stack.services[0].depends_on["db"].skipped);
+    assert!(stack.services[0].container.labels[model::compose_label::DEPENDS_ON].contains("db:service_healthy:true"));
 
     let unknown = TranslateOptions { scale: BTreeMap::from([("nope".into(), 1)]), ..TranslateOptions::default() };
     assert_eq!(stack_of(APP, &unknown).unwrap_err().to_string(), "no such service: nope");

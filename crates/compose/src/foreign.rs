@@ -202,7 +202,12 @@ impl ForeignReplicas {
     /// Returns the replicas in groups, dependencies first. Reads the labels, because there may be no Compose file.
     fn levels(&self) -> Vec<Vec<Container>> {
         let mut graph = ServiceGraph::default();
-        let started = Dependency { condition: DependencyCondition::ServiceStarted, restart: false, required: false };
+        let started = Dependency {
+            condition: DependencyCondition::ServiceStarted,
+            restart: false,
+            required: false,
+            skipped: false,
+        };
         for container in &self.0 {
             let entries = container.labels.get(DEPENDS_ON).into_iter().flat_map(|label| label.split(','));
             let keys = entries.filter_map(|entry| entry.split(':').next());

@@ -143,7 +143,8 @@ mod tests {
     fn selection_follows_edges_in_the_requested_direction() {
         let mut graph = ServiceGraph::default();
         let on = |key: &str, restart| {
-            [(key.to_owned(), Dependency { condition: Default::default(), restart, required: true })].into()
+            [(key.to_owned(), Dependency { condition: Default::default(), restart, required: true, skipped: false })]
+                .into()
         };
         graph.insert("db", BTreeMap::new());
         graph.insert("api", on("db", true));

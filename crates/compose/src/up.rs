@@ -98,9 +98,7 @@ async fn start_provider_deps<H: Hooks>(
     };
 
     let mut deployment = create::create(hooks, loaded, part, &options).await?;
-    let need = |(service, condition): &(String, DependencyCondition)| {
-        (service.clone(), Dependency { condition: *condition, restart: false, required: true })
-    };
+    let need = |(service, condition): &(String, DependencyCondition)| (service.clone(), Dependency::new(*condition));
     deployment.await_dependencies(&provider.service, provider.depends_on.iter().map(need).collect());
     Ok(deployment.create_and_start(&hooks.session(), false).await?)
 }

@@ -344,6 +344,17 @@ pub struct Dependency {
     pub restart: bool,
     /// If `false`, a missing or failed dependency only causes a warning.
     pub required: bool,
+    /// Whether the service was deployed with `--no-deps`. The managers then start it without waiting for the condition,
+    /// but still stop it before the other service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+}
+
+impl Dependency {
+    /// Returns a dependency with Compose's defaults: it is required, and causes no restarts.
+    pub fn new(condition: DependencyCondition) -> Self {
+        Self { condition, restart: false, required: true, skipped: false }
+    }
 }
 
 /// The condition that a `depends_on` entry waits for.

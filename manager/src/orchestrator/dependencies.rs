@@ -104,11 +104,11 @@ fn volumes(spec: &ServiceSpec) -> BTreeSet<&String> {
     names.collect()
 }
 
-/// Evaluates all dependencies of a service. Dependencies that are not deployed (`up --no-deps`) are ignored.
+/// Evaluates all dependencies of a service. Those that are skipped or not deployed are ignored.
 pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
     let Some(member) = &service.spec.stack else { return DependencyStatus::Met };
     let mut outcome = DependencyStatus::Met;
-    for (key, dependency) in &service.spec.depends_on {
+    for (key, dependency) in service.spec.depends_on.iter().filter(|(_, on)| !on.skipped) {
         let other = state.service_of_stack(&member.stack, key).filter(|other| !other.removing);
         let status = match (missing_from_release(state, service, key, dependency), other) {
             (Some(reason), _) => DependencyStatus::failed(reason),

@@ -44,7 +44,7 @@ messages! {
 
     LoadBalancingPolicy as "balancing" { affinity, local_first }
 
-    Dependency as "dependency" { condition: Enum, restart, required }
+    Dependency as "dependency" { condition: Enum, restart, required, skipped }
 
     Placement as "placement" {
         node: Optional<Text>,

@@ -181,7 +181,8 @@ pub fn service_spec() -> ServiceSpec {
         ..AttachmentSpec::default()
     };
 
-    let dependency = Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true };
+    let dependency =
+        Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true, skipped: false };
     ServiceSpec {
         name: text("shop-web"),
         labels: map([("c", text("3"))]),

@@ -123,6 +123,18 @@ fn optional_dependency_failure_is_ignored() {
 }
 
 #[test]
+fn skipped_dependency_orders_only_the_removal() {
+    let mut world = app(Dependency { skipped: true, ..dependency(DependencyCondition::ServiceCompletedSuccessfully) });
+    assert_eq!(world.task("web").desired, TaskState::Running);
+    world.run_agents();
+
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.reconcile();
+    assert!(world.live("web").is_empty());
+    assert_eq!(world.task("db").desired, TaskState::Running);
+}
+
+#[test]
 fn waits_for_all_replicas_and_ignores_undeployed_dependencies() {
     let mut web = service("web");
     web.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceStarted));

@@ -565,7 +565,7 @@ pub mod tests {
         let evaluate = |state, phase| {
             let canary = updated(state, Some(model::CanaryStatus { phase, ..Default::default() }.into()));
             let mut dependent = Service { id: ServiceId::from_random(2), ..updated(UpdateState::Paused, None) };
-            let dependency = model::Dependency { condition: Default::default(), restart: false, required: true };
+            let dependency = model::Dependency::new(Default::default());
             dependent.spec.depends_on.insert("web".into(), dependency);
             let ids = [dependent.id, ID];
             let view = ProjectState { services: vec![dependent, canary], version: 6, ..ProjectState::default() };

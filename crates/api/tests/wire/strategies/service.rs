@@ -167,8 +167,8 @@ fn condition() -> impl Strategy<Value = DependencyCondition> {
 }
 
 prop_compose! {
-    fn dependency()(condition in condition(), restart in any::<bool>(), required in any::<bool>()) -> Dependency {
-        Dependency { condition, restart, required }
+    fn dependency()(condition in condition(), (restart, required, skipped) in any::<(bool, bool, bool)>()) -> Dependency {
+        Dependency { condition, restart, required, skipped }
     }
 }
 
