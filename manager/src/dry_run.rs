@@ -595,7 +595,7 @@ mod tests {
             dry_run(
                 &world.state,
                 "none",
-                Command::RemoveStack { stack: "none".into(), services: vec!["x".into()] },
+                Command::RollbackStack { stack: "none".into(), release: 1, ids: IdSource::new(5) },
                 world.now,
                 &mut IdSource::new(1)
             )

@@ -450,6 +450,23 @@ fn no_deps_keeps_the_stop_order() {
 }
 
 #[test]
+fn down_ignores_a_service_that_is_removed_during_a_hook() {
+    let node = Node::start().with_busybox();
+    let text = FLUSH_FILE.replace("sleep 4", "until test -e /data/go; do sleep 0.05; done");
+    node.file("compose.yml", &text.replace("services:", "services:\n  other: {image: busybox, command: id}"));
+    node.ok(&["up", "-d"]);
+
+    let data = node.data_dir().join("volumes/scaled_data/_data");
+    let mut down = node.orca_command(&["down"]).spawn().unwrap();
+    node.wait_for("the hook is running", || data.join("begun").exists());
+    node.ok(&["down", "other"]);
+    std::fs::write(data.join("go"), "").unwrap();
+
+    assert!(down.wait().unwrap().success());
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+}
+
+#[test]
 fn down_keeps_the_dependencies_of_a_replica_that_is_already_stopping() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FLUSH_FILE);

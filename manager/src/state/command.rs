@@ -55,7 +55,7 @@ pub enum Command {
     /// Marks services of a stack for removal.
     RemoveStack {
         stack: String,
-        /// The keys of the services to remove. Empty means all.
+        /// The keys of the services to remove. Empty means all. Another client may already have removed some.
         services: Vec<String>,
     },
     /// Stops, starts or restarts tasks.

@@ -423,15 +423,12 @@ impl Draft<'_> {
 
     pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {
         let found: Vec<Service> = self.state.services_of_stack(stack).cloned().collect();
-        if let Some(unknown) = keys.iter().find(|key| !found.iter().any(|service| service.spec.key() == key.as_str())) {
-            return Err(ApplyError::NotFound { kind: "service", name: format!("{stack}/{unknown}") });
-        }
         if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
             self.adopt_labelled(stack);
         }
 
-        let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
-        let named = |service: &Service| keys.is_empty() || keys.iter().any(|key| of(service, key));
+        let keys = BTreeSet::from_iter(keys.iter().map(String::as_str));
+        let named = |it: &Service| keys.is_empty() || keys.contains(it.spec.key()) || keys.contains(it.spec.owner());
         for service in found.into_iter().filter(|service| named(service) && !service.removing) {
             self.remove_member(service);
         }

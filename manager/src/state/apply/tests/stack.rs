@@ -317,10 +317,8 @@ fn roll(world: &mut TestCluster, next: u64) {
 fn remove_stack_marks_all_or_named_services_for_removal() {
     let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("db")])).unwrap();
-    let unknown =
-        world.try_apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into(), "x".into()] }]);
-    assert_eq!(unknown.unwrap_err().to_string(), "no such service: shop/x");
-    world.apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into()] }]);
+    assert_eq!(world.apply([Command::RemoveStack { stack: STACK.into(), services: vec!["gone".into()] }]), []);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into(), "gone".into()] }]);
     assert!(world.service("web").removing);
     assert!(!world.service("db").removing);
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
