@@ -45,6 +45,9 @@ pub struct DockerArgs {
     /// Do not copy the settings of Docker's daemon
     #[arg(long)]
     no_settings: bool,
+    /// Continue although the rules in the DOCKER-USER chain will not protect Orca's containers
+    #[arg(long)]
+    ignore_firewall: bool,
     /// Directory for the stack files of a swarm
     #[arg(long, value_name = "DIR", default_value = "stacks")]
     stacks: PathBuf,
@@ -129,6 +132,7 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     eprintln!("Measuring Docker's data...");
     let mut plan = migration.plan().await?;
     let settings = if args.no_settings { None } else { SettingsImport::plan(host, &args.settings, &mut plan).await? };
+    check_exposure(&mut plan, args);
     if !is_approved(&plan, args, "Move this host to Orca? Containers stop only for the final pass.")? {
         return Ok(());
     }
@@ -142,6 +146,24 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
 
     uninterrupted(async |steps| migration.switch(prepared, steps).await).await?;
     format::write(MOVED)
+}
+
+/// Blocks a plan that would let more clients reach the containers.
+fn check_exposure(plan: &mut Plan, args: &DockerArgs) {
+    for (key, value) in &plan.missing_settings {
+        plan.blockers.push(format!(
+            "Docker restricts access to its containers with \"{key}\": {value}. Restart Orca's daemon with that setting."
+        ));
+    }
+
+    let rules = Vec::from_iter(migrate::docker_user_rules());
+    if !rules.is_empty() && !args.ignore_firewall {
+        plan.blockers.push(format!(
+            "These rules of the DOCKER-USER chain will not protect Orca's containers. Replace them, with `orca firewall` \
+             or the host's firewall, and add --ignore-firewall:\n    {}",
+            rules.join("\n    ")
+        ));
+    }
 }
 
 async fn undo(migration: &mut Migration, args: &DockerArgs) -> Result<()> {

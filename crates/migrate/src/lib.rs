@@ -14,6 +14,7 @@
 mod document;
 mod engine;
 mod error;
+mod firewall;
 mod journal;
 mod lock;
 mod migration;
@@ -27,6 +28,7 @@ mod switch;
 mod tree;
 
 pub use error::{Error, Result};
+pub use firewall::docker_user_rules;
 pub use journal::Phase;
 pub use migration::recovery::watch;
 pub use migration::{Migration, Prepared};

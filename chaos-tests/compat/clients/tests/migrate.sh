@@ -6,7 +6,7 @@ echo '{"live-restore": true, "bip": "172.30.0.1/16", "labels": ["from=docker"],
 
 old() { docker -H "unix://$OLD/docker.sock" "$@"; }
 start_old() {
-  dockerd --config-file "$OLD/daemon.json" --data-root "$OLD/data" --exec-root /run/docker --pidfile "$OLD/pid" \
+  dockerd "$@" --config-file "$OLD/daemon.json" --data-root "$OLD/data" --exec-root /run/docker --pidfile "$OLD/pid" \
     -H "unix://$OLD/docker.sock" --cgroup-parent "/${HOST_DIR##*/}" --default-ulimit nofile=1024:4096 >>"$OLD/log" 2>&1 &
   dockerd=$!
   retry old ps
@@ -19,10 +19,19 @@ sql() { "$1" exec shop-db-1 psql -h 127.0.0.1 -qAtc "$2"; }
 has_rows() { retry prints "$2" sql "$1" "SELECT string_agg(name, ' ') FROM orders"; }
 running() { "$1" ps --format '{{.Names}}' | sort | xargs; }
 
-start_old
+start_old --ip 127.0.0.1
 echo '{}' >"$HOST_DIR/orca.json"
 stop_daemon
 start_daemon --config-file "$HOST_DIR/orca.json"
+
+# Restrictions that are not in Docker's file are not lost silently.
+rejects '"ip": "127.0.0.1"' "${migrate[@]}" --yes --no-settings
+iptables -I DOCKER-USER -s 192.0.2.1 -j DROP
+rejects '192.0.2.1/32 -j DROP' "${migrate[@]}" --yes
+"${migrate[@]}" --dry-run --ignore-firewall | grep 'Setting *ip *copy'
+iptables -D DOCKER-USER 1
+stop_old
+start_old
 
 old import "$COMPAT_CACHE/images/busybox.tar" busybox
 old import -c 'ENV PATH=/usr/lib/postgresql/15/bin:/bin PGDATA=/var/lib/postgresql/data/cluster' -c 'USER postgres' \

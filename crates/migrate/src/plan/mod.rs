@@ -29,6 +29,9 @@ pub struct Plan {
     pub blockers: Vec<String>,
     /// Whether Orca's daemon must first restart, to choose another subnet for its default network.
     pub needs_restart: bool,
+    /// The keys of `daemon.json` that restrict access to Docker's default network, and that Orca's daemon lacks. They
+    /// may come from flags. Without them, the migration must not run.
+    pub missing_settings: BTreeMap<&'static str, Value>,
     pub(crate) images: Vec<ImageMove>,
     pub(crate) volumes: Vec<VolumeMove>,
     /// The requests that create the networks.
@@ -141,6 +144,7 @@ impl Plan {
             plan.row("Network", "bridge", "restart Orca's daemon, to choose a subnet that Docker does not use".into());
         }
 
+        plan.missing_settings = missing_settings(facts);
         plan.blockers = conflicts::find(facts, &selection, &plan);
         plan.blockers.extend(selection.blockers);
         plan
@@ -309,6 +313,21 @@ impl Plan {
         }
         self.notes.extend(notes.iter().map(|note| format!("Container {} {note}.", container.name())));
     }
+}
+
+fn missing_settings(facts: &Facts<'_>) -> BTreeMap<&'static str, Value> {
+    let own = restrictions(facts.orca);
+    restrictions(facts.docker).into_iter().filter(|setting| !own.contains(setting)).collect()
+}
+
+/// Returns the settings that restrict access to a daemon's default network, as keys of `daemon.json`.
+fn restrictions(daemon: &Inventory) -> Vec<(&'static str, Value)> {
+    let Some(bridge) = daemon.networks.iter().find(|it| name(it) == "bridge") else { return Vec::new() };
+    let address = text(&bridge["Options"]["com.docker.network.bridge.host_binding_ipv4"]);
+    let is_isolated = bridge["Options"]["com.docker.network.bridge.enable_icc"] == "false";
+
+    let ip = (!matches!(address, "" | "0.0.0.0" | "::")).then(|| ("ip", address.into()));
+    ip.into_iter().chain(is_isolated.then_some(("icc", Value::Bool(false)))).collect()
 }
 
 fn subnets(network: &Value) -> Vec<IpSubnet> {

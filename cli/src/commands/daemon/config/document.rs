@@ -36,6 +36,12 @@ impl Entry {
 }
 
 impl Document {
+    /// Sets a key to a value that does not come from the file.
+    pub fn set(&mut self, name: &str, value: Value) {
+        self.entries.retain(|entry| entry.name != name);
+        self.entries.push(Entry { name: name.to_owned(), value, line: 1 });
+    }
+
     /// Parses the text of the file at `path`. As in Docker, it may be empty or start with a byte order mark.
     ///
     /// # Errors

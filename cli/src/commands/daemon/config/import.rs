@@ -46,7 +46,8 @@ impl SettingsImport {
     /// # Errors
     /// Fails if a file is unreadable or invalid.
     pub async fn plan(host: &DaemonTarget, source: &Path, plan: &mut Plan) -> Result<Option<Self>> {
-        let docker = read(source, source != Path::new(DOCKER_PATH))?;
+        let mut docker = read(source, source != Path::new(DOCKER_PATH))?;
+        plan.missing_settings.iter().for_each(|(name, value)| docker.set(name, value.clone()));
         if docker.settings().next().is_none() {
             return Ok(None);
         }
@@ -139,6 +140,7 @@ fn merge(docker: Document, own: &mut Document, given: &Flags, plan: &mut Plan) -
         };
         plan.rows.push(["Setting".to_owned(), name, action.to_owned()]);
     }
+    plan.missing_settings.retain(|name, value| !own.settings().any(|it| it.name == *name && it.value == *value));
 
     if let Err(error) = validate(given, own) {
         let reason = if let Error::ConfigFile { reason, .. } = error { reason } else { error.to_string() };
@@ -163,5 +165,15 @@ mod tests {
         let entries: Vec<_> = own.entries.iter().map(|it| format!("{}={}", it.name, it.value)).collect();
         assert_eq!(entries, ["mtu=1300", r#"ip="127.0.0.1""#]);
         assert_eq!(plan.blockers.len(), 1, "{:?}", plan.blockers);
+    }
+
+    #[test]
+    fn restriction_stays_missing_if_orca_keeps_its_own_value() {
+        let parse = |text: &str| Document::parse(Path::new("daemon.json"), text).unwrap();
+        let mut plan = Plan::default();
+        plan.missing_settings.extend([("ip", "127.0.0.1".into()), ("icc", false.into())]);
+
+        merge(parse(r#"{"ip": "127.0.0.1", "icc": false}"#), &mut parse(r#"{"icc": true}"#), &Flags::new(), &mut plan);
+        assert_eq!(Vec::from_iter(plan.missing_settings.into_keys()), ["icc"]);
     }
 }

@@ -1,0 +1,34 @@
+//! Finds the firewall rules with which an operator restricts Docker's containers. They name Docker's bridges, or rely
+//! on the jump that its daemon adds, so they stop working after a migration.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// Docker may use either backend. Unlike `iptables -S`, these programs create no table.
+const PROGRAMS: [&str; 4] =
+    ["iptables-nft-save", "ip6tables-nft-save", "iptables-legacy-save", "ip6tables-legacy-save"];
+
+/// Returns the rules of the `DOCKER-USER` chains. A host without iptables has none.
+pub fn docker_user_rules() -> BTreeSet<String> {
+    let path = format!("/usr/sbin:/sbin:{}", std::env::var("PATH").unwrap_or_else(|_| "/usr/bin".into()));
+    let listings = PROGRAMS.iter().filter_map(|program| Command::new(program).env("PATH", &path).output().ok());
+    listings.flat_map(|listing| user_rules(&String::from_utf8_lossy(&listing.stdout))).collect()
+}
+
+/// Reads the output of iptables-save(8). Docker itself ends the chain with `RETURN`.
+fn user_rules(listing: &str) -> Vec<String> {
+    let rules = listing.lines().filter_map(|line| line.strip_prefix("-A DOCKER-USER "));
+    rules.filter(|rule| *rule != "-j RETURN").map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_that_docker_adds_are_ignored() {
+        let listing = ":DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A DOCKER-USER -i wan -j DROP\n\
+                       -A DOCKER-USER -j RETURN\n";
+        assert_eq!(user_rules(listing), ["-i wan -j DROP"]);
+    }
+}
