@@ -212,6 +212,7 @@ impl DirtySet {
                         && old.spec == new.spec
                         && old.earlier_revisions().eq(new.earlier_revisions())
                         && old.interim_routes == new.interim_routes
+                        && old.former_cas == new.former_cas
                         && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)
                 }
                 _ => false,

@@ -351,8 +351,9 @@ impl AffectedNodes {
 
     /// Marks the hosts of a service whose routes changed.
     fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
-        let [was, is] = [old, new]
-            .map(|service| service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes)));
+        let [was, is] = [old, new].map(|service| {
+            service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes, &it.former_cas))
+        });
         if was != is {
             self.all_nodes |= old.into_iter().chain(new).any(routes::is_proxied);
             for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {

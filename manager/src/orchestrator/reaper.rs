@@ -117,6 +117,7 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
     let held = state.routed_services().flat_map(|it| it.outgoing.routes.iter().chain(&it.interim_routes));
     let outgoing = held.flat_map(|route| route.secrets());
     used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
+    used.secrets.extend(state.routed_services().flat_map(|it| &it.former_cas));
 
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
     // unreferenced.

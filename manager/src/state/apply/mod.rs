@@ -10,6 +10,7 @@ mod certificates;
 mod cluster;
 mod conflicts;
 mod error;
+mod former_cas;
 mod former_endpoints;
 mod grants;
 mod handover;
@@ -110,6 +111,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     draft.inherit_hosts(before);
     draft.keep_protection(before);
     draft.update_former_endpoints(before);
+    draft.update_former_cas(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();
     draft.note_change_for_backup(before);

@@ -199,7 +199,9 @@ impl Draft<'_> {
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
             let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
-            let secrets = names.filter_map(|name| self.state.secret_named(name)).map(|it| it.spec.data.reveal().len());
+            let versions =
+                names.flat_map(|name| self.state.former_cas(service, name).chain(self.state.secret_named(name)));
+            let secrets = versions.map(|it| it.spec.data.reveal().len());
             size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
         }
         size

@@ -124,7 +124,7 @@ impl Draft<'_> {
         }
 
         self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
-        Ok(())
+        self.keep_former_cas(&before, &apply.stack.name)
     }
 
     /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.

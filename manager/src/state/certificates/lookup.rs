@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::proxy::{HostCredentials, KeyedCertificate};
-use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls};
+use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls, Secret, SecretData, Service};
 
 use super::{CertificateError, inspect};
 use crate::state::State;
@@ -43,8 +43,25 @@ impl State {
 
         let public = BTreeSet::from_iter(self.routes_of_host(host).flat_map(|(_, route)| route.options.public_files()));
         let public = public.into_iter().filter_map(|name| self.secret_named(name));
-        let public_files = public.map(|secret| (secret.spec.name.clone(), secret.spec.data.clone())).collect();
+        let public_files = public.map(|secret| (secret.spec.name.clone(), self.public_file(host, secret))).collect();
         HostCredentials { certificate, challenge, htpasswd, public_files }
+    }
+
+    /// Returns the content of `secret`, followed by its former versions if it is a `backend_ca` of `host`.
+    fn public_file(&self, host: &str, secret: &Secret) -> SecretData {
+        let former = self.routes_of_host(host).flat_map(|(service, _)| self.former_cas(service, &secret.spec.name));
+
+        let mut content = secret.spec.data.reveal().to_vec();
+        for pem in BTreeSet::from_iter(former.map(|ca| ca.spec.data.reveal())) {
+            content.push(b'\n');
+            content.extend(api::tls::certificates_only(&String::from_utf8_lossy(pem)).bytes());
+        }
+        SecretData::new(content)
+    }
+
+    /// Returns those of [`Service::former_cas`] that had this name.
+    pub(crate) fn former_cas(&self, service: &Service, name: &str) -> impl Iterator<Item = &Secret> {
+        service.former_cas.iter().filter_map(|id| self.secret(*id)).filter(move |ca| ca.spec.name == name)
     }
 
     /// Returns the state of the certificate of `host`, or `None` if the host has no route with TLS.

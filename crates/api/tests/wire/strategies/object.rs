@@ -103,6 +103,7 @@ prop_compose! {
             closed_routes: spec.routes.iter().map(|route| route.name()).collect(),
             former_routes: spec.routes.clone(),
             former_endpoints: spec.endpoints.clone(),
+            former_cas: spec.secret_files().filter_map(|file| file.id).collect(),
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
