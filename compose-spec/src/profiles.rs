@@ -62,6 +62,11 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
 
     for (name, mut node) in std::mem::take(&mut project.services) {
         if selected.contains(&name) {
+            let loses_some =
+                Service { name: &name, node: &node }.map("depends_on").any(|(it, _)| !selected.contains(it));
+            if let Some(declared) = node.get("depends_on").filter(|_| loses_some) {
+                project.declared_dependencies.entry(name.clone()).or_insert_with(|| declared.clone());
+            }
             if let Some(dependencies) = node.get_mut("depends_on").and_then(|node| node.as_map_mut()) {
                 dependencies.retain(|name, _| selected.contains(name));
             }
@@ -71,6 +76,19 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
         }
     }
     Ok(())
+}
+
+/// Returns the project as it was before [`select`], or `None` if that has removed no dependency.
+pub fn unselected(project: &Project) -> Option<Project> {
+    let mut whole = (!project.declared_dependencies.is_empty()).then(|| project.clone())?;
+    activate(&mut whole, &project.profiles);
+
+    for (name, declared) in &project.declared_dependencies {
+        if let Some(dependencies) = whole.services.get_mut(name).and_then(|node| node.get_mut("depends_on")) {
+            dependencies.clone_from(declared);
+        }
+    }
+    Some(whole)
 }
 
 /// Drops networks, volumes, secrets, configs and models that no enabled service uses.

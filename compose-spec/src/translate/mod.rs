@@ -168,10 +168,10 @@ fn build_stack(
     files: &dyn Files,
     diagnostics: &mut Diagnostics,
 ) -> Result<Stack, Error> {
-    // Problems of the services that are left out do not matter, and the others are reported below.
-    let whole =
-        options.no_deps.then(|| groups::fold(project, options.is_stack, &mut Diagnostics::default()).into_owned());
     profiles::select(project, &options.services, !options.no_deps)?;
+    // Problems of the services that are left out do not matter, and the others are reported below.
+    let whole = profiles::unselected(project);
+    let whole = whole.as_ref().map(|whole| groups::fold(whole, options.is_stack, &mut Diagnostics::default()));
     profiles::prune(project);
     if let Some(name) = options.scale.keys().find(|name| !project.services.contains_key(*name)) {
         return Err(Error::NoSuchService { name: name.clone() });
@@ -215,8 +215,8 @@ fn build_stack(
     Ok(stack)
 }
 
-/// Adds the dependencies that the service has in the `whole` project, and that `--no-deps` has left out. Later commands
-/// and the node need them to stop the containers in order.
+/// Adds the dependencies that the service has in the `whole` project, and that the selection has left out. Later
+/// commands and the node need them to stop the containers in order.
 fn add_skipped_dependencies(whole: &Project, spec: &mut ServiceSpec) {
     let Some(service) = whole.service(spec.key()) else { return };
     let declared = providers::dependencies(whole, service);

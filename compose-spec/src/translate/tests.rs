@@ -452,6 +452,15 @@ fn unknown_namespace_modes_and_security_options_are_rejected() {
 }
 
 #[test]
+fn selection_keeps_an_optional_dependency_of_an_inactive_profile() {
+    let text = "services:
+  db: {image: db, profiles: [other]}
+  web: {image: web, depends_on: {db: {condition: service_started, required: false}}}";
+    let options = TranslateOptions { services: vec!["web".into()], ..TranslateOptions::default() };
+    assert!(stack_of(text, &options).unwrap().services[0].depends_on["db"].skipped);
+}
+
+#[test]
 fn applies_service_selection_and_scale() {
     let only = TranslateOptions {
         services: vec!["web".into()],
