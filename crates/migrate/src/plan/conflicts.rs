@@ -6,7 +6,7 @@ use docker_types::convert::human::size;
 use serde_json::Value;
 
 use super::selection::Selection;
-use super::{Facts, Handover, Plan, subnets};
+use super::{Facts, Handover, Plan, restrictions, subnets};
 use crate::document::{Container, Inventory, MIGRATED, Port, is_migrated, items, name, text};
 
 pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<String> {
@@ -33,6 +33,15 @@ pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<St
         for volume in selection.volumes.iter().copied().map(name).filter(|volume| facts.orca.uses_volume(own, volume)) {
             found
                 .insert(format!("Orca's container {} uses a volume named {volume}: remove the container.", own.name()));
+        }
+    }
+
+    if restrictions(facts.docker).iter().any(|(key, _)| *key == "icc") {
+        for linked in selection.containers.iter().filter(|it| it.is_on("bridge") && it.host()["Links"][0].is_string()) {
+            found.insert(format!(
+                "Container {} has links, which open no ports in Orca if icc is off: recreate it without them, on a network that it shares with its peers.",
+                linked.name()
+            ));
         }
     }
 

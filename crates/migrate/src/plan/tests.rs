@@ -215,7 +215,8 @@ fn log_collector_starts_before_its_clients() {
 fn restrictions_of_the_default_network_must_apply_in_orca() {
     let daemon = |icc, ip: [u8; 4]| {
         let options = model::DriverOptions::of_default_bridge(None, 1500, icc, true, ip.into());
-        Inventory { networks: vec![json!({ "Name": "bridge", "Options": options })], ..Inventory::default() }
+        let bridge = json!({ "Name": "bridge", "Scope": "local", "Driver": "bridge", "Options": options });
+        Inventory { networks: vec![bridge], ..Inventory::default() }
     };
     let open = daemon(true, [0; 4]);
     let closed = daemon(false, [127, 0, 0, 1]);
@@ -223,4 +224,9 @@ fn restrictions_of_the_default_network_must_apply_in_orca() {
     assert_eq!(json!(plan_with(&closed, &open, 100).missing_settings), json!({ "ip": "127.0.0.1", "icc": false }));
     assert!(plan_with(&closed, &closed, 100).missing_settings.is_empty());
     assert!(plan_with(&open, &closed, 100).missing_settings.is_empty());
+
+    let mut app = container("app", json!({ "Links": ["/db:/app/db"] }));
+    app.0["NetworkSettings"] = json!({ "Networks": { "bridge": {} } });
+    let linked = Inventory { networks: closed.networks, ..docker(vec![app, container("db", json!({}))]) };
+    assert_blocked(&plan(&linked), "app has links");
 }
