@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use api::client::Connection;
 use api::control::plan_request::Change;
-use api::control::{ListReleasesRequest, ListServicesRequest, PlanRequest, ReleaseSummary, RollbackStackRequest};
+use api::control::{
+    ListReleasesRequest, ListServicesRequest, PlanRequest, PlanResponse, ReleaseSummary, RollbackStackRequest,
+};
 use api::image::{PinMode, PinRequest};
 use model::confinement::is_own_image;
 use model::{Service, ServiceSpec};
@@ -68,12 +70,17 @@ fn rotated_secrets(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
     rotated.map(|file| file.secret.clone()).collect()
 }
 
+/// Returns what the rollback would change, with the managers' warnings.
+pub async fn plan_rollback(client: &Connection, rollback: &RollbackStackRequest) -> Result<PlanResponse, Status> {
+    let request = PlanRequest { change: Some(Change::RollbackStack(rollback.clone())), save: false };
+    Ok(client.control.clone().plan(request).await?.into_inner())
+}
+
 async fn restored_and_current(
     client: &mut Connection,
     rollback: &RollbackStackRequest,
 ) -> Result<(Vec<ServiceSpec>, Vec<Service>), Status> {
-    let request = PlanRequest { change: Some(Change::RollbackStack(rollback.clone())), save: false };
-    let restored = client.control.plan(request).await?.into_inner().specs;
+    let restored = plan_rollback(client, rollback).await?.specs;
     let restored = restored.into_iter().map(ServiceSpec::try_from).collect::<Result<Vec<_>, _>>()?;
 
     let request = ListServicesRequest { stack: Some(rollback.stack.clone()), ..Default::default() };

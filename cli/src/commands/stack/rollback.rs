@@ -26,6 +26,8 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
 
     // A lookup that fails must not prevent a rollback.
+    let plan = client::releases::plan_rollback(&client, &request).await.unwrap_or_default();
+    plan.warnings.iter().for_each(|warning| options::warn(warning));
     for name in client::releases::pending_secrets(&client, &request).await.unwrap_or_default() {
         options::warn(&format!(
             "a rollback keeps the newest value of secret {name}, so services that still use an earlier value restart \
