@@ -66,6 +66,20 @@ impl Draft<'_> {
         Err(ApplyError::Invalid { kind, name: name.clone(), reason })
     }
 
+    /// Like [`check_dependencies`](Self::check_dependencies), but a cycle first costs the declared services their
+    /// skipped dependencies. Those lead to services that were not updated, and may still have the reverse dependency.
+    pub(super) fn settle_dependencies(&mut self, stack: &Stack) -> Result<(), ApplyError> {
+        if self.check_dependencies(&stack.name).is_ok() {
+            return Ok(());
+        }
+
+        for spec in &stack.services {
+            let Some(id) = self.state.service_named(&spec.name).map(|service| service.id) else { continue };
+            self.amend_service(id, |service| service.spec.depends_on.retain(|_, on| !on.skipped));
+        }
+        self.check_dependencies(&stack.name)
+    }
+
     /// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
     /// removed.
     pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), ApplyError> {
@@ -123,6 +137,18 @@ mod tests {
         let on = |other: &&str| ((*other).to_owned(), dependency(DependencyCondition::ServiceStarted));
         spec.depends_on = others.iter().map(on).collect();
         spec
+    }
+
+    #[test]
+    fn skipped_dependency_may_reverse_a_deployed_one() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([depending_on("web", &["db"]), service("db")])).unwrap();
+
+        let mut db = depending_on("db", &["web"]);
+        assert!(world.up(stack([db.clone()])).is_err());
+        db.depends_on.values_mut().for_each(|on| on.skipped = true);
+        world.up(stack([db])).unwrap();
+        assert!(world.service("db").spec.depends_on.is_empty());
     }
 
     #[test]
