@@ -12,6 +12,7 @@ use model::{
 
 use super::volumes::global_users;
 use super::{images, is_per_node, orphaned_addresses, peer, routes, visible_containers};
+use crate::state::certificates::ca_versions;
 use crate::state::{BRIDGE, State};
 
 /// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
@@ -352,7 +353,7 @@ impl AffectedNodes {
     /// Marks the hosts of a service whose routes changed.
     fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let [was, is] = [old, new].map(|service| {
-            service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes, &it.former_cas))
+            service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes, ca_versions(it)))
         });
         if was != is {
             self.all_nodes |= old.into_iter().chain(new).any(routes::is_proxied);

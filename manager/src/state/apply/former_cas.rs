@@ -1,17 +1,20 @@
 //! Keeps trusting a `backend_ca` that a release replaces, because the tasks of the serving revision still have
 //! certificates from it, and come back if the release fails.
 
-use model::{Service, ServiceSpec};
+use std::collections::BTreeSet;
 
-use super::{ApplyError, Draft};
+use model::{Secret, Service};
+
+use super::Draft;
 use crate::state::State;
+use crate::state::certificates::ca_names;
 
 /// The most former versions of one secret. The oldest stay, because they belong to the last revisions that worked.
 const FORMER_MAX: usize = 2;
 
 impl Draft<'_> {
-    /// Adds to [`Service::former_cas`] what the new release of `stack` has replaced. Call this once it is recorded.
-    pub(super) fn keep_former_cas(&mut self, before: &State, stack: &str) -> Result<(), ApplyError> {
+    /// Adds to [`Service::former_cas`] what the new release of `stack` has replaced.
+    pub(super) fn keep_former_cas(&mut self, before: &State, stack: &str) {
         let after = self.state.clone();
         for old in before.services_of_stack(stack).filter(|it| ca_names(it).next().is_some()) {
             let cas = ca_names(old).filter_map(|name| before.secret_named(name));
@@ -19,48 +22,44 @@ impl Draft<'_> {
 
             self.amend_service(old.id, |service| {
                 for ca in replaced {
-                    let has_room = after.former_cas(service, &ca.spec.name).count() < FORMER_MAX;
-                    if service.has_candidate() && has_room && !service.former_cas.contains(&ca.id) {
+                    let earlier = Vec::from_iter(before.former_cas(old, &ca.spec.name).map(|it| it.id));
+                    if !service.has_candidate() {
+                        service.former_cas.retain(|id| !earlier.contains(id));
+                    } else if earlier.len() < FORMER_MAX && !service.former_cas.contains(&ca.id) {
                         service.former_cas.push(ca.id);
                     }
                 }
-                drop_unneeded(&after, service);
             });
         }
-
-        let has_former = self.state.services_of_stack(stack).any(|it| !it.former_cas.is_empty());
-        if has_former { self.check_size_of_routes() } else { Ok(()) }
     }
 
     /// Drops the former CAs that are no longer needed. Call this once, after an entry.
     pub(super) fn update_former_cas(&mut self, before: &State) {
-        for id in self.changed_services(before) {
-            if self.state.services.get(&id).is_some_and(|it| !it.former_cas.is_empty()) {
-                let after = self.state.clone();
-                self.amend_service(id, |service| drop_unneeded(&after, service));
+        let after = self.state.clone();
+        let changed = self.changed_services(before);
+        let members = changed.iter().filter_map(|id| after.services.get(id)?.spec.stack.as_ref());
+
+        for stack in BTreeSet::from_iter(members.map(|member| &member.stack)) {
+            for service in after.services_of_stack(stack).filter(|it| !it.former_cas.is_empty()) {
+                let is_needed = |ca: &Secret| {
+                    ca_names(service).any(|name| *name == ca.spec.name) && !has_moved_on(&after, stack, service, ca)
+                };
+                self.amend_service(service.id, |it| {
+                    it.former_cas.retain(|id| after.secret(*id).is_some_and(is_needed))
+                });
             }
         }
     }
 }
 
-fn ca_names(service: &Service) -> impl Iterator<Item = &String> {
-    service.claimed_routes().filter_map(|route| route.options.backend_ca.as_ref())
-}
+/// Returns whether a deployment of `stack` has succeeded, and has changed the containers that last worked with `ca`.
+fn has_moved_on(state: &State, stack: &str, service: &Service, ca: &Secret) -> bool {
+    let mut releases = state.releases.get(stack).into_iter().flatten();
+    let is_deployed = releases.next_back().is_some_and(|it| it.rollback_of == 0) && state.has_converged(stack);
 
-fn drop_unneeded(state: &State, service: &mut Service) {
-    let names = ca_names(service).filter(|_| !serves_as_deployed(state, service));
-    let needed = Vec::from_iter(names.flat_map(|name| state.former_cas(service, name)).map(|ca| ca.id));
-    service.former_cas.retain(|id| needed.contains(id));
-}
-
-/// Returns whether the service serves the spec that was deployed together with the current secrets.
-fn serves_as_deployed(state: &State, service: &Service) -> bool {
-    let release = service.spec.stack.as_ref().and_then(|member| state.releases.get(&member.stack)?.back());
-    let deployed = release.filter(|it| it.rollback_of == 0).into_iter().flat_map(|it| &it.services);
-    let mut own = deployed.filter(|spec| spec.name == service.spec.name);
-
-    state.has_succeeded(service)
-        && own.any(|spec| service.spec.has_same_settings(&ServiceSpec { mode: service.spec.mode, ..spec.clone() }))
+    let proven = releases.rfind(|it| it.converged && it.at < ca.meta.updated_at);
+    let spec = proven.and_then(|release| release.services.iter().find(|spec| spec.name == service.spec.name));
+    is_deployed && spec.is_none_or(|spec| spec.containers().ne(service.serving_spec().containers()))
 }
 
 #[cfg(test)]
@@ -79,6 +78,7 @@ mod tests {
         let mut web = rolling("web", |update| update.failure_action = FailureAction::Rollback);
         web.routes = vec!["host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web".parse().unwrap()];
         web.container.image = image.into();
+        world.shift_clock(1_000_000);
         world.up(Stack { secrets: vec![secret("ca", ca)], ..stack([web]) }).unwrap();
     }
 
@@ -105,12 +105,18 @@ mod tests {
 
         world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
         world.finish();
+        deploy(&mut world, "old", &cas[1]);
+        world.finish();
         deploy(&mut world, "new", &cas[1]);
         assert_eq!(trusted(&world, &cas), [true, true]);
 
         world.finish();
         assert_eq!(trusted(&world, &cas), [false, true]);
         assert_eq!(world.state.secrets.len(), 1);
+
+        let before = world.state.clone();
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(10) }]);
+        assert!(crate::warnings::between(&before, &world.state).concat().contains("backend_ca ca"));
     }
 
     #[test]

@@ -112,6 +112,7 @@ impl Draft<'_> {
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
         self.keep_former_endpoints(&before, &apply.stack.name);
+        self.keep_former_cas(&before, &apply.stack.name);
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
@@ -124,7 +125,7 @@ impl Draft<'_> {
         }
 
         self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
-        self.keep_former_cas(&before, &apply.stack.name)
+        Ok(())
     }
 
     /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.

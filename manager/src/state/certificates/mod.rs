@@ -15,6 +15,7 @@ use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
 pub use dns::{DnsProvider, DnsRecord, DnsZone};
+pub(crate) use lookup::{ca_names, ca_versions};
 pub use x509::{CertificateError, check_successor, inspect};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
