@@ -344,8 +344,8 @@ pub struct Dependency {
     pub restart: bool,
     /// If `false`, a missing or failed dependency only causes a warning.
     pub required: bool,
-    /// Whether the service was deployed with `--no-deps`. The managers then start it without waiting for the condition,
-    /// but still stop it before the other service.
+    /// Whether the deployment left the other service out, because of `--no-deps` or an inactive profile. The managers
+    /// then start this service without waiting for the condition, but still stop it first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skipped: bool,
 }

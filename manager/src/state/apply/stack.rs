@@ -118,7 +118,8 @@ impl Draft<'_> {
             self.check_conflicts(&spec.name)?;
         }
 
-        self.settle_dependencies(&apply.stack)?;
+        self.drop_reversed_dependencies(&apply.stack);
+        self.check_dependencies(&apply.stack.name)?;
         self.restart_dependents(&apply.stack.name, &apply.stack.services, &recreated, &mut ids);
         if apply.start_stopped {
             self.start_stopped(&apply.stack.services, &mut ids);

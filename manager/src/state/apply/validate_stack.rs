@@ -66,18 +66,16 @@ impl Draft<'_> {
         Err(ApplyError::Invalid { kind, name: name.clone(), reason })
     }
 
-    /// Like [`check_dependencies`](Self::check_dependencies), but a cycle first costs the declared services their
-    /// skipped dependencies. Those lead to services that were not updated, and may still have the reverse dependency.
-    pub(super) fn settle_dependencies(&mut self, stack: &Stack) -> Result<(), ApplyError> {
-        if self.check_dependencies(&stack.name).is_ok() {
-            return Ok(());
-        }
-
+    /// Removes the dependencies that the stack has reversed from the services that it leaves out. They are from an
+    /// earlier version of the file.
+    pub(super) fn drop_reversed_dependencies(&mut self, stack: &Stack) {
+        let declared = BTreeSet::from_iter(stack.services.iter().map(|spec| spec.key()));
         for spec in &stack.services {
-            let Some(id) = self.state.service_named(&spec.name).map(|service| service.id) else { continue };
-            self.amend_service(id, |service| service.spec.depends_on.retain(|_, on| !on.skipped));
+            for (key, _) in spec.depends_on.iter().filter(|(key, on)| on.skipped && !declared.contains(key.as_str())) {
+                let Some(id) = self.state.service_of_stack(&stack.name, key).map(|other| other.id) else { continue };
+                self.amend_service(id, |other| other.spec.depends_on.retain(|on, _| on != spec.key()));
+            }
         }
-        self.check_dependencies(&stack.name)
     }
 
     /// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
@@ -142,13 +140,15 @@ mod tests {
     #[test]
     fn skipped_dependency_may_reverse_a_deployed_one() {
         let mut world = TestCluster::new(1);
-        world.up(stack([depending_on("web", &["db"]), service("db")])).unwrap();
+        world.up(stack([depending_on("web", &["db", "log"]), service("db"), service("log")])).unwrap();
 
-        let mut db = depending_on("db", &["web"]);
+        let mut db = depending_on("db", &["log", "web"]);
         assert!(world.up(stack([db.clone()])).is_err());
         db.depends_on.values_mut().for_each(|on| on.skipped = true);
         world.up(stack([db])).unwrap();
-        assert!(world.service("db").spec.depends_on.is_empty());
+
+        assert!(world.service("db").spec.depends_on.keys().eq(["log", "web"]));
+        assert!(world.service("web").spec.depends_on.keys().eq(["log"]));
     }
 
     #[test]
