@@ -450,6 +450,43 @@ fn no_deps_keeps_the_stop_order() {
 }
 
 #[test]
+fn hook_ends_before_its_dependency_is_replaced_or_restarted() {
+    let node = Node::start().with_busybox();
+    let text = FLUSH_FILE.replace("httpd -f -h /etc", "sh -c 'cat /proc/uptime >/etc/run; exec httpd -f -h /etc'");
+    let text = text.replace("db/hostname", "db/run").replace("sleep 4", "sleep 1");
+    let new_network = format!("{text}networks: {{default: {{internal: true}}}}");
+    let flushed = node.data_dir().join("volumes/scaled_data/_data/flushed");
+    node.file("compose.yml", &text);
+    node.ok(&["up", "-d"]);
+
+    for (file, command) in [
+        (&text, &["up", "-d", "--force-recreate"][..]),
+        (&text, &["compose", "restart"]),
+        (&new_network, &["up", "-d"]),
+    ] {
+        node.wait_for_listener("scaled-db-1", 80);
+        let run = node.ok(&["exec", "scaled-db-1", "cat", "/etc/run"]);
+        node.file("compose.yml", file);
+
+        node.ok(command);
+        assert_eq!(std::fs::read_to_string(&flushed).unwrap(), run, "{command:?}");
+        assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "{command:?}");
+    }
+}
+
+#[test]
+fn down_follows_a_dependency_that_only_the_file_has() {
+    let node = Node::start().with_busybox();
+    node.file("compose.yml", &FLUSH_FILE.replace("depends_on: [db]", ""));
+    node.ok(&["up", "-d"]);
+    node.wait_for_listener("scaled-db-1", 80);
+
+    node.file("compose.yml", FLUSH_FILE);
+    node.ok(&["down"]);
+    assert_ne!(std::fs::read_to_string(node.data_dir().join("volumes/scaled_data/_data/flushed")).unwrap(), "");
+}
+
+#[test]
 fn down_ignores_a_service_that_is_removed_during_a_hook() {
     let node = Node::start().with_busybox();
     let text = FLUSH_FILE.replace("sleep 4", "until test -e /data/go; do sleep 0.05; done");

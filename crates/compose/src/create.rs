@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
 use crate::hooks::Hooks;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook};
 use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
@@ -134,7 +134,8 @@ pub async fn create<H: Hooks>(
     let users = volume_users.iter().map(|it| containers::service(it));
     let emptied = Vec::from_iter(BTreeSet::from_iter(users.map(|key| project.main_of(key).unwrap_or(key).to_owned())));
     let emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
-    lifecycle.hold_tasks(&emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
+    let deployed = ServiceGraph::deployed(&view);
+    lifecycle.hold_in_order(&view, &deployed, &emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
     volumes.apply(session).await?;
 
     let scaled =
@@ -316,16 +317,22 @@ async fn submit(
 
     let removed = planned(PlanAction::Stopped);
     let replaced = planned(PlanAction::Replaced);
-    let dependents = planned(PlanAction::Restarted);
+    let mut dependents = planned(PlanAction::Restarted);
     let unchanged = plan.reply.steps.iter().filter(|step| step.action() == PlanAction::Unchanged);
     let unchanged: BTreeSet<&str> = unchanged.map(|step| step.name.as_str()).collect();
     for task in view.tasks_of_keys(&keys).filter(|task| unchanged.contains(task.name.as_str())) {
         progress.done(&task.name, "Running");
     }
 
+    // The managers stop all outdated containers together, so those that need their dependencies until then go first.
+    let order = graph.clone().merged_with(ServiceGraph::deployed(&view));
+    let stopping = [removed.as_slice(), &replaced, &dependents].concat();
+    let stops_first = |key: &str, task: &Task| has_stop_hook(task) || order.dependencies(key).any(|(_, on)| on.restart);
+    dependents.extend(dependents_among(&view, &order, &stopping, stops_first));
+
     // A dependent with `restart: true` stays stopped until its new dependency meets the condition.
     if !dependents.is_empty() {
-        lifecycle.hold_tasks(&dependents, &mut holds, &mut progress).await?;
+        lifecycle.hold_in_order(&view, &order, &dependents, &mut holds, &mut progress).await?;
         view = session.state(&stack.name).await?;
     }
 

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use crate::converge::WaitStatus;
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::{Lifecycle, has_stop_hook};
 use crate::plan::DryRunStep;
 use crate::progress::{Baseline, Progress};
 use crate::session::Session;
@@ -105,20 +105,27 @@ pub async fn remove_one_offs(
 }
 
 /// Stops and removes the deployed services among `keys`, dependents first, and waits until their containers are gone.
+/// The `declared` dependencies take precedence over the deployed ones.
 pub async fn remove_services(
     lifecycle: Lifecycle<'_>,
     view: &ProjectState,
+    declared: ServiceGraph,
     keys: &[String],
     progress: &mut Progress,
 ) -> Result<()> {
     let Some(request) = removal_request(lifecycle.project, view, keys) else { return Ok(()) };
-    let graph = ServiceGraph::deployed(view);
+    let deployed = ServiceGraph::deployed(view);
+    let graph = declared.merged_with(deployed.clone());
     let client = lifecycle.session.connection();
     let remove = || client::services::remove_stack(client, &request.stack, request.services.clone());
 
-    // A removal stops containers too, but it takes no timeout, may limit hooks, and deletes their errors.
-    let has_hooks = view.tasks_of_keys(keys).any(|task| !task.spec.container.pre_stop.is_empty());
-    let stops_first = lifecycle.timeout.is_some() || has_hooks;
+    // A removal stops containers too, but it takes no timeout, knows only the deployed dependencies, may limit hooks,
+    // and deletes their errors.
+    let has_new_dependency =
+        |key: &String| (&graph.needs(key) - &deployed.needs(key)).iter().any(|it| deployed.contains(it));
+    let stops_first = lifecycle.timeout.is_some()
+        || request.services.iter().any(has_new_dependency)
+        || view.tasks_of_keys(keys).any(has_stop_hook);
     let stopped = if stops_first { lifecycle.stop(&graph, keys, progress).await } else { Ok(()) };
     let requested = match stopped {
         Ok(()) => remove().await.map_err(Error::from),

@@ -50,6 +50,30 @@ impl ServiceGraph {
         graph.without_dangling_edges()
     }
 
+    /// Adds the `deployed` services and their dependencies, which their containers may still need while they stop. A
+    /// dependency that would close a cycle is left out.
+    pub(crate) fn merged_with(mut self, deployed: Self) -> Self {
+        for (key, Node { owner, mut depends_on }) in deployed.0 {
+            let known = self.0.get(&key).map(|node| node.depends_on.clone()).unwrap_or_default();
+            depends_on.retain(|other, _| !known.contains_key(other) && !self.needs(other).contains(key.as_str()));
+            depends_on.extend(known);
+            self.0.insert(key, Node { owner, depends_on });
+        }
+        self
+    }
+
+    /// Returns the services that a service depends on, directly or transitively.
+    pub(crate) fn needs(&self, key: &str) -> BTreeSet<&str> {
+        let mut found = BTreeSet::new();
+        let mut pending = Vec::from_iter(self.dependencies(key));
+        while let Some((other, _)) = pending.pop() {
+            if found.insert(other.as_str()) {
+                pending.extend(self.dependencies(other));
+            }
+        }
+        found
+    }
+
     /// Adds a service, or replaces its dependencies.
     pub(crate) fn insert(&mut self, key: &str, depends_on: BTreeMap<String, Dependency>) {
         self.0.insert(key.to_owned(), Node { owner: key.to_owned(), depends_on });
@@ -138,6 +162,22 @@ impl ServiceGraph {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn graph(edges: &[(&str, &str)]) -> ServiceGraph {
+        let mut graph = ServiceGraph::default();
+        for (key, others) in edges {
+            let on = |other: &str| (other.to_owned(), Dependency::new(Default::default()));
+            graph.insert(key, others.split_whitespace().map(on).collect());
+        }
+        graph
+    }
+
+    #[test]
+    fn deployed_dependencies_count_unless_the_file_has_reversed_them() {
+        let file = graph(&[("a", "b"), ("b", ""), ("c", "a")]);
+        let deployed = graph(&[("a", "b"), ("b", "c orphan"), ("c", ""), ("orphan", "")]);
+        assert_eq!(file.merged_with(deployed).levels(), [["orphan"], ["b"], ["a"], ["c"]]);
+    }
 
     #[test]
     fn selection_follows_edges_in_the_requested_direction() {

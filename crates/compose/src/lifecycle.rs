@@ -48,7 +48,14 @@ impl<'a> Lifecycle<'a> {
 
     /// Restarts the containers of the services in `graph`, each once its dependencies meet their conditions again.
     pub async fn restart(self, view: &ProjectState, graph: ServiceGraph) -> Result<()> {
-        self.run_startup(Startup::restart(graph, view), view.version, &mut Progress::new(self.session)).await
+        let order = graph.clone().merged_with(ServiceGraph::deployed(view));
+        let tasks = Vec::from_iter(startup::runnable(view, &graph.keys(&[])).cloned());
+        let first = dependents_among(view, &order, &tasks, |_, task| has_stop_hook(task));
+
+        let mut holds = Holds::default();
+        let mut progress = Progress::new(self.session);
+        self.hold_in_order(view, &order, &first, &mut holds, &mut progress).await?;
+        self.run_startup(Startup::restart(graph, view), view.version, &mut progress).await
     }
 
     /// Sends the requests of `startup` until all its services have started. Snapshots before the state version `since`
@@ -239,7 +246,7 @@ impl<'a> Lifecycle<'a> {
             let check = |task: &Task| {
                 // Its hook may still be running, and may need the services that would stop next.
                 let is_restarted = |now: &Task| now.name == task.name && !now.intent.stopped && !is_stopped(now);
-                let has_hook = is_active(task) && !task.spec.container.pre_stop.is_empty();
+                let has_hook = is_active(task) && has_stop_hook(task);
                 if has_hook && view.tasks.iter().any(is_restarted) {
                     let reason = format!("{} was started again while it was stopping; repeat the command", task.name);
                     return WaitStatus::Failed(Failure::Container(reason));
@@ -264,7 +271,7 @@ impl<'a> Lifecycle<'a> {
     fn warn_about_hook(self, task: &Task, view: &ProjectState, warned: &mut BTreeSet<TaskId>) {
         let error = view.tasks.iter().find(|now| now.id == task.id).and_then(|now| now.status.error.as_ref());
         if let Some(error) = error
-            && !task.spec.container.pre_stop.is_empty()
+            && has_stop_hook(task)
             && task.status.error.as_ref() != Some(error)
             && warned.insert(task.id)
         {
@@ -272,8 +279,25 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Stops the containers of these tasks for as long as `holds` lasts, and waits until the managers know that.
-    pub(crate) async fn hold_tasks(self, tasks: &[Task], holds: &mut Holds, progress: &mut Progress) -> Result<()> {
+    /// Stops the containers of these tasks, dependents first, for as long as `holds` lasts.
+    pub(crate) async fn hold_in_order(
+        self,
+        view: &ProjectState,
+        graph: &ServiceGraph,
+        tasks: &[Task],
+        holds: &mut Holds,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let ids = BTreeSet::from_iter(tasks.iter().map(|task| task.id));
+        for level in stop_order(graph, &[]) {
+            let due = view.tasks_of_keys(&level).filter(|task| ids.contains(&task.id));
+            self.hold_tasks(&Vec::from_iter(due.cloned()), holds, progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Holds the containers of these tasks concurrently, and waits until the managers know that.
+    async fn hold_tasks(self, tasks: &[Task], holds: &mut Holds, progress: &mut Progress) -> Result<()> {
         // The run of a scheduled job must not start a second time.
         let (runs, tasks): (Vec<_>, Vec<_>) = tasks.iter().cloned().partition(|task| task.run.is_some());
         self.stop_tasks(&runs, progress).await?;
@@ -285,7 +309,9 @@ impl<'a> Lifecycle<'a> {
         holds.add(self.session.connection(), unfinished_containers(&tasks), self.timeout).await?;
 
         // Another client may start a container again before the managers hear of its exit.
+        let mut warned = BTreeSet::new();
         let reported = self.wait(0, |view| {
+            tasks.iter().for_each(|task| self.warn_about_hook(task, view, &mut warned));
             let runs = |now: &Task| is_active(now) && tasks.iter().any(|task| task.id == now.id);
             if view.tasks.iter().any(runs) { WaitStatus::Pending } else { WaitStatus::Reached }
         });
@@ -377,6 +403,28 @@ pub async fn with_wait_timeout(seconds: Option<u64>, work: impl Future<Output = 
     })
 }
 
+/// Returns whether the task's container has a `pre_stop` hook, which may use the service's dependencies.
+pub(crate) fn has_stop_hook(task: &Task) -> bool {
+    !task.spec.container.pre_stop.is_empty()
+}
+
+/// Returns the running replicas among `tasks` that depend on another of the `tasks`, and that `is_selected` accepts. It
+/// receives the key of the task's service.
+pub(crate) fn dependents_among(
+    view: &ProjectState,
+    graph: &ServiceGraph,
+    tasks: &[Task],
+    is_selected: impl Fn(&str, &Task) -> bool,
+) -> Vec<Task> {
+    let key_of = |task: &Task| Some(view.services.iter().find(|it| it.id == task.service)?.spec.key());
+    let running = || tasks.iter().filter(|task| is_active(task) && task.run.is_none());
+    let keys = BTreeSet::from_iter(running().filter_map(key_of));
+
+    let is_dependent =
+        |task: &&Task| key_of(task).is_some_and(|key| is_selected(key, task) && !graph.needs(key).is_disjoint(&keys));
+    running().filter(is_dependent).cloned().collect()
+}
+
 /// Returns the keys of the named services in groups, dependents first.
 fn stop_order(graph: &ServiceGraph, named: &[String]) -> Vec<Vec<String>> {
     let selected = graph.keys(named);
@@ -397,7 +445,7 @@ fn departing_tasks<'a>(view: &'a ProjectState, keys: &'a [String]) -> impl Itera
     services.flat_map(|service| {
         let ended = view.tasks_of(service).into_iter().filter(|task| !task.is_live());
         ended
-            .filter(|task| service.spec.autoscale.is_some() || !task.spec.container.pre_stop.is_empty())
+            .filter(|task| service.spec.autoscale.is_some() || has_stop_hook(task))
             .filter(|task| is_active(task) || service.has_slot(task.slot))
     })
 }

@@ -18,6 +18,7 @@ use tonic::Status;
 
 use crate::error::{Error, Result};
 use crate::findings::{at_attribute, at_resource};
+use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -210,8 +211,11 @@ impl NetworkChanges {
         let is_diverged = |name: &String| self.diverged.iter().any(|spec| spec.name == *name);
         let is_user =
             |task: &Task| task.spec.network.attachments().iter().any(|on| on.local && is_diverged(&on.network));
-        let users = session.state(lifecycle.project).await?.tasks.into_iter().filter(Task::is_live).filter(is_user);
-        lifecycle.hold_tasks(&Vec::from_iter(users), holds, &mut Progress::new(session)).await?;
+        let view = session.state(lifecycle.project).await?;
+        let users = Vec::from_iter(view.tasks.iter().filter(|task| task.is_live() && is_user(task)).cloned());
+        lifecycle
+            .hold_in_order(&view, &ServiceGraph::deployed(&view), &users, holds, &mut Progress::new(session))
+            .await?;
 
         let warnings = client::networks::replace(session.connection(), request.clone()).await?;
         warnings.iter().for_each(|warning| session.reporter().warn(warning));

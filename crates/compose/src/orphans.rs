@@ -93,10 +93,7 @@ impl Orphans {
     ) -> Result<()> {
         down::remove_one_offs(lifecycle, &self.one_offs, false, progress).await?;
 
-        for mut level in ServiceGraph::deployed(view).levels().into_iter().rev() {
-            level.retain(|key| self.services.contains(key));
-            lifecycle.hold_tasks(&Vec::from_iter(view.tasks_of_keys(&level).cloned()), holds, progress).await?;
-        }
-        Ok(())
+        let tasks = Vec::from_iter(view.tasks_of_keys(&self.services).cloned());
+        lifecycle.hold_in_order(view, &ServiceGraph::deployed(view), &tasks, holds, progress).await
     }
 }

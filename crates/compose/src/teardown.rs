@@ -9,6 +9,7 @@ use model::compose_label;
 use crate::down::{self, Data};
 use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
+use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::networks;
 use crate::orphans::Orphans;
@@ -41,6 +42,7 @@ pub struct Teardown<'a> {
     lifecycle: Lifecycle<'a>,
     options: Options,
     view: ProjectState,
+    graph: ServiceGraph,
     services: Vec<String>,
     one_offs: Vec<Container>,
     foreign: ForeignReplicas,
@@ -79,7 +81,7 @@ impl<'a> Teardown<'a> {
             session.reporter().warn(&format!("No resource found to remove for project {:?}.", target.name));
         }
 
-        Ok(Self { lifecycle, options, view, services, one_offs, foreign, data })
+        Ok(Self { lifecycle, options, graph: target.graph(&view), view, services, one_offs, foreign, data })
     }
 
     /// Returns the snapshot of the project from before the removal.
@@ -109,7 +111,7 @@ impl<'a> Teardown<'a> {
         self.foreign.apply(self.lifecycle, Action::Remove, false).await?;
 
         let mut progress = Progress::new(self.lifecycle.session);
-        down::remove_services(self.lifecycle, &self.view, &self.services, &mut progress).await?;
+        down::remove_services(self.lifecycle, &self.view, self.graph, &self.services, &mut progress).await?;
         Ok(self.data)
     }
 }
