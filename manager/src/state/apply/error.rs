@@ -186,7 +186,10 @@ pub enum ApplyError {
         users: String,
     },
     /// The service dependencies form a cycle.
-    #[error("dependency cycle: service {service} depends on itself through {through}")]
+    #[error(
+        "dependency cycle: service {service} depends on itself through {through}; if your file has no cycle, deploy \
+         all its services, because some still have an earlier depends_on"
+    )]
     DependencyCycle {
         /// A service in the cycle.
         service: String,

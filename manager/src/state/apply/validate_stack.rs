@@ -126,6 +126,9 @@ mod tests {
 
     use crate::test_fixture::{TestCluster, config, dependency, network, rolling, secret, service, stack};
 
+    const CYCLE_ADVICE: &str =
+        "if your file has no cycle, deploy all its services, because some still have an earlier depends_on";
+
     fn deploy_error(stack: Stack) -> String {
         TestCluster::new(1).up(stack).unwrap_err().to_string()
     }
@@ -212,7 +215,7 @@ mod tests {
 
     #[test]
     fn dependency_cycles_are_rejected_across_deploys() {
-        let text = "dependency cycle: service a depends on itself through b";
+        let text = format!("dependency cycle: service a depends on itself through b; {CYCLE_ADVICE}");
         assert_eq!(
             deploy_error(stack([
                 depending_on("a", &["b"]),
@@ -233,6 +236,9 @@ mod tests {
     #[test]
     fn cycle_error_names_a_service_in_the_cycle() {
         let services = [depending_on("a", &["b"]), depending_on("b", &["c"]), depending_on("c", &["b"])];
-        assert_eq!(deploy_error(stack(services)), "dependency cycle: service b depends on itself through c");
+        assert_eq!(
+            deploy_error(stack(services)),
+            format!("dependency cycle: service b depends on itself through c; {CYCLE_ADVICE}")
+        );
     }
 }
