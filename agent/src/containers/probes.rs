@@ -57,7 +57,8 @@ impl ContainerManagerInner {
         }
     }
 
-    fn probe_target(self: &Arc<Self>, id: ContainerId, read_limit: u64) -> Option<Target<'_>> {
+    /// Returns the network of the container, or `None` if it is not running.
+    pub(super) fn probe_target(self: &Arc<Self>, id: ContainerId, read_limit: u64) -> Option<Target<'_>> {
         let mut namespace = ContainerManager { shared: self.clone() }.network_namespace(id).ok()?;
         let state = self.state.lock();
         let entry = state.entries.get(&id)?;

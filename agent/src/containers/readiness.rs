@@ -1,5 +1,5 @@
 //! Detects when a task begins to listen. It inspects the task's sockets instead of connecting, so the application
-//! sees nothing.
+//! sees nothing, except for the TLS handshakes that test a candidate revision.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,8 +10,9 @@ use model::{ContainerId, Protocol, Timestamp};
 use net::netlink::{Connections, netns, read_netns_state};
 
 use super::ContainerManagerInner;
+use crate::network_probe::READ_MAX_BYTES;
 use crate::offload::blocking;
-use crate::record::ContainerRecord;
+use crate::record::{ContainerRecord, TaskRef};
 use crate::task::{Event, LISTEN_TIMEOUT, awaited_ports};
 use crate::{Result, clock};
 
@@ -20,6 +21,8 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between polls after [`LISTEN_TIMEOUT`].
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after a failed TLS handshake.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The ports on which a run must listen.
 enum AwaitedPorts {
@@ -61,12 +64,13 @@ impl ContainerManagerInner {
             self.spawn(self.clone().stop_when_abandoned(id));
         }
 
-        let Some(ports) = ports else { return };
+        let Some((ports, task)) = ports.zip(record.task) else { return };
         let shared = self.clone();
         self.spawn(async move {
             if let Err(error) = shared.poll_listeners(id, generation, &ports).await {
                 tracing::debug!(container = %id.short(), %error, "failed to list listening ports; not waiting for them");
             }
+            shared.poll_handshakes(id, generation, task).await;
             shared.dispatch(id, Event::Listening { generation });
         });
     }
@@ -100,14 +104,37 @@ impl ContainerManagerInner {
         task.and_then(|task| assigned.endpoints.get(&task.service)).is_some_and(|it| it.route_state.holds_requests)
     }
 
+    fn awaits_listener(&self, id: ContainerId, generation: u64) -> bool {
+        self.state
+            .lock()
+            .get(id)
+            .is_ok_and(|it| it.machine.generation() == generation && it.machine.is_awaiting_listener())
+    }
+
+    /// Returns once the proxies would accept the run's certificates, or nothing waits for that.
+    async fn poll_handshakes(self: &Arc<Self>, id: ContainerId, generation: u64, task: TaskRef) {
+        let newest =
+            || self.executor.networks().assignments().endpoints.get(&task.service)?.route_state.tls_checks.clone();
+        let mut own = None;
+
+        while let Some(checks) = newest().filter(|_| self.awaits_listener(id, generation)) {
+            // A user may correct the routes or the CA. The task of an abandoned candidate keeps its last checks.
+            if checks.spec_version == task.spec_version {
+                own = Some(checks);
+            }
+            let Some(checks) = own.as_ref().filter(|it| !it.targets.is_empty()) else { return };
+
+            if let Some(target) = self.probe_target(id, READ_MAX_BYTES) {
+                let Err(error) = Box::pin(target.check_tls(checks)).await else { return };
+                self.dispatch(id, Event::HandshakeFailed { generation, error });
+            }
+            tokio::time::sleep(HANDSHAKE_INTERVAL).await;
+        }
+    }
+
     /// Returns once the run listens on `ports`, or its state machine has stopped waiting.
     async fn poll_listeners(&self, id: ContainerId, generation: u64, ports: &AwaitedPorts) -> Result<()> {
-        let is_waiting = || {
-            self.state
-                .lock()
-                .get(id)
-                .is_ok_and(|it| it.machine.generation() == generation && it.machine.is_awaiting_listener())
-        };
+        let is_waiting = || self.awaits_listener(id, generation);
         let protocol = ports.protocol();
         let started = Instant::now();
         let sandbox = self.state.lock().get(id)?.record.sandbox_number(generation);

@@ -5,6 +5,7 @@
 mod grpc;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod web;
 
 use std::io;

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use model::{ProbeKind, ProbeSpec};
+use model::{ProbeKind, ProbeSpec, TlsChecks, TlsTarget};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -16,18 +16,20 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use super::*;
 
-async fn probe_in(namespace: Option<PathBuf>, text: &str) -> (i32, String) {
-    let sockets = SocketOpener::default();
-    let target = Target {
-        sockets: &sockets,
+fn target(sockets: &SocketOpener, namespace: Option<PathBuf>) -> Target<'_> {
+    Target {
+        sockets,
         namespace,
         addresses: Vec::new(),
         has_own_stack: false,
         node_namespace: None,
         read_limit: READ_MAX_BYTES,
-    };
+    }
+}
+
+async fn probe_in(namespace: Option<PathBuf>, text: &str) -> (i32, String) {
     let spec = ProbeSpec::parse(ProbeKind::Readiness, text).unwrap();
-    target.probe(&spec.test, Duration::from_secs(60)).await
+    target(&SocketOpener::default(), namespace).probe(&spec.test, Duration::from_secs(60)).await
 }
 
 async fn listen() -> (TcpListener, u16) {
@@ -88,13 +90,42 @@ async fn only_a_long_response_yields_the_thread() {
     assert_eq!(read(1 << 20).await, 1 << 20);
 }
 
-#[tokio::test]
-async fn https_probe_accepts_any_certificate_and_checks_the_status() {
+/// Returns a server for `other.test`, and its certificate.
+fn acceptor() -> (TlsAcceptor, String) {
     let issued = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
     let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
     let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![issued.cert.der().clone()], key);
-    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    (TlsAcceptor::from(Arc::new(config.unwrap())), api::identity::to_pem(issued.cert.der()))
+}
 
+#[tokio::test]
+async fn tls_check_verifies_the_issuer_and_the_name() {
+    let (server, certificate) = acceptor();
+    let cas = [("own".to_owned(), certificate), ("foreign".to_owned(), acceptor().1)];
+    let (listener, port) = listen().await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(server.accept(stream));
+        }
+    });
+
+    for (name, ca, passes) in [
+        (Some("other.test"), Some("own"), true),
+        (None, None, true),
+        (Some("wrong.test"), Some("own"), false),
+        (Some("other.test"), Some("foreign"), false),
+        (Some("other.test"), Some("missing"), false),
+    ] {
+        let targets = [TlsTarget { port, name: name.map(Into::into), ca: ca.map(Into::into) }].into();
+        let checks = TlsChecks { spec_version: 2, targets, cas: cas.clone().into() };
+        let result = target(&SocketOpener::default(), None).check_tls(&checks).await;
+        assert_eq!(result.is_ok(), passes, "{name:?} {ca:?}: {result:?}");
+    }
+}
+
+#[tokio::test]
+async fn https_probe_accepts_any_certificate_and_checks_the_status() {
+    let (acceptor, _) = acceptor();
     let (listener, port) = listen().await;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

@@ -81,6 +81,12 @@ pub enum Event {
         /// The number of the run.
         generation: u64,
     },
+    /// A run listens, but the proxies could not connect to it with TLS.
+    HandshakeFailed {
+        /// The number of the run.
+        generation: u64,
+        error: String,
+    },
     /// A health probe has finished.
     Probed(Probe),
     /// A lifecycle hook has finished.

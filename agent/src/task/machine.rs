@@ -309,6 +309,9 @@ impl StateMachine {
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
             Event::Paused(paused) => self.set_paused(paused && matches!(self.state, ContainerState::Running { .. })),
             Event::Listening { generation } if generation == self.generation => self.listen_wait = None,
+            Event::HandshakeFailed { generation, error } if generation == self.generation => {
+                self.handshake_failed(error)
+            }
             Event::Probed(probe) => self.probed(probe, now),
             Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
                 self.on_hook_finished(phase, index, result);
@@ -325,6 +328,7 @@ impl StateMachine {
             | Event::StartFailed { .. }
             | Event::Exited { .. }
             | Event::Listening { .. }
+            | Event::HandshakeFailed { .. }
             | Event::HookFinished { .. }
             | Event::Removed
             | Event::RemoveFailed(_)

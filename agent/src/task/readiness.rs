@@ -12,10 +12,12 @@ use crate::clock::Now;
 pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The wait for a run to listen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ListenWait {
     /// The monotonic time at which the run gets traffic anyway. `None` if it must listen.
     pub deadline: Option<Duration>,
+    /// Why the last TLS handshake with the run has failed.
+    handshake_error: Option<String>,
 }
 
 /// Returns the target ports of which a task of `service` must open one: the TCP ports, or else the UDP ports.
@@ -34,19 +36,30 @@ impl StateMachine {
     /// Returns `false` if the container has a health check or a probe that decides instead.
     pub fn await_listener(&mut self, now: Now) -> bool {
         let deadline = Some(now.monotonic + LISTEN_TIMEOUT);
-        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline });
+        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline, handshake_error: None });
         self.listen_wait.is_some()
     }
 
     /// Makes the run whose `Started` event comes next wait for a `Listening` event without a time limit, even if its
     /// health check passes.
     pub fn require_listener(&mut self) {
-        self.listen_wait = Some(ListenWait { deadline: None });
+        self.listen_wait = Some(ListenWait::default());
     }
 
     /// Returns whether the container is running, but gets no traffic because it does not listen yet.
     pub fn is_awaiting_listener(&self) -> bool {
         self.listen_wait.is_some() && matches!(self.state, ContainerState::Running { .. })
+    }
+
+    pub(super) fn handshake_failed(&mut self, error: String) {
+        if let Some(wait) = &mut self.listen_wait {
+            wait.handshake_error = Some(error);
+        }
+    }
+
+    /// Returns why the container gets no traffic although it listens.
+    pub fn handshake_error(&self) -> Option<&str> {
+        self.listen_wait.as_ref()?.handshake_error.as_deref()
     }
 
     /// Returns the health to report to the managers. It is also `Starting` while the task does not listen yet.

@@ -19,10 +19,10 @@ impl StateMachine {
                 None if self.must_stop_unhealthy() => self.pre_stop_deadline,
                 // No health probes run in these states.
                 None if self.paused || self.is_in_pre_stop() => None,
-                None if self.is_passive() => self.listen_wait?.deadline,
+                None if self.is_passive() => self.listen_wait.as_ref()?.deadline,
                 None => {
                     let probe = self.monitor.as_ref().filter(|_| self.may_probe()).and_then(Monitor::deadline);
-                    probe.into_iter().chain(self.listen_wait.and_then(|wait| wait.deadline)).min()
+                    probe.into_iter().chain(self.listen_wait.as_ref().and_then(|wait| wait.deadline)).min()
                 }
             },
             _ => self.remove_retry_at.or(self.held_until),

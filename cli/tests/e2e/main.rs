@@ -88,6 +88,7 @@ mod registry;
 mod releases;
 mod remote_containers;
 mod rootless;
+mod route_backends;
 mod route_certificates;
 mod route_cluster;
 mod routes;

@@ -365,7 +365,8 @@ impl AffectedNodes {
 
     /// Marks the services whose [`model::RouteState`] changed.
     fn add_route_states(&mut self, before: &State, after: &State) {
-        if before.services.ptr_eq(&after.services) && before.grants == after.grants {
+        let has_same_cas = before.secrets.ptr_eq(&after.secrets) && before.releases.ptr_eq(&after.releases);
+        if before.services.ptr_eq(&after.services) && before.grants == after.grants && has_same_cas {
             return;
         }
 

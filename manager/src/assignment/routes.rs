@@ -89,6 +89,7 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
         counts_requests,
         holds_requests: holds_requests(state, service),
         slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),
+        tls_checks: state.tls_checks(service),
     }
 }
 

@@ -52,7 +52,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(overridden_wildcard(after, new));
                 }
                 warnings.extend(missing_auth_service(after, old, new));
-                warnings.extend(replaced_ca(after, old, new));
+                warnings.extend(replaced_ca(after, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings

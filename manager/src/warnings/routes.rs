@@ -133,22 +133,12 @@ pub(super) fn missing_auth_service(state: &State, old: &Service, new: &Service) 
     ))
 }
 
-/// Warns if a rollback returns to an image that was deployed with another `backend_ca`. That CA may have been revoked,
-/// so it is not trusted again.
-pub(super) fn replaced_ca(state: &State, old: &Service, new: &Service) -> Option<String> {
-    let has_same_images = |spec: &model::ServiceSpec| spec.container_images().eq(new.spec.container_images());
-    let is_rollback = new.update.as_ref()?.state.is_rollback() && !has_same_images(old.serving_spec());
-
-    let mut releases = state.releases.get(&new.spec.stack.as_ref()?.stack).filter(|_| is_rollback)?.iter();
-    let deployed =
-        releases.find(|it| it.services.iter().any(|spec| spec.name == new.spec.name && has_same_images(spec)))?;
-    let is_newer = |name: &&String| state.secret_named(name).is_some_and(|ca| ca.meta.created_at > deployed.at);
-    let names = new.spec.routes.iter().filter_map(|route| route.options.backend_ca.as_ref());
-    let name = names.filter(is_newer).find(|name| state.former_cas(new, name).next().is_none())?;
-
+/// Warns if a rollback returns to a revision that was deployed with another `backend_ca`.
+pub(super) fn replaced_ca(state: &State, new: &Service) -> Option<String> {
+    let name = state.ca_newer_than_rollback(new)?;
     Some(format!(
-        "backend_ca {name} has changed since this image of service {} was deployed, and is not rolled back: if the \
-         image has an older certificate, clients get 502 until you deploy a file that also has its CA",
+        "backend_ca {name} has changed since this revision of service {} was deployed, and is not rolled back: if its \
+         tasks have an older certificate, the rollback fails unless you first deploy a file that also has that CA",
         new.spec.name
     ))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
 use model::{RouteTls, SecretData};
 
-use super::encoding::{Encoding, List, Map, Message, Nanos, Optional, Required, Same, Text, Time, messages};
+use super::encoding::{Encoding, List, Map, Message, Nanos, Narrow, Optional, Required, Same, Text, Time, messages};
 use super::{WireEnum, nanos, or_default, parse_list, port, strings};
 use crate::types::host_credentials::Challenge;
 use crate::{Error, types};
@@ -46,7 +46,12 @@ messages! {
         counts_requests,
         holds_requests,
         slots: List<Same>,
+        tls_checks: Optional<Message>,
     }
+
+    TlsChecks as "tls_checks" { spec_version, targets: List<Message>, cas: Map<Same, Same> }
+
+    TlsTarget as "tls_target" { port: Narrow, name, ca }
 }
 
 impl From<model::RouteSpec> for types::RouteSpec {

@@ -22,7 +22,7 @@ use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
 pub use stand_in::StandIn;
-pub use state::{EndedRoute, Maintenance, RouteState};
+pub use state::{EndedRoute, Maintenance, RouteState, TlsChecks, TlsTarget};
 pub use validate::MAX_CLUSTER_ROUTES;
 pub(crate) use validate::is_dns_name;
 
@@ -257,9 +257,24 @@ impl ServiceSpec {
         ports
     }
 
-    /// Returns whether `after` requires a port that an update must test, so that it cannot fail a later restart.
-    pub(crate) fn has_untested_port(&self, after: &Self) -> bool {
+    /// Returns how the routes with `protocol: https` connect to the [required ports](Self::required_ports).
+    pub fn tls_targets(&self) -> BTreeSet<TlsTarget> {
+        let ports = self.required_ports();
+        let routes =
+            self.routes.iter().filter(|it| it.protocol == BackendProtocol::Https && ports.contains(&it.target));
+        let target = |route: &RouteSpec| TlsTarget {
+            port: route.target,
+            name: route.options.backend_name.clone(),
+            ca: route.options.backend_ca.clone(),
+        };
+        routes.map(target).collect()
+    }
+
+    /// Returns whether an update must test `after`: it requires a port, which could otherwise fail a later restart, or
+    /// verifies certificates in a new way.
+    pub(crate) fn has_untested_target(&self, after: &Self) -> bool {
         after.required_ports().difference(&self.required_ports()).any(|port| !self.serves_only_on(*port))
+            || after.tls_targets().difference(&self.tls_targets()).any(|target| target.ca.is_some())
     }
 
     /// Returns whether endpoints lead to this TCP port, and nothing leads to another. A task that does not listen on it

@@ -32,6 +32,30 @@ pub struct RouteState {
     /// The slots of an autoscaled service.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub slots: BTreeSet<u32>,
+    /// Set during an update or a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_checks: Option<TlsChecks>,
+}
+
+/// The TLS handshakes that each task of a candidate revision must complete before it serves (ADR 59).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TlsChecks {
+    /// The candidate's spec version.
+    pub spec_version: u64,
+    pub targets: BTreeSet<TlsTarget>,
+    /// The PEM certificates that the proxies will trust once the candidate has succeeded, keyed by [`TlsTarget::ca`].
+    pub cas: BTreeMap<String, String>,
+}
+
+/// How the proxies connect to a container port with TLS.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TlsTarget {
+    pub port: u16,
+    /// The route's `backend_name`.
+    pub name: Option<String>,
+    /// The route's `backend_ca`. Without one, any certificate is accepted.
+    pub ca: Option<String>,
 }
 
 impl RouteState {

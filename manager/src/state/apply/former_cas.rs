@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use model::{Secret, Service};
+use model::{Secret, UpdateOrder};
 
-use super::Draft;
+use super::{ApplyError, Draft};
 use crate::state::State;
 use crate::state::certificates::ca_names;
 
@@ -13,7 +13,7 @@ use crate::state::certificates::ca_names;
 const FORMER_MAX: usize = 2;
 
 impl Draft<'_> {
-    /// Adds to [`Service::former_cas`] what the new release of `stack` has replaced.
+    /// Adds to [`model::Service::former_cas`] what the new release of `stack` has replaced.
     pub(super) fn keep_former_cas(&mut self, before: &State, stack: &str) {
         let after = self.state.clone();
         for old in before.services_of_stack(stack).filter(|it| ca_names(it).next().is_some()) {
@@ -33,6 +33,19 @@ impl Draft<'_> {
         }
     }
 
+    /// Rejects a rollback that would stop the service's tasks for a revision that the proxies may no longer trust.
+    pub(super) fn check_rollback_ca(&self, name: &str) -> Result<(), ApplyError> {
+        let service = self.state.service_named(name).filter(|it| it.active_config().order == UpdateOrder::StopFirst);
+        let Some(ca) = service.and_then(|it| self.state.ca_newer_than_rollback(it)) else { return Ok(()) };
+
+        let reason = format!(
+            "backend_ca {ca} has changed since the earlier revision was deployed, and a rollback would stop the \
+             current tasks before it could test that revision's certificate; deploy the earlier stack file instead, \
+             with a CA that matches"
+        );
+        Err(ApplyError::Invalid { kind: "service", name: name.to_owned(), reason })
+    }
+
     /// Drops the former CAs that are no longer needed. Call this once, after an entry.
     pub(super) fn update_former_cas(&mut self, before: &State) {
         let after = self.state.clone();
@@ -42,7 +55,8 @@ impl Draft<'_> {
         for stack in BTreeSet::from_iter(members.map(|member| &member.stack)) {
             for service in after.services_of_stack(stack).filter(|it| !it.former_cas.is_empty()) {
                 let is_needed = |ca: &Secret| {
-                    ca_names(service).any(|name| *name == ca.spec.name) && !has_moved_on(&after, stack, service, ca)
+                    let is_retired = after.retires_ca(service.serving_spec(), ca) && after.has_converged(stack);
+                    ca_names(service).any(|name| *name == ca.spec.name) && !is_retired
                 };
                 self.amend_service(service.id, |it| {
                     it.former_cas.retain(|id| after.secret(*id).is_some_and(is_needed))
@@ -52,19 +66,9 @@ impl Draft<'_> {
     }
 }
 
-/// Returns whether a deployment of `stack` has succeeded, and has changed the containers that last worked with `ca`.
-fn has_moved_on(state: &State, stack: &str, service: &Service, ca: &Secret) -> bool {
-    let mut releases = state.releases.get(stack).into_iter().flatten();
-    let is_deployed = releases.next_back().is_some_and(|it| it.rollback_of == 0) && state.has_converged(stack);
-
-    let proven = releases.rfind(|it| it.converged && it.at < ca.meta.updated_at);
-    let spec = proven.and_then(|release| release.services.iter().find(|spec| spec.name == service.spec.name));
-    is_deployed && spec.is_none_or(|spec| spec.containers().ne(service.serving_spec().containers()))
-}
-
 #[cfg(test)]
 mod tests {
-    use model::{FailureAction, Stack, TaskState};
+    use model::{FailureAction, ServiceSpec, Stack, TaskState, UpdateOrder};
 
     use crate::state::{Command, IdSource};
     use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
@@ -75,9 +79,15 @@ mod tests {
     }
 
     fn deploy(world: &mut TestCluster, image: &str, ca: &str) {
+        deploy_with(world, image, ca, |_| ());
+    }
+
+    fn deploy_with(world: &mut TestCluster, image: &str, ca: &str, change: fn(&mut ServiceSpec)) {
         let mut web = rolling("web", |update| update.failure_action = FailureAction::Rollback);
         web.routes = vec!["host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web".parse().unwrap()];
         web.container.image = image.into();
+        web.rollback.get_or_insert_default().order = UpdateOrder::StartFirst;
+        change(&mut web);
         world.shift_clock(1_000_000);
         world.up(Stack { secrets: vec![secret("ca", ca)], ..stack([web]) }).unwrap();
     }
@@ -119,8 +129,74 @@ mod tests {
         assert!(crate::warnings::between(&before, &world.state).concat().contains("backend_ca ca"));
     }
 
+    fn checked(world: &TestCluster, cas: &[String; 2]) -> Option<[bool; 2]> {
+        let checks = world.state.tls_checks(world.service("web"))?;
+        Some(cas.each_ref().map(|ca| checks.cas["ca"].contains(ca)))
+    }
+
     #[test]
-    fn ca_that_changes_alone_is_replaced_at_once() {
+    fn candidate_is_checked_against_the_cas_that_outlast_its_update() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "oldest", &cas[0]);
+        world.finish();
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+        assert_eq!(checked(&world, &cas), None);
+
+        deploy(&mut world, "new", &cas[1]);
+        assert_eq!(checked(&world, &cas), Some([false, true]));
+
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
+        assert_eq!(checked(&world, &cas), Some([true, true]));
+        world.finish();
+        assert_eq!(trusted(&world, &cas), [true, true]);
+
+        deploy(&mut world, "new", &cas[1]);
+        world.finish();
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 2, ids: IdSource::new(10) }]);
+        assert_eq!(checked(&world, &cas), Some([false, true]));
+    }
+
+    #[test]
+    fn stop_first_rollback_does_not_cross_a_change_of_the_ca() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        let release = |world: &mut TestCluster, image, ca: usize| {
+            deploy_with(world, image, &cas[ca], |web| web.rollback.as_mut().unwrap().order = UpdateOrder::StopFirst);
+            world.finish();
+        };
+        let to_release = |release| Command::RollbackStack { stack: STACK.into(), release, ids: IdSource::new(9) };
+        release(&mut world, "old", 0);
+        release(&mut world, "new", 1);
+
+        let web = world.service("web");
+        let to_previous =
+            Command::RollbackService { service: web.id, failed: None, expected_version: web.meta.version };
+        for rollback in [to_previous, to_release(1)] {
+            let error = world.try_apply([rollback]).unwrap_err().to_string();
+            assert!(error.contains("backend_ca ca has changed"), "{error}");
+        }
+
+        release(&mut world, "newest", 1);
+        world.apply([to_release(2)]);
+    }
+
+    #[test]
+    fn new_backend_name_applies_only_after_an_update_has_tested_it() {
+        let ca = new_ca();
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &ca);
+        world.finish();
+
+        deploy_with(&mut world, "old", &ca, |web| web.routes[0].options.backend_name = Some("typo".into()));
+        let web = world.service("web");
+        assert_eq!(web.served_routes()[0].options.backend_name.as_deref(), Some("web"));
+        assert_eq!(world.state.tls_checks(web).unwrap().targets.first().unwrap().name.as_deref(), Some("typo"));
+    }
+
+    #[test]
+    fn ca_that_changes_alone_is_replaced_immediately() {
         let cas = [new_ca(), new_ca()];
         let mut world = TestCluster::new(1);
         deploy(&mut world, "old", &cas[0]);

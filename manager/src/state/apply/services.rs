@@ -186,7 +186,7 @@ impl Draft<'_> {
             self.plan_handover(&backup, &member.stack, Unclaimed::Keep);
         }
 
-        let checked = checked.and_then(|()| self.check_size_of_routes());
+        let checked = checked.and_then(|()| self.check_size_of_routes()).and_then(|()| self.check_rollback_ca(&name));
         match (checked.and_then(|()| self.check_conflicts(&name)), failed) {
             (Ok(()), _) => Ok(()),
             (Err(error), None) => Err(error),

@@ -3,24 +3,10 @@
 use std::collections::BTreeSet;
 
 use model::proxy::{HostCredentials, KeyedCertificate};
-use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls, Secret, SecretData, SecretId, Service};
+use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls, Secret, SecretData};
 
 use super::{CertificateError, inspect};
 use crate::state::State;
-
-/// Returns the `backend_ca` of each route of the service.
-pub(crate) fn ca_names(service: &Service) -> impl Iterator<Item = &String> {
-    let routes = service.spec.routes.iter().chain(&service.serving_spec().routes).chain(&service.outgoing.routes);
-    routes.filter_map(|route| route.options.backend_ca.as_ref())
-}
-
-/// Returns [`Service::former_cas`], and the versions of the CAs that the service's own tasks mount.
-pub(crate) fn ca_versions(service: &Service) -> BTreeSet<SecretId> {
-    let names = BTreeSet::from_iter(ca_names(service));
-    let files = service.spec.secret_files().chain(service.serving_spec().secret_files());
-    let mounted = files.filter(|file| names.contains(&file.secret)).filter_map(|file| file.id);
-    mounted.chain(service.former_cas.iter().copied()).collect()
-}
 
 impl State {
     /// Returns the route that selects the certificate of `host`. On a shared host, that is the route of the stack
@@ -71,12 +57,6 @@ impl State {
             content.extend(api::tls::certificates_only(&String::from_utf8_lossy(pem)).bytes());
         }
         SecretData::new(content)
-    }
-
-    /// Returns the replaced versions of the `backend_ca` with this name that the service still needs.
-    pub(crate) fn former_cas(&self, service: &Service, name: &str) -> impl Iterator<Item = &Secret> {
-        let versions = ca_versions(service).into_iter().filter_map(|id| self.secret(id));
-        versions.filter(move |ca| ca.superseded && ca.spec.name == name)
     }
 
     /// Returns the state of the certificate of `host`, or `None` if the host has no route with TLS.

@@ -2,6 +2,7 @@
 //!
 //! The keys are not secret objects, so no API lists them and no service can mount them.
 
+mod backends;
 mod dns;
 mod lookup;
 mod x509;
@@ -14,8 +15,8 @@ use imbl::OrdMap;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
+pub(crate) use backends::{ca_names, ca_versions};
 pub use dns::{DnsProvider, DnsRecord, DnsZone};
-pub(crate) use lookup::{ca_names, ca_versions};
 pub use x509::{CertificateError, check_successor, inspect};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";

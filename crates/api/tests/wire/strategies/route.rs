@@ -38,6 +38,11 @@ prop_compose! {
             counts_requests: services.len() > 1,
             holds_requests: services.len() == 1,
             slots: (2..).take(services.len()).collect(),
+            tls_checks: services.clone().next().map(|(name, _)| model::TlsChecks {
+                spec_version: 2,
+                targets: [model::TlsTarget { port: 443, name: Some("web".into()), ca: Some(name.clone()) }].into(),
+                cas: [(name, "pem".into())].into(),
+            }),
             auth_services: services.collect(),
         }
     }
