@@ -475,6 +475,35 @@ fn hook_ends_before_its_dependency_is_replaced_or_restarted() {
 }
 
 #[test]
+fn hook_of_a_sharer_ends_before_the_owner_of_its_network_stops() {
+    let node = Node::start().with_busybox();
+    let text = FLUSH_FILE.replace("httpd -f -h /etc", "sh -c 'cat /proc/uptime >/etc/run; exec httpd -f -h /etc'");
+    let text = text.replace("db/hostname", "127.0.0.1/run").replace("sleep 4", "sleep 1");
+    let text = text.replace("depends_on: [db]", "network_mode: service:db");
+    let new_network = format!("{text}networks: {{default: {{internal: true}}}}");
+    let flushed = node.data_dir().join("volumes/scaled_data/_data/flushed");
+    node.file("compose.yml", &text);
+    node.ok(&["up", "-d"]);
+
+    for (file, command) in [
+        (&text, &["up", "-d", "--force-recreate", "db"][..]),
+        (&text, &["compose", "restart", "--no-deps", "db"]),
+        (&new_network, &["up", "-d", "db"]),
+        (&text, &["up", "-d"]),
+    ] {
+        node.wait_for_listener("scaled-db-1", 80);
+        let run = node.ok(&["exec", "scaled-db-1", "cat", "/etc/run"]);
+        node.file("compose.yml", file);
+
+        node.ok(command);
+        assert_eq!(std::fs::read_to_string(&flushed).unwrap(), run, "{command:?}");
+
+        let network_of = |name| node.ok(&["exec", name, "readlink", "/proc/self/ns/net"]);
+        assert_eq!(network_of("scaled-app-1"), network_of("scaled-db-1"), "{command:?}");
+    }
+}
+
+#[test]
 fn down_follows_a_dependency_that_only_the_file_has() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", &FLUSH_FILE.replace("depends_on: [db]", ""));

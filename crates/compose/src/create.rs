@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
 use crate::hooks::Hooks;
-use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook};
+use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook, sharers_with_hooks, with_held_sharers};
 use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
@@ -133,7 +133,8 @@ pub async fn create<H: Hooks>(
     networks.apply(lifecycle, project, &mut holds).await?;
     let users = volume_users.iter().map(|it| containers::service(it));
     let emptied = Vec::from_iter(BTreeSet::from_iter(users.map(|key| project.main_of(key).unwrap_or(key).to_owned())));
-    let emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
+    let mut emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
+    emptied_tasks.extend(sharers_with_hooks(&view, &emptied_tasks));
     let deployed = ServiceGraph::deployed(&view);
     lifecycle.hold_in_order(&view, &deployed, &emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
     volumes.apply(session).await?;
@@ -326,6 +327,7 @@ async fn submit(
 
     // The managers stop all outdated containers together, so those that need their dependencies until then go first.
     let order = graph.clone().merged_with(ServiceGraph::deployed(&view));
+    dependents.extend(sharers_with_hooks(&view, &[replaced.as_slice(), &dependents].concat()));
     let stopping = [removed.as_slice(), &replaced, &dependents].concat();
     let stops_first = |key: &str, task: &Task| has_stop_hook(task) || order.dependencies(key).any(|(_, on)| on.restart);
     dependents.extend(dependents_among(&view, &order, &stopping, stops_first));
@@ -337,7 +339,7 @@ async fn submit(
     }
 
     let baseline = Baseline::new(&view, &keys);
-    let startup = Startup::new(graph, &view);
+    let startup = Startup::new(with_held_sharers(graph, &view, &holds), &view);
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.hold_within_timeout(&[removed, replaced].concat(), &mut holds).await?;
 

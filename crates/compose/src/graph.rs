@@ -79,6 +79,16 @@ impl ServiceGraph {
         self.0.insert(key.to_owned(), Node { owner: key.to_owned(), depends_on });
     }
 
+    /// Adds the `deployed` services with these keys, unless it has them. Each waits only until its dependencies have
+    /// started.
+    pub(crate) fn with_followers(mut self, deployed: &Self, keys: &[String]) -> Self {
+        for key in keys {
+            let started = deployed.dependencies(key).map(|(on, _)| (on.clone(), Dependency::new(Default::default())));
+            self.0.entry(key.clone()).or_insert_with(|| Node { owner: key.clone(), depends_on: started.collect() });
+        }
+        self.without_dangling_edges()
+    }
+
     fn without_dangling_edges(mut self) -> Self {
         let keys: BTreeSet<String> = self.0.keys().cloned().collect();
         self.0.values_mut().for_each(|node| node.depends_on.retain(|key, _| keys.contains(key)));

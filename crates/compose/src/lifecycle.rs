@@ -8,7 +8,7 @@ use api::control::{ControlTasksRequest, IntentAction};
 use client::containers::Holds;
 use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
-use model::{ContainerPhase, Service, Task, TaskId, TaskState};
+use model::{ContainerPhase, IpcMode, NetworkMode, PidMode, Service, Task, TaskId, TaskState};
 
 use crate::converge::{Failure, WaitCondition, WaitStatus};
 use crate::error::{Error, Result};
@@ -49,13 +49,16 @@ impl<'a> Lifecycle<'a> {
     /// Restarts the containers of the services in `graph`, each once its dependencies meet their conditions again.
     pub async fn restart(self, view: &ProjectState, graph: ServiceGraph) -> Result<()> {
         let order = graph.clone().merged_with(ServiceGraph::deployed(view));
-        let tasks = Vec::from_iter(startup::runnable(view, &graph.keys(&[])).cloned());
-        let first = dependents_among(view, &order, &tasks, |_, task| has_stop_hook(task));
+        let mut tasks = Vec::from_iter(startup::runnable(view, &graph.keys(&[])).cloned());
+        let mut first = sharers_with_hooks(view, &tasks);
+        tasks.extend(first.iter().cloned());
+        first.extend(dependents_among(view, &order, &tasks, |_, task| has_stop_hook(task)));
 
         let mut holds = Holds::default();
         let mut progress = Progress::new(self.session);
         self.hold_in_order(view, &order, &first, &mut holds, &mut progress).await?;
-        self.run_startup(Startup::restart(graph, view), view.version, &mut progress).await
+        let startup = Startup::restart(with_held_sharers(graph, view, &holds), view);
+        self.run_startup(startup, view.version, &mut progress).await
     }
 
     /// Sends the requests of `startup` until all its services have started. Snapshots before the state version `since`
@@ -416,13 +419,53 @@ pub(crate) fn dependents_among(
     tasks: &[Task],
     is_selected: impl Fn(&str, &Task) -> bool,
 ) -> Vec<Task> {
-    let key_of = |task: &Task| Some(view.services.iter().find(|it| it.id == task.service)?.spec.key());
+    let key_of = |task: &Task| service_key(view, task);
     let running = || tasks.iter().filter(|task| is_active(task) && task.run.is_none());
     let keys = BTreeSet::from_iter(running().filter_map(key_of));
 
     let is_dependent =
         |task: &&Task| key_of(task).is_some_and(|key| is_selected(key, task) && !graph.needs(key).is_disjoint(&keys));
     running().filter(is_dependent).cloned().collect()
+}
+
+fn service_key<'a>(view: &'a ProjectState, task: &Task) -> Option<&'a str> {
+    Some(view.services.iter().find(|it| it.id == task.service)?.spec.key())
+}
+
+/// Returns whether the container of `task` has joined the network, IPC or PID namespace of `owner`.
+fn shares_namespace(view: &ProjectState, task: &Task, owner: &Task) -> bool {
+    let container = &task.spec.container;
+    matches!(&task.spec.network, NetworkMode::Service(key) if service_key(view, owner) == Some(key))
+        || matches!(&container.ipc, IpcMode::Container(name) if *name == owner.name)
+        || matches!(&container.pid, PidMode::Container(name) if *name == owner.name)
+}
+
+/// Returns the other running replicas that lose a namespace when the `owners` stop, if one of them has a hook. The node
+/// would stop them only afterwards, when the hook can no longer reach its owner.
+pub(crate) fn sharers_with_hooks(view: &ProjectState, owners: &[Task]) -> Vec<Task> {
+    let is_other = |task: &&Task| owners.iter().all(|owner| owner.id != task.id);
+    let mut others = Vec::from_iter(view.tasks.iter().filter(|it| is_active(it) && it.run.is_none()).filter(is_other));
+
+    let mut sharers = Vec::new();
+    let mut pending = Vec::from_iter(owners);
+    while let Some(owner) = pending.pop() {
+        for sharer in others.extract_if(.., |task| shares_namespace(view, task, owner)) {
+            pending.push(sharer);
+            sharers.push(sharer.clone());
+        }
+    }
+
+    if sharers.iter().any(has_stop_hook) { sharers } else { Vec::new() }
+}
+
+/// Adds to `graph` the services that were held only because they share a namespace, so that they start again.
+pub(crate) fn with_held_sharers(graph: ServiceGraph, view: &ProjectState, holds: &Holds) -> ServiceGraph {
+    let is_held = |task: &&Task| task.status.container.as_ref().is_some_and(|it| holds.contains(&it.id.to_string()));
+    let is_sharer = |task: &&Task| view.tasks.iter().any(|owner| shares_namespace(view, task, owner));
+
+    let sharers = view.tasks.iter().filter(is_held).filter(is_sharer);
+    let keys = Vec::from_iter(sharers.filter_map(|task| service_key(view, task)).map(str::to_owned));
+    graph.with_followers(&ServiceGraph::deployed(view), &keys)
 }
 
 /// Returns the keys of the named services in groups, dependents first.

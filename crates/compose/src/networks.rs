@@ -19,7 +19,7 @@ use tonic::Status;
 use crate::error::{Error, Result};
 use crate::findings::{at_attribute, at_resource};
 use crate::graph::ServiceGraph;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::{Lifecycle, sharers_with_hooks};
 use crate::progress::Progress;
 use crate::session::Session;
 
@@ -212,7 +212,8 @@ impl NetworkChanges {
         let is_user =
             |task: &Task| task.spec.network.attachments().iter().any(|on| on.local && is_diverged(&on.network));
         let view = session.state(lifecycle.project).await?;
-        let users = Vec::from_iter(view.tasks.iter().filter(|task| task.is_live() && is_user(task)).cloned());
+        let mut users = Vec::from_iter(view.tasks.iter().filter(|task| task.is_live() && is_user(task)).cloned());
+        users.extend(sharers_with_hooks(&view, &users));
         lifecycle
             .hold_in_order(&view, &ServiceGraph::deployed(&view), &users, holds, &mut Progress::new(session))
             .await?;

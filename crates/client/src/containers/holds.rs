@@ -55,6 +55,11 @@ impl Holds {
         ignore_exited(join_all(requests).await)
     }
 
+    /// Returns whether the container with this ID has been added.
+    pub fn contains(&self, container: &str) -> bool {
+        self.containers.iter().any(|held| held == container)
+    }
+
     /// Turns the holds into ordinary stops.
     pub async fn keep_stopped(&self, client: &Connection) -> Result<(), Status> {
         stop_all(client, self.containers.clone(), None).await
