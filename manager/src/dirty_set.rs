@@ -180,6 +180,7 @@ impl DirtySet {
             // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
             let is_declared = |service: &Service| {
                 service.spec_version == task.spec_version
+                    && task.spec.backend_cas.iter().all(|id| service.spec.backend_ca_ids().any(|own| own == *id))
                     && (service.spec.is_swarm()
                         || service.spec.network == task.spec.network
                             && service.spec.secret_files().eq(task.spec.secret_files())
@@ -212,7 +213,6 @@ impl DirtySet {
                         && old.spec == new.spec
                         && old.earlier_revisions().eq(new.earlier_revisions())
                         && old.interim_routes == new.interim_routes
-                        && old.former_cas == new.former_cas
                         && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)
                 }
                 _ => false,

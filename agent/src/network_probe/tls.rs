@@ -49,8 +49,8 @@ impl Target<'_> {
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let mut stream = connected.map_err(|error| failed(describe(&error)))?;
 
-        // In TLS 1.3, a server demands a client certificate only after the client's part of the handshake. Other errors
-        // mean nothing, because servers close a connection in many ways.
+        // In TLS 1.3, a server rejects a missing client certificate only after the client's part of the handshake.
+        // Other errors mean nothing, because servers close a connection in many ways.
         let _ = stream.shutdown().await;
         match tokio::time::timeout(ALERT_TIMEOUT, stream.read_u8()).await {
             Ok(Err(error)) if rejects_client(&error) => Err(failed(describe(&error))),

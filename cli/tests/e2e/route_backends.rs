@@ -61,6 +61,12 @@ fn revision_that_the_proxy_cannot_verify_replaces_no_task() {
     wait_for_refusal();
     assert!(page(host).contains("-www -accept"));
 
+    // A wrong file is tested even if nothing else changes.
+    deploy("--detach=false", &stack(dir, "old", "old"));
+    deploy("--detach", &stack(dir, "old", "new"));
+    wait_for_refusal();
+    assert!(page(host).contains("old.pem"));
+
     deploy("--detach=false", &stack(dir, "new", "new"));
     wait_for_page("new.pem");
 

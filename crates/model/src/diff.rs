@@ -31,6 +31,7 @@ impl ServiceSpec {
             name: "name", labels: "deploy.labels", stack: "stack", mode: "deploy.replicas", container_name: "container_name",
             autoscale: "deploy.x-orca-autoscale",
             schedule: "deploy.x-orca-schedule", routes: "x-orca-routes", endpoints: "x-orca-endpoints",
+            backend_cas: "backend_ca",
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
             min_available: "deploy.x-orca-min-available", ordered: "deploy.x-orca-ordered",
             depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",

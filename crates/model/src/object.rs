@@ -103,9 +103,6 @@ pub struct Service {
     pub former_routes: Vec<crate::RouteSpec>,
     /// The endpoints that a release has changed or dropped. The stack's old revisions need them until it has converged.
     pub former_endpoints: Vec<crate::NamedEndpoint>,
-    /// The versions of `backend_ca` secrets that a release has replaced. Proxies trust them until a deployment of the
-    /// service succeeds.
-    pub former_cas: Vec<SecretId>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
@@ -175,7 +172,6 @@ impl Service {
             interim_routes: Vec::new(),
             former_routes: Vec::new(),
             former_endpoints: Vec::new(),
-            former_cas: Vec::new(),
             is_candidate: false,
             started_version: 0,
             proven_version: 0,

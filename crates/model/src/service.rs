@@ -1,6 +1,6 @@
 //! The specs of services, secrets, configs and stacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,10 @@ pub struct ServiceSpec {
     /// HTTP routes through the proxy. Changing them does not recreate containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<crate::RouteSpec>,
+    /// The versions of the routes' `backend_ca` secrets that verify this revision. The managers set them, and ignore
+    /// what a client submits.
+    #[serde(skip)]
+    pub backend_cas: BTreeSet<crate::BackendCa>,
     /// Further names on the service's networks. Changing them does not recreate containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<crate::NamedEndpoint>,

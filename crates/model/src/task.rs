@@ -221,17 +221,22 @@ pub struct TaskSpec {
     pub ports: Vec<PortSpec>,
     /// The TCP ports on which the container must listen before it serves.
     pub required_ports: BTreeSet<u16>,
+    /// The versions of `backend_ca` secrets that proxies trust until the task has ended, even if its revision is no
+    /// longer stored. Empty if the container has its own endpoint.
+    pub backend_cas: BTreeSet<crate::SecretId>,
 }
 
 impl From<&ServiceSpec> for TaskSpec {
     fn from(service: &ServiceSpec) -> Self {
+        let has_own_endpoint = service.endpoint_mode == EndpointMode::Container;
         Self {
             container: service.container.clone(),
             group: service.group.clone(),
             network: service.network.clone(),
-            has_own_endpoint: service.endpoint_mode == EndpointMode::Container,
+            has_own_endpoint,
             ports: service.container_ports().unwrap_or_default().to_vec(),
             required_ports: service.required_ports(),
+            backend_cas: service.backend_ca_ids().filter(|_| !has_own_endpoint).collect(),
         }
     }
 }

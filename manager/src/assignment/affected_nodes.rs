@@ -12,7 +12,7 @@ use model::{
 
 use super::volumes::global_users;
 use super::{images, is_per_node, orphaned_addresses, peer, routes, visible_containers};
-use crate::state::certificates::ca_versions;
+use crate::state::certificates::{cas_of_revisions, cas_of_task};
 use crate::state::{BRIDGE, State};
 
 /// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
@@ -130,6 +130,7 @@ impl AffectedNodes {
 
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
+            affected.add_backend_cas(after, old, new);
         }
 
         for (old, new) in before.services.diff(&after.services).map(old_and_new) {
@@ -353,7 +354,7 @@ impl AffectedNodes {
     /// Marks the hosts of a service whose routes changed.
     fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let [was, is] = [old, new].map(|service| {
-            service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes, ca_versions(it)))
+            service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes, cas_of_revisions(it)))
         });
         if was != is {
             self.all_nodes |= old.into_iter().chain(new).any(routes::is_proxied);
@@ -365,7 +366,7 @@ impl AffectedNodes {
 
     /// Marks the services whose [`model::RouteState`] changed.
     fn add_route_states(&mut self, before: &State, after: &State) {
-        let has_same_cas = before.secrets.ptr_eq(&after.secrets) && before.releases.ptr_eq(&after.releases);
+        let has_same_cas = before.secrets.ptr_eq(&after.secrets);
         if before.services.ptr_eq(&after.services) && before.grants == after.grants && has_same_cas {
             return;
         }
@@ -396,6 +397,16 @@ impl AffectedNodes {
             for route in claimed.filter(|route| route.secrets().any(|name| names.contains(name.as_str()))) {
                 self.add_host(&route.host);
             }
+        }
+    }
+
+    /// Marks the hosts of a task that has begun or ceased to need a CA that its service's revisions do not have.
+    fn add_backend_cas(&mut self, state: &State, old: Option<&Task>, new: Option<&Task>) {
+        let [was, is] = [old, new].map(|task| BTreeSet::from_iter(task.into_iter().flat_map(cas_of_task)));
+        let service = old.or(new).filter(|_| was != is).and_then(|task| state.services.get(&task.service));
+
+        if let Some(service) = service.filter(|it| !(&was | &is).is_subset(&cas_of_revisions(it))) {
+            service.claimed_routes().chain(&service.interim_routes).for_each(|route| self.add_host(&route.host));
         }
     }
 

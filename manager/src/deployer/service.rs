@@ -13,6 +13,8 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     let ServiceSpec {
         // Only the stack resolves these names (ADR 90).
         endpoints: _,
+        // The managers derive these from the routes.
+        backend_cas: _,
         // These are checked against the state.
         name: _, stack: _, ports: _, routes: _, container_name: _, endpoint_mode: _, volume_policies: _,
         // These affect only the stack's own tasks. Only Compose projects use the container prefix.

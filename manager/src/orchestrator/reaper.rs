@@ -117,12 +117,15 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
     let held = state.routed_services().flat_map(|it| it.outgoing.routes.iter().chain(&it.interim_routes));
     let outgoing = held.flat_map(|route| route.secrets());
     used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
-    used.secrets.extend(state.routed_services().flat_map(|it| &it.former_cas));
+    used.secrets.extend(state.service_specs().flat_map(|spec| spec.backend_ca_ids()));
 
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
     // unreferenced.
     if !used.remove_unreferenced(state).is_empty() {
-        state.tasks.values().for_each(|task| used.add(state, task.spec.containers(), &task.spec.network));
+        for task in state.tasks.values() {
+            used.add(state, task.spec.containers(), &task.spec.network);
+            used.secrets.extend(&task.spec.backend_cas);
+        }
         plan.commands.extend(used.remove_unreferenced(state));
     }
 }

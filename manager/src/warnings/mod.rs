@@ -10,7 +10,7 @@ use model::{
     has_shared_label,
 };
 
-use self::routes::{missing_auth_service, overridden_wildcard, replaced_ca};
+use self::routes::{missing_auth_service, overridden_wildcard, replaced_ca, restored_ca};
 use crate::scheduler::anti_affinity::Neighbours;
 use crate::scheduler::standby::check_holder;
 use crate::state::State;
@@ -52,7 +52,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(overridden_wildcard(after, new));
                 }
                 warnings.extend(missing_auth_service(after, old, new));
-                warnings.extend(replaced_ca(after, new));
+                warnings.extend(replaced_ca(before, after, new).or_else(|| restored_ca(before, old, new)));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings

@@ -133,12 +133,30 @@ pub(super) fn missing_auth_service(state: &State, old: &Service, new: &Service) 
     ))
 }
 
-/// Warns if a rollback returns to a revision that was deployed with another `backend_ca`.
-pub(super) fn replaced_ca(state: &State, new: &Service) -> Option<String> {
-    let name = state.ca_newer_than_rollback(new)?;
+/// Warns if the rollback of a service brings back a certificate that its `backend_ca` had lost.
+pub(super) fn restored_ca(before: &State, old: &Service, new: &Service) -> Option<String> {
+    let trusted = before.trusted_cas(old);
+    let is_replaced = |id| before.secret(id).is_some_and(|ca| ca.superseded) && !trusted.contains(&id);
+    let name = new.spec.narrowed_backend_ca(&old.spec).filter(|_| new.spec.backend_ca_ids().any(is_replaced))?;
+
     Some(format!(
-        "backend_ca {name} has changed since this revision of service {} was deployed, and is not rolled back: if its \
-         tasks have an older certificate, the rollback fails unless you first deploy a file that also has that CA",
+        "service {} trusts the earlier version of backend_ca {name} again, until its next deployment succeeds",
+        new.spec.name
+    ))
+}
+
+/// Warns if the rollback of a stack returns to a revision without the CA that verified it.
+pub(super) fn replaced_ca(before: &State, after: &State, new: &Service) -> Option<String> {
+    let stack = &new.spec.stack.as_ref()?.stack;
+    let earlier = before.releases.get(stack)?;
+    let rollback =
+        after.releases.get(stack)?.back().filter(|it| earlier.iter().all(|known| known.number < it.number))?;
+
+    let restored = earlier.iter().find(|release| release.number == rollback.rollback_of)?;
+    let name = restored.services.iter().find(|spec| spec.name == new.spec.name)?.narrowed_backend_ca(&new.spec)?;
+    Some(format!(
+        "backend_ca {name} has lost a certificate since this revision of service {} was deployed, and is not rolled \
+         back: if its tasks need that certificate, the rollback fails unless you first deploy a file that has it",
         new.spec.name
     ))
 }

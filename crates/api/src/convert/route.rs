@@ -49,6 +49,8 @@ messages! {
         tls_checks: Optional<Message>,
     }
 
+    BackendCa as "backend_ca" { name, id: Text, certificates: List<Same> }
+
     TlsChecks as "tls_checks" { spec_version, targets: List<Message>, cas: Map<Same, Same> }
 
     TlsTarget as "tls_target" { port: Narrow, name, ca }

@@ -20,6 +20,7 @@ messages! {
         network: Required,
         ports: List<Message>,
         routes: List<Message>,
+        backend_cas: List<Message>,
         endpoints: List<Message>,
         volume_policies: Map<Same, Message>,
         endpoint_mode: Enum,

@@ -20,6 +20,7 @@ messages! {
         has_own_endpoint,
         ports: List<Message>,
         required_ports: List<Narrow>,
+        backend_cas: List<Text>,
     }
 
     TaskStatus as "task_status" {

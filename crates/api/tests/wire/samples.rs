@@ -209,6 +209,7 @@ pub fn service_spec() -> ServiceSpec {
         force_update: 0,
         balancing: Default::default(),
         routes: Vec::new(),
+        backend_cas: Default::default(),
         singleton: false,
         verbatim: String::new(),
     }

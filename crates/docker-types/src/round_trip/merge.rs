@@ -35,7 +35,7 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
         take: name, labels, mode, endpoint_mode, kind, force_update;
         custom: placement, rollback, ports, network, container, singleton;
         keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available,
-            autoscale, ordered, volume_policies, endpoints, group, verbatim;
+            autoscale, ordered, volume_policies, endpoints, group, verbatim, backend_cas;
     );
     merge_fields!(Placement, stored.placement, unchanged.placement, given.placement;
         take: constraints, preferences, max_replicas, platforms;

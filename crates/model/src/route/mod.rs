@@ -1,5 +1,6 @@
 //! The HTTP routes of a service (`x-orca-routes`).
 
+mod backend_ca;
 mod edge;
 mod options;
 mod parse;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
+pub use backend_ca::BackendCa;
 pub use edge::EdgeSettings;
 pub use options::{ForwardAuth, RequestRate, RouteOptions};
 pub use stand_in::StandIn;
@@ -275,6 +277,7 @@ impl ServiceSpec {
     pub(crate) fn has_untested_target(&self, after: &Self) -> bool {
         after.required_ports().difference(&self.required_ports()).any(|port| !self.serves_only_on(*port))
             || after.tls_targets().difference(&self.tls_targets()).any(|target| target.ca.is_some())
+            || self.narrowed_backend_ca(after).is_some()
     }
 
     /// Returns whether endpoints lead to this TCP port, and nothing leads to another. A task that does not listen on it

@@ -142,7 +142,7 @@ impl Draft<'_> {
         self.restart_dependents(stack, &found.services, &recreated, &mut ids);
         self.start_stopped(&found.services, &mut ids);
         self.mark_updates_as_rollback(stack);
-        found.services.iter().try_for_each(|spec| self.check_rollback_ca(&spec.name))?;
+        found.services.iter().try_for_each(|spec| self.check_restored_ca(spec))?;
         self.record_release(stack, found.number, &scaled);
         Ok(())
     }
@@ -221,6 +221,7 @@ impl Draft<'_> {
             }
         }
         let before = self.state.service_named(&spec.name).cloned();
+        self.restore_backend_cas(&mut spec, before.as_ref());
         keep_replicas(&mut spec, before.as_ref(), scaled);
         // The data may have moved since that release.
         let has_same_mounts = |now: &&Service| now.serving_spec().mounts().eq(spec.mounts());

@@ -199,12 +199,19 @@ impl Draft<'_> {
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
             let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
-            let versions =
-                names.flat_map(|name| self.state.former_cas(service, name).chain(self.state.secret_named(name)));
-            let secrets = versions.map(|it| it.spec.data.reveal().len());
+            let secrets = names.map(|name| self.size_of_route_secret(service, route, name));
             size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
         }
-        size
+
+        // During an update, the nodes get another copy of the CAs for their handshakes.
+        let tested = service.spec.backend_ca_ids().filter_map(|id| self.state.secret(id));
+        size + tested.map(|ca| ca.spec.size()).sum::<usize>()
+    }
+
+    fn size_of_route_secret(&self, service: &Service, route: &RouteSpec, name: &str) -> usize {
+        let ca = route.options.backend_ca.as_deref().filter(|ca| *ca == name);
+        let former = ca.into_iter().flat_map(|ca| self.state.former_cas(service, ca));
+        former.chain(self.state.secret_named(name)).map(|it| it.spec.size()).sum()
     }
 
     /// Checks that no service publishes a port of the proxy.

@@ -34,6 +34,7 @@ impl Draft<'_> {
             self.join_labelled_stack(&mut spec)?;
             self.pin_secrets_and_configs(&mut spec)?;
         }
+        self.pin_backend_cas(&mut spec, []);
         self.check_service(&spec)?;
         super::orphans::check_created_service(&self.state, &spec, self.now)?;
 
@@ -84,6 +85,8 @@ impl Draft<'_> {
         let mut spec = spec.clone();
         keep_autoscaled_count(&mut spec, Some(&before));
         self.pin_secrets_and_configs(&mut spec)?;
+        // Only a deployment ends the trust in a CA, so that scaling does not try a failed rotation again.
+        self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
         self.check_service(&spec)?;
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = !before.spec.has_same_settings(&spec);
@@ -186,7 +189,7 @@ impl Draft<'_> {
             self.plan_handover(&backup, &member.stack, Unclaimed::Keep);
         }
 
-        let checked = checked.and_then(|()| self.check_size_of_routes()).and_then(|()| self.check_rollback_ca(&name));
+        let checked = checked.and_then(|()| self.check_size_of_routes());
         match (checked.and_then(|()| self.check_conflicts(&name)), failed) {
             (Ok(()), _) => Ok(()),
             (Err(error), None) => Err(error),

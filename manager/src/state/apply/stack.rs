@@ -112,7 +112,6 @@ impl Draft<'_> {
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
         self.keep_former_endpoints(&before, &apply.stack.name);
-        self.keep_former_cas(&before, &apply.stack.name);
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
@@ -226,6 +225,7 @@ impl Draft<'_> {
         if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
             self.pin_secrets_and_configs(&mut spec)?;
         }
+        self.pin_backend_cas(&mut spec, unchanged.iter().flat_map(|before| &before.spec.backend_cas));
 
         self.check_service(&spec)?;
         let Some(before) = before else {
@@ -322,13 +322,19 @@ impl Draft<'_> {
                 && !service.retiring
                 && !service.spec.is_derived()
                 && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
-                && changed.affects(&service.spec)
+                && (changed.affects(&service.spec) || changed.affects_backend_ca(&service.spec))
         };
         for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
-            recreated.insert(service.id);
+            let is_forced = changed.affects(&service.spec);
             let mut spec = service.spec.clone();
-            self.pin_secrets_and_configs(&mut spec)?;
-            let after = self.with_new_spec(service, spec, Recreate::Force);
+            if is_forced {
+                self.pin_secrets_and_configs(&mut spec)?;
+            }
+            self.pin_backend_cas(&mut spec, []);
+
+            let recreate = is_forced || service.spec.needs_recreate(&spec);
+            recreated.extend(recreate.then_some(service.id));
+            let after = self.with_new_spec(service, spec, recreation(recreate, is_forced));
             self.put_service(after);
         }
         Ok(())
@@ -466,6 +472,10 @@ impl ChangedObjects {
         self.affects_network(spec)
             || spec.secret_files().any(|file| self.secrets.contains(&file.secret))
             || spec.config_files().any(|file| self.configs.contains(&file.config))
+    }
+
+    fn affects_backend_ca(&self, spec: &ServiceSpec) -> bool {
+        spec.backend_ca_names().into_iter().any(|name| self.secrets.contains(name))
     }
 
     fn affects_network(&self, spec: &ServiceSpec) -> bool {

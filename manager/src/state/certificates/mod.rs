@@ -15,7 +15,7 @@ use imbl::OrdMap;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
-pub(crate) use backends::{ca_names, ca_versions};
+pub(crate) use backends::{cas_of_revisions, cas_of_task};
 pub use dns::{DnsProvider, DnsRecord, DnsZone};
 pub use x509::{CertificateError, check_successor, inspect};
 

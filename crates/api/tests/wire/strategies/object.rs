@@ -103,7 +103,6 @@ prop_compose! {
             closed_routes: spec.routes.iter().map(|route| route.name()).collect(),
             former_routes: spec.routes.clone(),
             former_endpoints: spec.endpoints.clone(),
-            former_cas: spec.secret_files().filter_map(|file| file.id).collect(),
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
@@ -341,6 +340,7 @@ prop_compose! {
             id, meta, service, slot, name, spec_version, node, desired, run: fencing_token.map(|token| !token),
             spec: TaskSpec {
                 required_ports: ports.iter().map(|port| port.target).collect(),
+                backend_cas: container.secrets.iter().filter_map(|file| file.id).collect(),
                 group: super::service::group_of(&container),
                 container, network, has_own_endpoint, ports,
             }.into(),

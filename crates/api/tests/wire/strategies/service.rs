@@ -202,8 +202,12 @@ prop_compose! {
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         let group = group_of(&container);
+        let as_ca = |file: &model::SecretFile| {
+            Some(model::BackendCa { name: file.secret.clone(), id: file.id?, certificates: [name.clone()].into() })
+        };
+        let backend_cas = container.secrets.iter().filter_map(as_ca).collect();
         ServiceSpec {
-            schedule, routes, autoscale, min_available, ordered, volume_policies,
+            schedule, routes, backend_cas, autoscale, min_available, ordered, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim, endpoints,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),

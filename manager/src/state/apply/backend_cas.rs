@@ -1,0 +1,254 @@
+//! Records in each revision the versions of `backend_ca` that verify its tasks (ADR 136).
+
+use model::{BackendCa, Secret, Service, ServiceSpec, UpdateOrder};
+
+use super::{ApplyError, Draft};
+
+fn describe(secret: &Secret) -> BackendCa {
+    let certificates = sys::tls::parse_certificates(secret.spec.data.reveal());
+    BackendCa {
+        name: secret.spec.name.clone(),
+        id: secret.id,
+        certificates: certificates.iter().map(|it| hex::encode(api::identity::digest_of(it))).collect(),
+    }
+}
+
+impl Draft<'_> {
+    /// Pins the current version of each `backend_ca` in `spec`, and the `kept` versions of the same secrets.
+    pub(super) fn pin_backend_cas<'a>(&self, spec: &mut ServiceSpec, kept: impl IntoIterator<Item = &'a BackendCa>) {
+        let names = spec.backend_ca_names();
+        let kept = kept.into_iter().filter(|ca| names.contains(ca.name.as_str())).cloned();
+        let current = names.iter().filter_map(|name| self.state.secret_named(name)).map(describe);
+        spec.backend_cas = kept.chain(current).collect();
+    }
+
+    /// Pins the CAs of a spec from an earlier release. A certificate that is no longer trusted may have been revoked,
+    /// so it does not come back.
+    pub(super) fn restore_backend_cas(&self, spec: &mut ServiceSpec, service: Option<&Service>) {
+        let released = std::mem::take(&mut spec.backend_cas);
+        let was_used = |ca: &BackendCa| released.iter().any(|it| !it.certificates.is_disjoint(&ca.certificates));
+
+        let trusted = service.into_iter().flat_map(|it| self.state.trusted_cas(it));
+        let kept = Vec::from_iter(trusted.filter_map(|id| self.state.secret(id)).map(describe).filter(was_used));
+        self.pin_backend_cas(spec, &kept);
+    }
+
+    /// Rejects a stack's rollback that would stop tasks for the `released` revision, which the proxies may reject.
+    pub(super) fn check_restored_ca(&self, released: &ServiceSpec) -> Result<(), ApplyError> {
+        let stops_first = |it: &&Service| it.has_candidate() && it.active_config().order == UpdateOrder::StopFirst;
+        let service = self.state.service_named(&released.name).filter(stops_first);
+        let Some(ca) = service.and_then(|it| released.narrowed_backend_ca(&it.spec)) else { return Ok(()) };
+
+        let reason = format!(
+            "backend_ca {ca} has lost a certificate since that release, and a rollback would stop the current tasks \
+             before it could test the earlier ones; deploy the earlier stack file instead, with a CA that matches"
+        );
+        Err(ApplyError::Invalid { kind: "service", name: released.name.clone(), reason })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{FailureAction, ServiceSpec, Stack, TaskState, UpdateOrder};
+
+    use crate::state::{Command, IdSource};
+    use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
+
+    fn new_ca() -> String {
+        let pair = rcgen::generate_simple_self_signed(["web".to_owned()]).unwrap();
+        api::identity::to_pem(pair.cert.der())
+    }
+
+    fn deploy(world: &mut TestCluster, image: &str, ca: &str) {
+        deploy_with(world, image, ca, |_| ());
+    }
+
+    fn deploy_with(world: &mut TestCluster, image: &str, ca: &str, change: fn(&mut ServiceSpec)) {
+        let mut web = rolling("web", |update| update.failure_action = FailureAction::Rollback);
+        web.routes = vec!["host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web".parse().unwrap()];
+        web.container.image = image.into();
+        web.rollback.get_or_insert_default().order = UpdateOrder::StartFirst;
+        change(&mut web);
+        world.shift_clock(1_000_000);
+        world.up(Stack { secrets: vec![secret("ca", ca)], ..stack([web]) }).unwrap();
+    }
+
+    fn trusted(world: &TestCluster, cas: &[String; 2]) -> [bool; 2] {
+        let files = world.state.host_credentials("a.test").public_files;
+        cas.each_ref().map(|ca| String::from_utf8_lossy(files["ca"].reveal()).contains(ca))
+    }
+
+    #[test]
+    fn replaced_ca_is_trusted_until_a_deployment_succeeds() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+
+        deploy(&mut world, "bad", &cas[1]);
+        assert_eq!(trusted(&world, &cas), [true, true]);
+        world.converge();
+        let bad = world.live("web").into_iter().find(|task| task.spec.container.image == "bad").unwrap();
+        world.exit(&bad, TaskState::Failed, 1);
+        world.finish();
+        assert_eq!(world.service("web").spec.container.image, "old");
+        assert_eq!(trusted(&world, &cas), [true, true]);
+
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
+        world.finish();
+        deploy(&mut world, "new", &cas[1]);
+        assert_eq!(trusted(&world, &cas), [true, true]);
+
+        world.finish();
+        assert_eq!(trusted(&world, &cas), [false, true]);
+
+        let before = world.state.clone();
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(10) }]);
+        assert!(crate::warnings::between(&before, &world.state).concat().contains("backend_ca ca"));
+    }
+
+    fn checked(world: &TestCluster, cas: &[String; 2]) -> Option<[bool; 2]> {
+        let checks = world.state.tls_checks(world.service("web"))?;
+        Some(cas.each_ref().map(|ca| checks.cas["ca"].contains(ca)))
+    }
+
+    #[test]
+    fn candidate_is_checked_against_the_cas_that_outlast_its_update() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "oldest", &cas[0]);
+        world.finish();
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+        assert_eq!(checked(&world, &cas), None);
+
+        deploy(&mut world, "new", &cas[1]);
+        assert_eq!(checked(&world, &cas), Some([false, true]));
+
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
+        assert_eq!(checked(&world, &cas), Some([true, true]));
+        world.finish();
+        assert_eq!(trusted(&world, &cas), [true, true]);
+
+        deploy(&mut world, "new", &cas[1]);
+        world.finish();
+        world.apply([Command::RollbackStack { stack: STACK.into(), release: 2, ids: IdSource::new(10) }]);
+        assert_eq!(checked(&world, &cas), Some([false, true]));
+    }
+
+    fn roll_back_service(world: &mut TestCluster) {
+        let web = world.service("web");
+        world.apply([Command::RollbackService { service: web.id, failed: None, expected_version: web.meta.version }]);
+    }
+
+    #[test]
+    fn stop_first_rollback_of_a_stack_needs_the_certificates_of_its_release() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        let release = |world: &mut TestCluster, image, ca: &str| {
+            deploy_with(world, image, ca, |web| web.rollback.as_mut().unwrap().order = UpdateOrder::StopFirst);
+            world.finish();
+        };
+        let to_release = |release| Command::RollbackStack { stack: STACK.into(), release, ids: IdSource::new(9) };
+        release(&mut world, "old", &cas[0]);
+        release(&mut world, "new", &cas[1]);
+
+        let error = world.try_apply([to_release(1)]).unwrap_err().to_string();
+        assert!(error.contains("backend_ca ca has lost a certificate"), "{error}");
+
+        release(&mut world, "new", &cas.concat());
+        world.apply([to_release(1)]);
+    }
+
+    #[test]
+    fn rollback_of_a_service_restores_its_ca_with_a_warning() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+        deploy(&mut world, "new", &cas[1]);
+        world.finish();
+
+        let before = world.state.clone();
+        roll_back_service(&mut world);
+        assert!(crate::warnings::between(&before, &world.state).concat().contains("earlier version of backend_ca ca"));
+        assert_eq!(checked(&world, &cas), Some([true, true]));
+    }
+
+    #[test]
+    fn replaced_ca_is_deleted_once_nothing_can_need_it() {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &new_ca());
+        world.finish();
+
+        let ca = new_ca();
+        for number in 0..10 {
+            deploy(&mut world, &format!("new{number}"), &ca);
+            world.finish();
+        }
+        assert_eq!(world.state.secrets.len(), 1);
+    }
+
+    #[test]
+    fn new_backend_name_applies_only_after_an_update_has_tested_it() {
+        let ca = new_ca();
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &ca);
+        world.finish();
+
+        deploy_with(&mut world, "old", &ca, |web| web.routes[0].options.backend_name = Some("typo".into()));
+        let web = world.service("web");
+        assert_eq!(web.served_routes()[0].options.backend_name.as_deref(), Some("web"));
+        assert_eq!(world.state.tls_checks(web).unwrap().targets.first().unwrap().name.as_deref(), Some("typo"));
+    }
+
+    #[test]
+    fn ca_that_changes_without_the_containers_is_tested_and_then_replaces_the_old_one() {
+        let changes: [fn(&mut ServiceSpec); 2] =
+            [|_| (), |web| web.routes[0].options.backend_name = Some("new".into())];
+        for change in changes {
+            let cas = [new_ca(), new_ca()];
+            let mut world = TestCluster::new(1);
+            deploy(&mut world, "old", &cas[0]);
+            world.finish();
+
+            deploy_with(&mut world, "old", &cas[1], change);
+            assert_eq!(checked(&world, &cas), Some([false, true]));
+            assert_eq!(trusted(&world, &cas), [true, true]);
+
+            world.finish();
+            assert_eq!(trusted(&world, &cas), [false, true]);
+        }
+    }
+
+    #[test]
+    fn added_certificate_replaces_no_task() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+
+        deploy(&mut world, "old", &cas.concat());
+        assert_eq!(world.service("web").spec_version, 1);
+        assert_eq!(trusted(&world, &cas), [true, true]);
+    }
+
+    #[test]
+    fn scaling_does_not_repeat_a_failed_rotation() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+        deploy(&mut world, "old", &cas[1]);
+        roll_back_service(&mut world);
+        world.finish();
+
+        world.update("web", |web| {
+            web.mode = model::ServiceMode::Replicated { replicas: 5 };
+            web.backend_cas.clear();
+        });
+        world.finish();
+        assert_eq!(world.service("web").spec_version, 1);
+        assert_eq!(trusted(&world, &cas), [true, true]);
+    }
+}
