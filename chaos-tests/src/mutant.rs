@@ -147,6 +147,10 @@ pub enum Mutant {
     IgnoresFailedStep,
     /// Every node gets the registry credentials of all tasks. Only [`crate::pull_credentials`] detects this.
     BroadcastsCredentials,
+    /// Proxies trust only the newest version of a `backend_ca`. Only [`crate::backend_cas`] detects this.
+    DropsFormerCas,
+    /// A candidate's tasks serve without a TLS handshake. Only [`crate::backend_cas`] detects this.
+    SkipsHandshake,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
     TakesOverEarly,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
@@ -381,12 +385,18 @@ impl Mutant {
             .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
     }
 
-    /// Mutates the registry credentials that a node gets.
+    /// Mutates the registry credentials and the CAs that a node gets.
     pub fn mutate_credentials(self, state: &State, assigned: &mut model::Assignments) {
         if self == Self::BroadcastsCredentials {
             let tasks = state.services.keys().flat_map(|service| state.tasks_of(*service));
             let all = tasks.filter_map(|task| Some((task.id, state.credentials_of_task(task)?)));
             assigned.pull_credentials.extend(all);
+        }
+
+        if self == Self::DropsFormerCas {
+            for (name, file) in assigned.hosts.values_mut().flat_map(|host| &mut host.public_files) {
+                state.secret_named(name).into_iter().for_each(|newest| file.clone_from(&newest.spec.data));
+            }
         }
     }
 

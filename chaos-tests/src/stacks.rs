@@ -318,6 +318,11 @@ pub fn deployment(stack: Stack, ids: IdSource) -> ApplyStack {
     }
 }
 
+/// Returns whether one of the CAs in `pem` has issued the container's certificate. The image's tag names the issuer.
+pub fn is_issued_by(spec: &ContainerSpec, pem: &str) -> bool {
+    spec.image.split_once(':').is_some_and(|(_, issuer)| pem.lines().any(|line| line == issuer))
+}
+
 /// Returns whether the container has a health check that is not disabled.
 pub fn has_health_check(spec: &ContainerSpec) -> bool {
     spec.healthcheck.as_ref().is_some_and(|check| check.test != Some(HealthTest::Disabled))

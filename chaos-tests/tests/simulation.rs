@@ -142,6 +142,17 @@ fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
 }
 
 #[test]
+fn proxies_trust_every_serving_task_while_cas_change() {
+    let run = chaos_tests::backend_cas::run;
+    assert_eq!(parallel_filter_map(40, |seed| Some((seed, run(seed, None).err()?))), []);
+
+    for (mutant, reason) in [(Mutant::DropsFormerCas, "lost its CA"), (Mutant::SkipsHandshake, "untrusted")] {
+        let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
+    }
+}
+
+#[test]
 fn network_that_nodes_configure_follows_its_tasks() {
     assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
 }

@@ -4,12 +4,18 @@ use std::time::Duration;
 
 use agent::clock::Now;
 use agent::task::{Event as TaskEvent, LISTEN_TIMEOUT, awaited_ports};
-use model::ContainerId;
+use model::{ContainerId, ServiceEndpoint, Task};
 
 use super::invariants::Observation;
 use super::{Shim, World};
 use crate::event::Event;
 use crate::mutant::Mutant;
+use crate::stacks::is_issued_by;
+
+fn fails_handshake(service: &ServiceEndpoint, task: &Task) -> bool {
+    let checks = service.route_state.tls_checks.iter().filter(|checks| checks.spec_version == task.spec_version);
+    checks.flat_map(|checks| checks.cas.values()).any(|pem| !is_issued_by(&task.spec.container, pem))
+}
 
 impl Shim {
     /// Returns the virtual time at which the process listens, or `None` if it never does. The random PID decides.
@@ -41,7 +47,12 @@ impl World {
         }
 
         if record.must_listen || machine.await_listener(now) {
-            let at = if self.mutant == Some(Mutant::ServesBeforeListening) {
+            let task = agent.saved_assignments.as_ref().and_then(|assigned| assigned.tasks.get(&record.task));
+            let is_rejected = service.zip(task).is_some_and(|(service, task)| fails_handshake(service, task));
+
+            let at = if is_rejected && self.mutant != Some(Mutant::SkipsHandshake) {
+                None
+            } else if self.mutant == Some(Mutant::ServesBeforeListening) {
                 Some(shim.since)
             } else {
                 shim.listens_at(record.must_listen)
