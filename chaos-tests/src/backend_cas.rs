@@ -42,7 +42,10 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
     for number in 1..=CHANGES {
         let command = next_change(world.state(), &mut random, IdSource::new(number));
         world.commit(Author::User, vec![command]);
-        world.run_until(world.now() + random.millis(1000, 40_000));
+
+        // Some changes interrupt the update that the last one has started.
+        let pause = if random.chance(40) { random.millis(1, 1000) } else { random.millis(1000, 40_000) };
+        world.run_until(world.now() + pause);
     }
     succeed(&mut world, CAS[2], &mut random)
 }

@@ -234,6 +234,21 @@ mod tests {
     }
 
     #[test]
+    fn rollback_that_keeps_the_tasks_drops_no_ca_without_a_test() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        world.finish();
+        deploy(&mut world, "old", &cas.concat());
+        roll_back_service(&mut world);
+        world.finish();
+
+        deploy(&mut world, "old", &cas[0]);
+        assert_eq!(checked(&world, &cas), Some([true, false]));
+        assert_eq!(trusted(&world, &cas), [true, true]);
+    }
+
+    #[test]
     fn scaling_does_not_repeat_a_failed_rotation() {
         let cas = [new_ca(), new_ca()];
         let mut world = TestCluster::new(1);

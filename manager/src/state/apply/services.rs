@@ -157,6 +157,10 @@ impl Draft<'_> {
         // Revisions that differ only in their constraints share a version, and so would skip the rolling update.
         let moves_tasks = spec_version == before.spec_version && self.displaces_tasks(&before, &spec);
         let spec_version = if moves_tasks { self.next_version(&before) } else { spec_version };
+        // No update would test the tasks without a CA that they have gained.
+        if spec_version == before.spec_version {
+            self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
+        }
         let checked = self.check_service(&spec);
         if before.has_candidate() {
             self.yield_to_stack(&mut spec);
