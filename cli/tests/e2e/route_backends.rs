@@ -1,6 +1,7 @@
 //! Tests the releases of a service whose tasks serve HTTPS.
 
-use testkit::Host;
+use tempfile::TempDir;
+use testkit::{Cluster, Host};
 
 use crate::cluster::start;
 
@@ -33,26 +34,68 @@ fn page(host: &Host) -> String {
     host.run(&["curl", "-s", "--noproxy", "*", "-m", "30", "-H", "Host: a.test", &host.address()])
 }
 
-#[test]
-fn revision_that_the_proxy_cannot_verify_replaces_no_task() {
+/// Starts a swarm that has the image `openssl`. The directory has its certificates.
+fn start_with_image() -> (Cluster, TempDir) {
     let mut cluster = start(1);
     cluster.form(1, 0);
-    let host = cluster.host(1);
+
     let files = tempfile::tempdir().unwrap();
     let dir = files.path().to_str().unwrap();
-    host.run(&["sh", "-ec", IMAGE, "sh", dir]);
-    host.ok(&["import", &format!("{dir}/root.tar"), "openssl"]);
+    cluster.host(1).run(&["sh", "-ec", IMAGE, "sh", dir]);
+    cluster.host(1).ok(&["import", &format!("{dir}/root.tar"), "openssl"]);
+    (cluster, files)
+}
 
-    let deploy = |detach: &str, file: &str| {
-        let output = host.orca_with(&["stack", "deploy", detach, "-c", "-", "shop"], file);
-        assert!(output.status.success(), "{output:?}");
-    };
+fn deploy_on(host: &Host, detach: &str, file: &str) {
+    let output = host.orca_with(&["stack", "deploy", detach, "--prune", "-c", "-", "shop"], file);
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn wait_for_failed_handshake(cluster: &Cluster, service: &str) {
+    cluster.wait_for("the handshake fails", || {
+        String::from_utf8_lossy(&cluster.host(1).orca_with(&["why", service], "").stdout).contains("TLS handshake")
+    });
+}
+
+#[test]
+fn renamed_service_gets_the_route_only_once_the_proxy_can_verify_it() {
+    let (cluster, files) = start_with_image();
+    let host = cluster.host(1);
+    let dir = files.path().to_str().unwrap();
+    let renamed = |certificate, ca| stack(dir, certificate, ca).replace("  web:", "  next:");
+    deploy_on(host, "--detach=false", &stack(dir, "old", "old"));
+
+    deploy_on(host, "--detach", &renamed("new", "old"));
+    wait_for_failed_handshake(&cluster, "shop_next");
+    assert!(page(host).contains("old.pem"));
+
+    deploy_on(host, "--detach=false", &renamed("new", "new"));
+    cluster.wait_for("the new service has the route", || page(host).contains("new.pem"));
+}
+
+#[test]
+fn service_with_a_volume_recovers_from_a_wrong_ca() {
+    let (cluster, files) = start_with_image();
+    let host = cluster.host(1);
+    let dir = files.path().to_str().unwrap();
+    let with_volume = |ca| stack(dir, "old", ca) + "\n    volumes: [data:/data]\nvolumes: {data: {}}";
+    deploy_on(host, "--detach=false", &with_volume("old"));
+
+    let wrong = with_volume("new").replace("monitor: 1s", "monitor: 1s, x-orca-progress-deadline: 10s");
+    deploy_on(host, "--detach", &wrong);
+    cluster.wait_for("the update pauses", || host.ok(&["service", "inspect", "shop_web"]).contains("update paused"));
+    cluster.wait_for("the site is back", || page(host).contains("old.pem"));
+}
+
+#[test]
+fn revision_that_the_proxy_cannot_verify_replaces_no_task() {
+    let (cluster, files) = start_with_image();
+    let host = cluster.host(1);
+    let dir = files.path().to_str().unwrap();
+
+    let deploy = |detach: &str, file: &str| deploy_on(host, detach, file);
     let wait_for_page = |name: &str| cluster.wait_for(&format!("{name} is served"), || page(host).contains(name));
-    let wait_for_refusal = || {
-        cluster.wait_for("the handshake fails", || {
-            String::from_utf8_lossy(&host.orca_with(&["why", "shop_web"], "").stdout).contains("TLS handshake")
-        });
-    };
+    let wait_for_refusal = || wait_for_failed_handshake(&cluster, "shop_web");
     deploy("--detach=false", &stack(dir, "old", "old"));
     wait_for_page("old.pem");
 

@@ -103,6 +103,9 @@ pub struct Service {
     pub former_routes: Vec<crate::RouteSpec>,
     /// The endpoints that a release has changed or dropped. The stack's old revisions need them until it has converged.
     pub former_endpoints: Vec<crate::NamedEndpoint>,
+    /// Whether the service was created with an HTTPS backend, and no task has served yet. Its tasks are then tested
+    /// like those of a candidate.
+    pub awaits_first_handshake: bool,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
@@ -144,6 +147,7 @@ impl Service {
         let volumes_since = 0;
         let removing = false;
         let rebalances = false;
+        let awaits_first_handshake = !spec.tls_targets().is_empty();
 
         Self {
             id,
@@ -172,6 +176,7 @@ impl Service {
             interim_routes: Vec::new(),
             former_routes: Vec::new(),
             former_endpoints: Vec::new(),
+            awaits_first_handshake,
             is_candidate: false,
             started_version: 0,
             proven_version: 0,

@@ -105,6 +105,13 @@ impl Service {
         self.serving().is_some()
     }
 
+    /// Returns whether the candidate has the containers of the serving revision, and exists only to test its routes.
+    /// Either revision can then use what the other has written.
+    pub fn only_tests_routes(&self) -> bool {
+        let serving = self.serving_spec();
+        serving.has_untested_target(&self.spec) && !serving.has_other_containers(&self.spec)
+    }
+
     /// Returns the spec of the serving revision.
     pub fn serving_spec(&self) -> &ServiceSpec {
         self.serving().map_or(&self.spec, |serving| &serving.spec)

@@ -113,6 +113,11 @@ impl ServiceSpec {
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
     /// node would differ, or because they must listen on another port or pass another TLS handshake.
     pub fn needs_recreate(&self, after: &Self) -> bool {
+        self.has_other_containers(after) || self.has_untested_target(after)
+    }
+
+    /// Returns whether the containers of `after` would have another configuration or node, or are forced to be new.
+    pub(crate) fn has_other_containers(&self, after: &Self) -> bool {
         self.container != after.container
             || self.group != after.group
             || self.network != after.network
@@ -122,7 +127,6 @@ impl ServiceSpec {
             || self.singleton != after.singleton
             || self.has_failover_lease() != after.has_failover_lease()
             || self.container_ports() != after.container_ports()
-            || self.has_untested_target(after)
     }
 
     /// Returns whether the specs are equal, apart from how a client spelled them and from an autoscaled count.

@@ -140,7 +140,8 @@ impl Release<'_> {
         let timeout = self.config.start_timeout;
         (is_starting && plan.has_elapsed(task.meta.updated_at, timeout, self.now)).then(|| {
             let unschedulable = scheduler::schedule(self.state).unschedulable.remove(&task.id);
-            let reason = unschedulable.map(|reason| format!(": {reason}")).unwrap_or_default();
+            let detail = task.status.has_detail().then(|| task.status.message.clone());
+            let reason = unschedulable.map(|it| it.to_string()).or(detail).map(|it| format!(": {it}")).unwrap_or_default();
             ErrorText::public(format!("task {} was not ready within {timeout:?}{reason}", task.name))
         })
     }

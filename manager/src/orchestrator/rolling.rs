@@ -125,8 +125,10 @@ impl Rollout<'_> {
         let is_working = slot.is_available && !slot.is_evicted;
         // The serving revision may be unable to read, or may damage, what a later one has written.
         let is_written = |serving: &Service| {
-            last_writer(&serving.spec, slot.tasks.iter().copied())
-                .is_some_and(|task| task.spec_version != serving.spec_version)
+            let is_compatible = |version| {
+                version == serving.spec_version || version == service.spec_version && service.only_tests_routes()
+            };
+            last_writer(&serving.spec, slot.tasks.iter().copied()).is_some_and(|task| !is_compatible(task.spec_version))
         };
         let fallback = self.serving.filter(|serving| !is_written(serving));
         let fallback = fallback.filter(|_| self.only_slot.is_none_or(|only| only == slot.key));

@@ -26,6 +26,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         match change {
             DiffItem::Add(_, new) => {
                 warnings.extend(overridden_wildcard(after, new));
+                warnings.extend(replaced_ca(before, after, new));
                 warnings.extend(overlap(&new.spec));
                 warnings.extend(autoscaled_writers(&new.spec));
                 warnings.extend(unmet_anti_affinity(after, new));

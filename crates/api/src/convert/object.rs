@@ -87,6 +87,7 @@ impl From<model::Service> for types::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            awaits_first_handshake,
             reserve_traffic,
             former_routes,
             former_endpoints,
@@ -126,6 +127,7 @@ impl From<model::Service> for types::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            awaits_first_handshake,
             reserve_traffic: Enum::encode(reserve_traffic),
             former_endpoints: super::to_wire_list(former_endpoints),
             former_routes: former_routes.into_iter().map(Into::into).collect(),
@@ -172,6 +174,7 @@ impl TryFrom<types::Service> for model::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            awaits_first_handshake,
             reserve_traffic,
             former_routes,
             former_endpoints,
@@ -212,6 +215,7 @@ impl TryFrom<types::Service> for model::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            awaits_first_handshake,
             reserve_traffic: Enum::decode("reserve_traffic", reserve_traffic)?,
             held_routes: held_routes
                 .into_iter()

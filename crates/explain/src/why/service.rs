@@ -133,7 +133,7 @@ impl Explainer<'_> {
                     self.ago(since)
                 ));
             }
-            if service.is_paused() && serving.spec.has_exclusive_volume() {
+            if service.is_paused() && serving.spec.has_exclusive_volume() && !service.only_tests_routes() {
                 lines.push(format!(
                     "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."
                 ));

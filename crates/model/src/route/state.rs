@@ -32,12 +32,12 @@ pub struct RouteState {
     /// The slots of an autoscaled service.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub slots: BTreeSet<u32>,
-    /// Set during an update or a rollback.
+    /// Set for a new service, and during an update or a rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_checks: Option<TlsChecks>,
 }
 
-/// The TLS handshakes that each task of a candidate revision must complete before it serves (ADR 59).
+/// The TLS handshakes that each task of a candidate or a new service must complete before it serves (ADR 59).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TlsChecks {

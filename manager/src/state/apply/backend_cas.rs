@@ -222,6 +222,17 @@ mod tests {
     }
 
     #[test]
+    fn new_service_is_tested_until_a_task_has_served() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "old", &cas[0]);
+        assert_eq!(checked(&world, &cas), Some([true, false]));
+
+        world.finish();
+        assert_eq!(checked(&world, &cas), None);
+    }
+
+    #[test]
     fn added_certificate_replaces_no_task() {
         let cas = [new_ca(), new_ca()];
         let mut world = TestCluster::new(1);

@@ -62,6 +62,9 @@ impl Draft<'_> {
         if status.has_run() && task.desired >= TaskState::Running {
             self.record_start(task.service, task.spec_version);
         }
+        if status.is_serving() && self.state.services.get(&task.service).is_some_and(|it| it.awaits_first_handshake) {
+            self.amend_service(task.service, |service| service.awaits_first_handshake = false);
+        }
 
         let task = Task { status, ..task };
         let with_volumes = (!task.volumes.is_empty()).then(|| task.clone());

@@ -30,15 +30,14 @@ impl State {
         versions.filter(move |ca| ca.superseded && ca.spec.name == name)
     }
 
-    /// Computes [`model::RouteState::tls_checks`]. Only a candidate has targets, so that an expired certificate does
-    /// not also cost a restarted task its other ports.
+    /// Computes [`model::RouteState::tls_checks`]. Only a revision that has yet to work has targets, so that an expired
+    /// certificate does not also cost a restarted task its other ports.
     pub fn tls_checks(&self, service: &Service) -> Option<TlsChecks> {
-        let is_updating = service.has_candidate() || service.update.as_ref().is_some_and(|it| !it.state.is_finished());
-        if !is_updating || !service.is_routed() {
-            return None;
-        }
+        let is_tested = service.has_candidate() || service.awaits_first_handshake;
+        let is_updating = service.update.as_ref().is_some_and(|it| !it.state.is_finished());
+        service.claimed_routes().next().filter(|_| is_tested || is_updating)?;
 
-        let targets = if service.has_candidate() { service.spec.tls_targets() } else { BTreeSet::new() };
+        let targets = if is_tested { service.spec.tls_targets() } else { BTreeSet::new() };
         let names = BTreeSet::from_iter(targets.iter().filter_map(|target| target.ca.as_ref()));
         let cas = names.into_iter().map(|name| (name.clone(), self.lasting_cas(service, name))).collect();
         Some(TlsChecks { spec_version: service.spec_version, targets, cas })

@@ -106,6 +106,7 @@ prop_compose! {
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
+            awaits_first_handshake: !retiring,
             reserve_traffic: if retiring { model::ReserveTraffic::Alone } else { model::ReserveTraffic::Withheld },
             held_routes: spec.routes.iter()
                 .map(|it| (it.name(), model::HeldRoute { spec_version, destination: retiring.then(|| it.clone()) }))
