@@ -141,7 +141,8 @@ impl Release<'_> {
         (is_starting && plan.has_elapsed(task.meta.updated_at, timeout, self.now)).then(|| {
             let unschedulable = scheduler::schedule(self.state).unschedulable.remove(&task.id);
             let detail = task.status.has_detail().then(|| task.status.message.clone());
-            let reason = unschedulable.map(|it| it.to_string()).or(detail).map(|it| format!(": {it}")).unwrap_or_default();
+            let reason =
+                unschedulable.map(|it| it.to_string()).or(detail).map(|it| format!(": {it}")).unwrap_or_default();
             ErrorText::public(format!("task {} was not ready within {timeout:?}{reason}", task.name))
         })
     }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, ErrorText, FailureAction, Health, NodeState, Repair, Service, SlotKey, Task, TaskState, Timestamp,
-    UpdateOrder, UpdateState, UpdateStatus,
+    ContainerPhase, ContainerSpec, ContainerStatus, ErrorText, FailureAction, Health, NodeState, Repair, Service,
+    SlotKey, Task, TaskState, Timestamp, UpdateOrder, UpdateState, UpdateStatus,
 };
 
 use super::Plan;
@@ -207,7 +207,7 @@ pub fn is_on_probation(service: &Service, slot: &Slot<'_>, now: Timestamp, plan:
         // This run must outlast those that failed.
         let earlier_runs = task.meta.updated_at.since(task.meta.created_at);
         config.monitor.saturating_add(earlier_runs.min(MAX_EXTRA_PROBATION)).max(config.delay)
-    } else if has_passed_check(task) {
+    } else if has_passed_checks(task) {
         Duration::ZERO
     } else {
         config.monitor
@@ -215,10 +215,15 @@ pub fn is_on_probation(service: &Service, slot: &Slot<'_>, now: Timestamp, plan:
     !period.is_zero() && !plan.has_elapsed(task.meta.updated_at, period, now)
 }
 
-/// Returns whether a check has shown that the task works. With only a liveness probe, it is healthy from the start.
-fn has_passed_check(task: &Task) -> bool {
-    !task.spec.container.probes.keys().eq([&model::ProbeKind::Liveness])
-        && task.status.container.as_ref().is_some_and(|container| container.health == Health::Healthy)
+/// Returns whether checks have shown that the task's main container and all its sidecars work. With only a liveness
+/// probe, a container is healthy from the start.
+fn has_passed_checks(task: &Task) -> bool {
+    let has_passed = |spec: &ContainerSpec, status: Option<&ContainerStatus>| {
+        !spec.probes.keys().eq([&model::ProbeKind::Liveness]) && status.is_some_and(|it| it.health == Health::Healthy)
+    };
+
+    has_passed(&task.spec.container, task.status.container.as_ref())
+        && task.spec.group.sidecars().all(|it| has_passed(&it.container, task.status.members.get(&it.name)))
 }
 
 fn has_arrived(service: &Service, slot: &Slot<'_>) -> bool {

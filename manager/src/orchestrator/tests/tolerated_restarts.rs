@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use model::{Task, TaskState, UpdateOrder, UpdateState};
+use model::{ContainerPhase, Health, Task, TaskState, UpdateOrder, UpdateState};
 
 use super::placement::{running, web};
 use super::revisions::{ORDERS, images, status};
-use crate::test_fixture::TestCluster;
+use crate::test_fixture::{TestCluster, container, sidecar};
 
 fn updating(order: UpdateOrder) -> TestCluster {
     let mut world = running(3, web(3, order));
@@ -72,4 +72,24 @@ fn task_that_has_ended_fails_the_update_immediately() {
     world.exit(&new_tasks(&world)[0], TaskState::Failed, 1);
     world.converge();
     assert_eq!(status(&world, "web").state, UpdateState::Paused);
+}
+
+#[test]
+fn healthy_task_is_monitored_unless_its_sidecars_have_passed_checks_too() {
+    for (of_sidecar, expected) in [(Health::None, 1), (Health::Healthy, 2)] {
+        let mut world = updating(UpdateOrder::StopFirst);
+        world.finish();
+        world.update("web", |spec| spec.group.after.push(sidecar("proxy")));
+        world.converge();
+
+        let updated = |world: &TestCluster| {
+            Vec::from_iter(world.live("web").into_iter().filter(|task| !task.spec.group.is_empty()))
+        };
+        world.report(&updated(&world)[0], TaskState::Running, |status| {
+            status.container = Some(container(ContainerPhase::Running, Health::Healthy));
+            status.members.insert("proxy".into(), container(ContainerPhase::Running, of_sidecar));
+        });
+        world.converge();
+        assert_eq!(updated(&world).len(), expected, "{of_sidecar:?}");
+    }
 }
