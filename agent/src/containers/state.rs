@@ -247,11 +247,25 @@ impl State {
     }
 
     /// Returns the containers that may own the network namespace that `record` joins: the named container, or all
-    /// containers of the named service. Empty if `record` does not share a network.
+    /// containers of the named service. If those share a network too, returns its owners. Empty if `record` does not
+    /// share a network.
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
     pub fn network_owners<'a>(&'a self, record: &'a ContainerRecord) -> Result<Vec<&'a Entry>> {
+        /// Ends a cycle.
+        const CHAIN_MAX: usize = 16;
+
+        let mut owners = self.named_network_owners(record)?;
+        for _ in 0..CHAIN_MAX {
+            let is_sharer = |it: &&Entry| it.record.network.is_shared() && !it.record.uses_group_network();
+            let Some(sharer) = owners.first().copied().filter(is_sharer) else { break };
+            owners = self.named_network_owners(&sharer.record)?;
+        }
+        Ok(owners)
+    }
+
+    fn named_network_owners<'a>(&'a self, record: &'a ContainerRecord) -> Result<Vec<&'a Entry>> {
         match &record.network {
             NetworkMode::Container(name) => Ok(vec![self.get(self.resolve(name)?)?]),
             NetworkMode::Service(key) => Ok(self.service_containers(record, key).collect()),
