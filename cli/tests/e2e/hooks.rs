@@ -504,6 +504,30 @@ fn hook_of_a_sharer_ends_before_the_owner_of_its_network_stops() {
 }
 
 #[test]
+fn chain_of_sharers_returns_once_its_broken_owner_is_repaired() {
+    let node = Node::start().with_busybox();
+    let tail = "  tail: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, network_mode: service:app}\n";
+    let text = FLUSH_FILE.replace("depends_on: [db]", "network_mode: service:db").replace("sleep 4", "true");
+    let text = text.replace("db/hostname", "127.0.0.1/hostname").replace("  app:\n", &format!("{tail}  app:\n"));
+    node.file("compose.yml", &text);
+    node.ok(&["up", "-d"]);
+
+    node.file("compose.yml", &text.replace("httpd -f -h /etc", "/missing"));
+    assert!(!node.orca(&["up", "-d", "db"]).status.success());
+    for name in ["scaled-app-1", "scaled-tail-1"] {
+        node.wait_for("the sharer has given up", || {
+            !node.ok(&["inspect", "-f", "{{.State.Error}}", name]).trim().is_empty()
+        });
+    }
+
+    node.file("compose.yml", &text);
+    node.ok(&["up", "-d", "db"]);
+    let network_of = |name| node.ok(&["exec", name, "readlink", "/proc/self/ns/net"]);
+    assert_eq!(network_of("scaled-app-1"), network_of("scaled-db-1"));
+    assert_eq!(network_of("scaled-tail-1"), network_of("scaled-db-1"));
+}
+
+#[test]
 fn down_follows_a_dependency_that_only_the_file_has() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", &FLUSH_FILE.replace("depends_on: [db]", ""));

@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
 use crate::hooks::Hooks;
-use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook, sharers_with_hooks, with_held_sharers};
+use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook, sharers_with_hooks, with_stopped_sharers};
 use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
@@ -339,7 +339,7 @@ async fn submit(
     }
 
     let baseline = Baseline::new(&view, &keys);
-    let startup = Startup::new(with_held_sharers(graph, &view, &holds), &view);
+    let startup = Startup::new(with_stopped_sharers(graph, &view, &holds), &view);
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.hold_within_timeout(&[removed, replaced].concat(), &mut holds).await?;
 

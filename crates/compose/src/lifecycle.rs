@@ -10,7 +10,7 @@ use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
 use model::{ContainerPhase, IpcMode, NetworkMode, PidMode, Service, Task, TaskId, TaskState};
 
-use crate::converge::{Failure, WaitCondition, WaitStatus};
+use crate::converge::{Failure, WaitCondition, WaitStatus, start_error};
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
 use crate::progress::Progress;
@@ -57,7 +57,7 @@ impl<'a> Lifecycle<'a> {
         let mut holds = Holds::default();
         let mut progress = Progress::new(self.session);
         self.hold_in_order(view, &order, &first, &mut holds, &mut progress).await?;
-        let startup = Startup::restart(with_held_sharers(graph, view, &holds), view);
+        let startup = Startup::restart(with_stopped_sharers(graph, view, &holds), view);
         self.run_startup(startup, view.version, &mut progress).await
     }
 
@@ -440,32 +440,43 @@ fn shares_namespace(view: &ProjectState, task: &Task, owner: &Task) -> bool {
         || matches!(&container.pid, PidMode::Container(name) if *name == owner.name)
 }
 
-/// Returns the other running replicas that lose a namespace when the `owners` stop, if one of them has a hook. The node
-/// would stop them only afterwards, when the hook can no longer reach its owner.
-pub(crate) fn sharers_with_hooks(view: &ProjectState, owners: &[Task]) -> Vec<Task> {
+/// Returns the other replicas that share a namespace with one of the `owners`, directly or through each other. Only
+/// those that `is_selected` accepts count.
+fn sharers<'a>(view: &'a ProjectState, owners: &[Task], is_selected: impl Fn(&Task) -> bool) -> Vec<&'a Task> {
     let is_other = |task: &&Task| owners.iter().all(|owner| owner.id != task.id);
-    let mut others = Vec::from_iter(view.tasks.iter().filter(|it| is_active(it) && it.run.is_none()).filter(is_other));
+    let mut others =
+        Vec::from_iter(view.tasks.iter().filter(|it| it.run.is_none() && is_selected(it)).filter(is_other));
 
-    let mut sharers = Vec::new();
+    let mut found = Vec::new();
     let mut pending = Vec::from_iter(owners);
     while let Some(owner) = pending.pop() {
         for sharer in others.extract_if(.., |task| shares_namespace(view, task, owner)) {
             pending.push(sharer);
-            sharers.push(sharer.clone());
+            found.push(sharer);
         }
     }
-
-    if sharers.iter().any(has_stop_hook) { sharers } else { Vec::new() }
+    found
 }
 
-/// Adds to `graph` the services that were held only because they share a namespace, so that they start again.
-pub(crate) fn with_held_sharers(graph: ServiceGraph, view: &ProjectState, holds: &Holds) -> ServiceGraph {
-    let is_held = |task: &&Task| task.status.container.as_ref().is_some_and(|it| holds.contains(&it.id.to_string()));
-    let is_sharer = |task: &&Task| view.tasks.iter().any(|owner| shares_namespace(view, task, owner));
+/// Returns the running replicas that lose a namespace when the `owners` stop, if one of them has a hook. The node would
+/// stop them only afterwards, when the hook can no longer reach its owner.
+pub(crate) fn sharers_with_hooks(view: &ProjectState, owners: &[Task]) -> Vec<Task> {
+    let running = sharers(view, owners, is_running);
+    if running.iter().any(|task| has_stop_hook(task)) { running.into_iter().cloned().collect() } else { Vec::new() }
+}
 
-    let sharers = view.tasks.iter().filter(is_held).filter(is_sharer);
-    let keys = Vec::from_iter(sharers.filter_map(|task| service_key(view, task)).map(str::to_owned));
-    graph.with_followers(&ServiceGraph::deployed(view), &keys)
+/// Adds to `graph` the services that share its namespaces and must start again: those that are held, and those that
+/// could not start while their owner is down, as when an earlier command has held them and then failed.
+pub(crate) fn with_stopped_sharers(graph: ServiceGraph, view: &ProjectState, holds: &Holds) -> ServiceGraph {
+    let is_held = |task: &Task| task.status.container.as_ref().is_some_and(|it| holds.contains(&it.id.to_string()));
+    let mut owners = Vec::from_iter(view.tasks_of_keys(&graph.keys(&[])).cloned());
+    let mut stopped = sharers(view, &owners, is_held);
+
+    owners.retain(|owner| !is_running(owner));
+    stopped.extend(sharers(view, &owners, |task| !task.intent.stopped && start_error(task).is_some()));
+
+    let keys = stopped.into_iter().filter_map(|task| service_key(view, task)).map(str::to_owned);
+    graph.with_followers(&ServiceGraph::deployed(view), &Vec::from_iter(keys))
 }
 
 /// Returns the keys of the named services in groups, dependents first.
@@ -504,9 +515,12 @@ fn unfinished_containers(tasks: &[Task]) -> Vec<String> {
     unfinished.filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect()
 }
 
+fn is_running(task: &Task) -> bool {
+    let phase = task.status.container.as_ref().map(|container| container.phase);
+    matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused))
+}
+
 fn running_containers<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> impl Iterator<Item = String> {
-    let containers = tasks.into_iter().filter_map(|task| task.status.container.as_ref());
-    let runs =
-        containers.filter(|container| matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused));
-    runs.map(|container| container.id.to_string())
+    let running = tasks.into_iter().filter(|task| is_running(task));
+    running.filter_map(|task| Some(task.status.container.as_ref()?.id.to_string()))
 }
