@@ -272,11 +272,15 @@ impl ServiceSpec {
         routes.map(target).collect()
     }
 
-    /// Returns whether an update must test `after`: it requires a port, which could otherwise fail a later restart, or
-    /// verifies certificates in a new way.
-    pub(crate) fn has_untested_target(&self, after: &Self) -> bool {
-        after.required_ports().difference(&self.required_ports()).any(|port| !self.serves_only_on(*port))
-            || after.tls_targets().difference(&self.tls_targets()).any(|target| target.ca.is_some())
+    /// Returns whether an update must test `after`: it requires a port, which could otherwise fail a later restart,
+    /// expects TLS on a port that had none, or verifies certificates in a new way.
+    pub fn has_untested_target(&self, after: &Self) -> bool {
+        let ports = self.required_ports();
+        let tested = self.tls_targets();
+        let was_plain = |port: u16| ports.contains(&port) && tested.iter().all(|target| target.port != port);
+
+        after.required_ports().difference(&ports).any(|port| !self.serves_only_on(*port))
+            || after.tls_targets().difference(&tested).any(|target| target.ca.is_some() || was_plain(target.port))
             || self.narrowed_backend_ca(after).is_some()
     }
 

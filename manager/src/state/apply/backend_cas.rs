@@ -35,7 +35,10 @@ impl Draft<'_> {
 
     /// Rejects a stack's rollback that would stop tasks for the `released` revision, which the proxies may reject.
     pub(super) fn check_restored_ca(&self, released: &ServiceSpec) -> Result<(), ApplyError> {
-        let stops_first = |it: &&Service| it.has_candidate() && it.active_config().order == UpdateOrder::StopFirst;
+        let stops_first = |it: &&Service| {
+            let is_tested = it.has_candidate() || it.awaits_first_handshake;
+            is_tested && it.active_config().order == UpdateOrder::StopFirst || self.state.predecessor_of(it).is_some()
+        };
         let service = self.state.service_named(&released.name).filter(stops_first);
         let Some(ca) = service.and_then(|it| released.narrowed_backend_ca(&it.spec)) else { return Ok(()) };
 
@@ -54,6 +57,8 @@ mod tests {
     use crate::state::{Command, IdSource};
     use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
 
+    const ROUTE: &str = "host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web";
+
     fn new_ca() -> String {
         let pair = rcgen::generate_simple_self_signed(["web".to_owned()]).unwrap();
         api::identity::to_pem(pair.cert.der())
@@ -65,7 +70,7 @@ mod tests {
 
     fn deploy_with(world: &mut TestCluster, image: &str, ca: &str, change: fn(&mut ServiceSpec)) {
         let mut web = rolling("web", |update| update.failure_action = FailureAction::Rollback);
-        web.routes = vec!["host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web".parse().unwrap()];
+        web.routes = vec![ROUTE.parse().unwrap()];
         web.container.image = image.into();
         web.rollback.get_or_insert_default().order = UpdateOrder::StartFirst;
         change(&mut web);
@@ -230,6 +235,42 @@ mod tests {
 
         world.finish();
         assert_eq!(checked(&world, &cas), None);
+    }
+
+    /// Deploys a service that must stop before a renamed one can start.
+    fn deploy_singleton(world: &mut TestCluster, key: &str, ca: &str, route: &str) -> Result<(), String> {
+        let spec = ServiceSpec { singleton: true, routes: vec![route.parse().unwrap()], ..rolling(key, |_| ()) };
+        let declared = Stack { secrets: vec![secret("ca", ca)], ..stack([spec]) };
+        world.up_with(declared, |apply| apply.remove_orphans = true).map_err(|error| error.to_string())?;
+        world.finish();
+        Ok(())
+    }
+
+    #[test]
+    fn service_is_not_removed_for_a_successor_whose_route_is_untested() {
+        let cas = [new_ca(), new_ca()];
+        let mut world = TestCluster::new(1);
+        deploy_singleton(&mut world, "web", &cas[0], ROUTE).unwrap();
+
+        for (ca, route) in [(1, ROUTE.into()), (0, ROUTE.replace("443", "444")), (0, ROUTE.replace("=web", "=typo"))] {
+            let error = deploy_singleton(&mut world, "next", &cas[ca], &route).unwrap_err();
+            assert!(error.contains("changes nothing else"), "{error}");
+        }
+
+        deploy_singleton(&mut world, "next", &cas[0], ROUTE).unwrap();
+        deploy_singleton(&mut world, "next", &cas[1], ROUTE).unwrap();
+        let rollback = Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) };
+        let error = world.try_apply([rollback]).unwrap_err().to_string();
+        assert!(error.contains("has lost a certificate"), "{error}");
+    }
+
+    #[test]
+    fn port_that_begins_to_need_tls_is_tested() {
+        let with_route = |text: &str| ServiceSpec { routes: vec![text.parse().unwrap()], ..rolling("web", |_| ()) };
+        let insecure = with_route("host=a.test,target=443,protocol=https,backend-insecure");
+
+        assert!(with_route("host=a.test,target=443").needs_recreate(&insecure));
+        assert!(!with_route(ROUTE).needs_recreate(&insecure));
     }
 
     #[test]

@@ -88,8 +88,9 @@ impl<'a> Release<'a> {
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
         let unlabelled = |spec: &ContainerSpec| ContainerSpec { labels: Default::default(), ..spec.clone() };
-        let is_only_renamed =
-            old.serving_spec().containers().map(unlabelled).eq(successor.spec.containers().map(unlabelled));
+        let serving = old.serving_spec();
+        let is_only_renamed = serving.containers().map(unlabelled).eq(successor.spec.containers().map(unlabelled))
+            && !serving.has_untested_target(&successor.spec);
         let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other));
         let unproven = other.or(Some(successor).filter(|_| !is_only_renamed))?;
 
