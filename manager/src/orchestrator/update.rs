@@ -100,7 +100,7 @@ pub fn advance(
         // Outdated tasks that appear late, such as on a returning node, are limited only by the availability budget.
         return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
-    if let Some(reason) = failure(state, service, slots, dependencies) {
+    if let Some(reason) = failure(state, service, slots, dependencies, now) {
         plan.commands.push(fail(state, service, update, reason, now));
         return None;
     }
@@ -139,7 +139,13 @@ pub fn advance(
 }
 
 /// Returns the reason why the running update has failed, if it has.
-fn failure(state: &State, service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<ErrorText> {
+fn failure(
+    state: &State,
+    service: &Service,
+    slots: &[Slot<'_>],
+    dependencies: &DependencyStatus,
+    now: Timestamp,
+) -> Option<ErrorText> {
     let config = service.active_config();
     if config.failure_action == FailureAction::Continue {
         return None;
@@ -154,30 +160,53 @@ fn failure(state: &State, service: &Service, slots: &[Slot<'_>], dependencies: &
             Some(reason.quote(|reason| format!("failure or early termination of task {}: {reason}", task.id)))
         }
         (_, DependencyStatus::Failed(reason)) if !slots.is_empty() || service.has_candidate() => Some(reason.clone()),
-        _ => removed_attempt(state, service).map(|task| {
+        _ => lost_attempt(state, service, now).map(|task| {
+            let event = if service.spec.mode.is_global() { "losing a node" } else { "scaling down" };
             ErrorText::public(format!(
-                "scaling down before task {} served, which would put the last replicas at risk",
+                "{event} before task {} served reliably, which would put the last replicas at risk",
                 task.id
             ))
         }),
     }
 }
 
-/// Returns the candidate's task that scaling down removes before any has served, if the next attempt would stop every
-/// replica that is left.
-fn removed_attempt<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
-    let count = service.spec.mode.slots().filter(|count| *count > 0)? as usize;
-    let stops_all = service.active_config().order == UpdateOrder::StopFirst && service.max_unavailable(count) >= count;
-    service.serving().filter(|_| stops_all)?;
+/// Returns the candidate's task whose slot has gone before any has worked, if the next attempt would stop every replica
+/// that is left. That task was all that held the update.
+fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Option<&'a Task> {
+    let update = running(service).filter(|_| service.has_candidate())?;
+    let desired = DesiredSlots::new(state, service);
+    let count = service.spec.mode.slots().map_or_else(|| desired.iter().count(), |count| count as usize);
+    if service.active_config().order != UpdateOrder::StopFirst || service.max_unavailable(count) < count {
+        return None;
+    }
 
-    let replicas = || state.tasks_of(service.id).filter(|task| task.is_live() && !task.is_canary());
-    let new = || replicas().filter(|task| task.spec_version == service.spec_version);
-    let is_at_risk = |task: &Task| service.has_slot(task.slot) && is_available(state, task);
+    // A task that keeps crashing serves between its crashes.
+    let works = |task: &Task| {
+        is_available(state, task) && (is_flawless(task) || now.since(task.meta.updated_at) >= STEADY_AFTER)
+    };
+    // A node that was lost before its task started, or while that worked, says nothing about the candidate.
+    let is_lost_with_node = |task: &Task| {
+        let is_down = task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Down);
+        let was_tried =
+            task.meta.created_at >= update.started_at && (task.status.has_run() || task.failed_attempts > 0);
+        service.spec.mode.is_global() && is_down && was_tried && !is_flawless(task)
+    };
+    let is_lost = |task: &&Task| may_run(task) && !desired.keeps(task.slot_key()) || is_lost_with_node(task);
+    let is_at_risk = |task: &Task| desired.contains(task.slot_key()) && is_available(state, task);
 
-    let is_unproven = !new().any(|task| is_available(state, task));
-    new()
-        .find(|task| may_run(task) && !service.has_slot(task.slot))
-        .filter(|_| is_unproven && replicas().any(is_at_risk))
+    let new = || state.replicas_of(service, service.spec_version);
+    let mut replicas = state.tasks_of(service.id).filter(|task| task.is_live() && !task.is_canary());
+    new().find(is_lost).filter(|_| !new().any(works) && replicas.any(is_at_risk))
+}
+
+/// Returns whether the task's last report showed it ready, in the first run of its slot's first attempt.
+fn is_flawless(task: &Task) -> bool {
+    let is_ready = |it: &ContainerStatus| {
+        it.phase == ContainerPhase::Running && matches!(it.health, Health::None | Health::Healthy)
+    };
+    task.failed_attempts == 0
+        && task.status.restart_count() == 0
+        && task.status.container.as_ref().is_some_and(is_ready)
 }
 
 /// Returns the slot's current task if the running update has created it.

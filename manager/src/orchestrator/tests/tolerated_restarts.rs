@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Health, Task, TaskState, UpdateOrder, UpdateState};
+use model::{ContainerPhase, Health, NodeState, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState};
 
 use super::placement::{running, web};
 use super::revisions::{ORDERS, images, status};
-use crate::test_fixture::{TestCluster, container, sidecar};
+use crate::state::Command;
+use crate::test_fixture::{TestCluster, container, replicas, sidecar};
 
 fn updating(order: UpdateOrder) -> TestCluster {
-    let mut world = running(3, web(3, order));
+    update(running(3, web(3, order)))
+}
+
+fn update(mut world: TestCluster) -> TestCluster {
     world.update("web", |spec| {
         spec.container.image = "new".into();
         let config = spec.update_config_mut().unwrap();
@@ -91,5 +95,34 @@ fn healthy_task_is_monitored_unless_its_sidecars_have_passed_checks_too() {
         });
         world.converge();
         assert_eq!(updated(&world).len(), expected, "{of_sidecar:?}");
+    }
+}
+
+#[test]
+fn scaling_down_does_not_pass_a_crash_loop_on_to_the_last_replica() {
+    let mut world = update(running(1, ServiceSpec { ordered: true, ..web(2, UpdateOrder::StopFirst) }));
+    restart_after(&mut world, 2);
+    assert!(new_tasks(&world)[0].status.is_serving());
+
+    world.update("web", |spec| spec.mode = replicas(1));
+    world.converge();
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+    assert_eq!(images(&world), ["orca/demo"]);
+}
+
+#[test]
+fn lost_node_stops_a_global_update_only_if_its_task_had_failed() {
+    for has_failed in [true, false] {
+        let global = ServiceSpec { mode: ServiceMode::Global, ..web(1, UpdateOrder::StopFirst) };
+        let mut world = update(running(2, global));
+        if has_failed {
+            restart_after(&mut world, 2);
+        }
+
+        let node = new_tasks(&world)[0].node.unwrap();
+        world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
+        world.converge();
+        assert_eq!(status(&world, "web").state == UpdateState::Paused, has_failed);
+        assert_eq!(new_tasks(&world).iter().any(|task| task.node != Some(node)), !has_failed);
     }
 }
