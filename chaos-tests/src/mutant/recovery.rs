@@ -1,4 +1,5 @@
-//! Bugs in the recovery from failures, one for each invariant that [`crate::recovery`] exists for.
+//! Bugs in the recovery from failures, one for each invariant that [`crate::recovery`] and
+//! [`crate::lost_attempt`] exist for.
 
 use agent::task::DesiredState;
 use manager::state::{Command, State};
@@ -30,6 +31,8 @@ pub enum Bug {
     AlwaysFallsBack,
     /// A reserve with a ready task ends the turns, even if no request can reach it.
     KeepsUnreachable,
+    /// An update goes on to the remaining replicas instead of pausing.
+    SpreadsFailure,
 }
 
 impl Bug {
@@ -57,6 +60,12 @@ impl Bug {
                 let is_alone = state.services.values().any(|it| it.reserve_traffic == model::ReserveTraffic::Alone);
                 if is_alone && commands.iter().any(|it| matches!(it, Command::CreateTask { .. })) {
                     commands.clear();
+                }
+            }
+            Self::SpreadsFailure => {
+                if commands.iter().any(|it| matches!(it, Command::SetUpdate { status, .. } if status.state.is_paused()))
+                {
+                    super::stop_first(state.tasks.in_order(), TaskState::Shutdown, commands);
                 }
             }
             Self::OverlapsWriters | Self::RoutesToUnready | Self::RestartsUnready => {}
