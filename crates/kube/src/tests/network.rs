@@ -168,6 +168,10 @@ fn tasks_with_a_readiness_probe_stay_when_they_are_selected() {
     assert!(!probed(&web("", "")).needs_recreate(&selected));
     assert!(selected.required_ports().is_empty());
 
+    let mut verified = selected.clone();
+    verified.routes[0].options.backend_ca = Some("ca".into());
+    assert_eq!(verified.required_ports(), [8080].into());
+
     selected.endpoints.clear();
     assert_eq!(selected.required_ports(), [8080].into());
 }

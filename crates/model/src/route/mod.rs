@@ -246,7 +246,7 @@ impl ServiceSpec {
     /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes (ADR 59). A
     /// container of a Compose project has none, because no earlier revision serves in its place.
     ///
-    /// As in Kubernetes, a readiness probe alone decides for the targets of endpoints.
+    /// As in Kubernetes, a readiness probe alone decides for the targets of endpoints. It cannot test a `backend_ca`.
     pub fn required_ports(&self) -> BTreeSet<u16> {
         if self.endpoint_mode == EndpointMode::Container {
             return BTreeSet::new();
@@ -255,6 +255,7 @@ impl ServiceSpec {
         let mut ports = targets(&self.routes);
         if self.container.probes.contains_key(&ProbeKind::Readiness) {
             ports.retain(|port| !self.endpoint_targets().any(|target| target == (*port, Protocol::Tcp)));
+            ports.extend(self.routes.iter().filter(|it| it.options.backend_ca.is_some()).map(|it| it.target));
         }
         ports
     }
