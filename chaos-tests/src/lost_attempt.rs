@@ -8,7 +8,7 @@ use crate::RunConfig;
 use crate::mutant::Mutant;
 use crate::placement::deploy;
 use crate::rollout::converge;
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, volume_mount};
 use crate::world::World;
 use crate::world::invariants::{Invariant, Observation};
 
@@ -19,6 +19,8 @@ const NAME: &str = "web";
 pub enum Loss {
     /// An ordered service is scaled down.
     ScaleDown,
+    /// A service whose replicas have their own volumes is scaled down.
+    ScaleDownWithVolumes,
     /// The node of a global service's task is drained.
     Drain,
     /// The node of a global service's task is cut off.
@@ -44,10 +46,12 @@ fn execute(world: &mut World, loss: Loss) -> Result<(), String> {
         ..UpdateConfig::default()
     };
     let ordered = loss == Loss::ScaleDown;
-    let mode = if ordered { ServiceMode::Replicated { replicas: 2 } } else { ServiceMode::Global };
+    let is_global = matches!(loss, Loss::Drain | Loss::Partition);
+    let mode = if is_global { ServiceMode::Global } else { ServiceMode::Replicated { replicas: 2 } };
     let kind = ServiceKind::Swarm(update);
     let mut spec = ServiceSpec { name: NAME.into(), kind, mode, ordered, ..ServiceSpec::default() };
     spec.container.restart.condition = RestartCondition::Always;
+    spec.container.mounts.extend((loss == Loss::ScaleDownWithVolumes).then(|| volume_mount("data{{.Task.Slot}}")));
     deploy(world, &spec);
     converge(world, World::divergence)?;
 
@@ -62,7 +66,9 @@ fn execute(world: &mut World, loss: Loss) -> Result<(), String> {
     let node = crashing.and_then(|task| world.nodes.iter().position(|node| Some(node.id) == task.node));
     let node = node.ok_or("the update has not started a task")?;
     match loss {
-        Loss::ScaleDown => deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..spec }),
+        Loss::ScaleDown | Loss::ScaleDownWithVolumes => {
+            deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..spec })
+        }
         Loss::Drain => world.set_availability(world.nodes[node].id, Availability::Drain),
         Loss::Partition => world.toggle_partition(node),
     }

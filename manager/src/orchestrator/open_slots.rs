@@ -17,7 +17,12 @@ use crate::state::{IdSource, State};
 pub fn select(service: &Service, slots: &[Slot<'_>], now: Timestamp, limits: ReconcileLimits) -> BTreeSet<SlotKey> {
     // Only a full pass finds further outdated slots. The square root minimizes the total cost of both kinds of pass.
     let lookahead = 2 * service.active_config().parallelism as usize + slots.len().isqrt();
-    let next = slots.iter().filter(|slot| is_queued(service, slot)).take(lookahead);
+    let mut queued = Vec::from_iter(slots.iter().filter(|slot| is_queued(service, slot)));
+    if update::goes_downwards(service) {
+        queued.reverse();
+    }
+
+    let next = queued.into_iter().take(lookahead);
     next.chain(slots.iter().filter(|slot| is_unsettled(service, slot, now, limits))).map(|slot| slot.key).collect()
 }
 

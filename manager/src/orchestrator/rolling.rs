@@ -80,7 +80,7 @@ pub fn reconcile_slots(
 
     // Ordered replicas that are down come back upwards, as they first started, because each may need the previous one.
     let (mut available, unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
-    if service.spec.ordered {
+    if update::goes_downwards(service) {
         available.reverse();
     }
 

@@ -87,6 +87,12 @@ pub fn is_forced(service: &Service) -> bool {
     service.active_config().failure_action == FailureAction::Continue && service.spec.min_available == Some(0)
 }
 
+/// Returns whether updates begin with the highest slot. Scaling down does so too for these services, and so keeps the
+/// replicas that a failing update has not reached.
+pub fn goes_downwards(service: &Service) -> bool {
+    !service.spec.mode.is_global() && !service.spec.has_interchangeable_replicas()
+}
+
 /// Advances the service's update and returns how many slots may be updated now, or `None` if its status changes first.
 pub fn advance(
     state: &State,
@@ -180,33 +186,36 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Opti
         return None;
     }
 
-    // A task that keeps crashing serves between its crashes.
-    let works = |task: &Task| {
-        is_available(state, task) && (is_flawless(task) || now.since(task.meta.updated_at) >= STEADY_AFTER)
-    };
-    // A node that was lost before its task started, or while that worked, says nothing about the candidate.
+    let monitor = service.active_config().monitor;
+    let works =
+        |task: &Task| is_available(state, task) && now.since(task.meta.updated_at) >= trial_period(task, monitor);
+    // A node that was lost before its task started says nothing about the candidate.
     let is_lost_with_node = |task: &Task| {
         let is_down = task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Down);
         let was_tried =
             task.meta.created_at >= update.started_at && (task.status.has_run() || task.failed_attempts > 0);
-        service.spec.mode.is_global() && is_down && was_tried && !is_flawless(task)
+        service.spec.mode.is_global() && is_down && was_tried && !trial_period(task, monitor).is_zero()
     };
     let is_lost = |task: &&Task| may_run(task) && !desired.keeps(task.slot_key()) || is_lost_with_node(task);
-    let is_at_risk = |task: &Task| desired.contains(task.slot_key()) && is_available(state, task);
+    let is_at_risk = |task: &Task| {
+        task.spec_version != service.spec_version && desired.contains(task.slot_key()) && is_available(state, task)
+    };
 
     let new = || state.replicas_of(service, service.spec_version);
     let mut replicas = state.tasks_of(service.id).filter(|task| task.is_live() && !task.is_canary());
     new().find(is_lost).filter(|_| !new().any(works) && replicas.any(is_at_risk))
 }
 
-/// Returns whether the task's last report showed it ready, in the first run of its slot's first attempt.
-fn is_flawless(task: &Task) -> bool {
-    let is_ready = |it: &ContainerStatus| {
-        it.phase == ContainerPhase::Running && matches!(it.health, Health::None | Health::Healthy)
-    };
-    task.failed_attempts == 0
-        && task.status.restart_count() == 0
-        && task.status.container.as_ref().is_some_and(is_ready)
+/// Returns how long the task must serve after its last report to show that its revision works.
+fn trial_period(task: &Task, monitor: Duration) -> Duration {
+    // A task that keeps crashing serves between its crashes.
+    if task.failed_attempts > 0 || task.status.restart_count() > 0 {
+        monitor.max(STEADY_AFTER)
+    } else if has_passed_checks(task) {
+        Duration::ZERO
+    } else {
+        monitor
+    }
 }
 
 /// Returns the slot's current task if the running update has created it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::{ContainerPhase, Health, NodeState, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState};
 
 use super::placement::{running, web};
-use super::revisions::{ORDERS, images, status};
+use super::revisions::{ORDERS, images, status, with_volume};
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, container, replicas, sidecar};
 
@@ -99,30 +99,59 @@ fn healthy_task_is_monitored_unless_its_sidecars_have_passed_checks_too() {
 }
 
 #[test]
-fn scaling_down_does_not_pass_a_crash_loop_on_to_the_last_replica() {
-    let mut world = update(running(1, ServiceSpec { ordered: true, ..web(2, UpdateOrder::StopFirst) }));
+fn scaling_down_does_not_pass_an_unproven_release_on_to_the_last_replica() {
+    let ordered = ServiceSpec { ordered: true, ..web(3, UpdateOrder::StopFirst) };
+    for spec in [ordered, with_volume(web(3, UpdateOrder::StopFirst))] {
+        for has_crashed in [true, false] {
+            let mut world = update(running(1, spec.clone()));
+            if has_crashed {
+                restart_after(&mut world, 2);
+            }
+            assert!(new_tasks(&world)[0].status.is_serving());
+
+            world.update("web", |spec| spec.mode = replicas(1));
+            world.converge();
+            assert_eq!(status(&world, "web").state, UpdateState::Paused);
+            assert_eq!(images(&world), ["orca/demo"]);
+        }
+    }
+}
+
+#[test]
+fn scaling_down_removes_an_interchangeable_replica_that_has_crashed() {
+    let mut world = update(running(1, web(3, UpdateOrder::StopFirst)));
     restart_after(&mut world, 2);
-    assert!(new_tasks(&world)[0].status.is_serving());
 
     world.update("web", |spec| spec.mode = replicas(1));
-    world.converge();
-    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+    world.finish();
     assert_eq!(images(&world), ["orca/demo"]);
 }
 
 #[test]
-fn lost_node_stops_a_global_update_only_if_its_task_had_failed() {
-    for has_failed in [true, false] {
+fn scaling_down_continues_an_update_that_has_worked() {
+    let mut world = update(running(1, with_volume(web(3, UpdateOrder::StopFirst))));
+    world.now = world.now.plus(Duration::from_secs(6));
+    world.converge();
+
+    world.update("web", |spec| spec.mode = replicas(1));
+    world.finish();
+    assert_eq!(status(&world, "web").state, UpdateState::Completed);
+    assert_eq!(images(&world), ["new"]);
+}
+
+#[test]
+fn lost_node_stops_an_unproven_global_update_before_the_last_replica() {
+    for (nodes, has_crashed) in [(2, true), (2, false), (3, false)] {
         let global = ServiceSpec { mode: ServiceMode::Global, ..web(1, UpdateOrder::StopFirst) };
-        let mut world = update(running(2, global));
-        if has_failed {
+        let mut world = update(running(nodes, global));
+        if has_crashed {
             restart_after(&mut world, 2);
         }
 
         let node = new_tasks(&world)[0].node.unwrap();
         world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
         world.converge();
-        assert_eq!(status(&world, "web").state == UpdateState::Paused, has_failed);
-        assert_eq!(new_tasks(&world).iter().any(|task| task.node != Some(node)), !has_failed);
+        assert_eq!(status(&world, "web").state == UpdateState::Paused, nodes == 2);
+        assert_eq!(new_tasks(&world).iter().any(|task| task.node != Some(node)), nodes == 3);
     }
 }

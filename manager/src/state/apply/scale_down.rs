@@ -59,18 +59,37 @@ fn history_of(slots: impl Iterator<Item = u32>) -> SlotHistory {
     SlotHistory { skipped, ..SlotHistory::default() }
 }
 
+/// How much a task is worth keeping, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    Serving,
+    /// A task of the candidate that has restarted, and may serve only until its next crash.
+    Doubtful,
+    Idle,
+}
+
 /// Sorts slots so that those to keep come first.
 fn by_priority(state: &State, service: &Service, slots: Vec<u32>) -> Vec<u32> {
     let is_up = |node: NodeId| state.nodes.get(&node).is_some_and(|node| node.state != NodeState::Down);
-    let standing = |task: &Task| (!(task.status.is_serving() && task.node.is_some_and(is_up)), task.node);
-    let mut counts: BTreeMap<(bool, Option<NodeId>), usize> = BTreeMap::new();
+    let standing = |task: &Task| {
+        let is_candidate = service.has_candidate() && task.spec_version == service.spec_version;
+        if !task.status.is_serving() || !task.node.is_some_and(is_up) {
+            Standing::Idle
+        } else if is_candidate && task.status.restart_count() > 0 {
+            Standing::Doubtful
+        } else {
+            Standing::Serving
+        }
+    };
+
+    let mut counts: BTreeMap<(Standing, Option<NodeId>), usize> = BTreeMap::new();
     let mut ranked = BTreeSet::new();
     for slot in slots {
         let live = state.tasks_in_slot(service.id, SlotKey::Slot(slot)).filter(|task| task.is_live());
-        let (is_idle, node) = live.map(standing).min().unwrap_or((true, None));
-        let on_node = counts.entry((is_idle, node)).or_default();
+        let (best, node) = live.map(|task| (standing(task), task.node)).min().unwrap_or((Standing::Idle, None));
+        let on_node = counts.entry((best, node)).or_default();
         *on_node += 1;
-        ranked.insert((is_idle, node.is_none(), *on_node, slot));
+        ranked.insert((best, node.is_none(), *on_node, slot));
     }
     ranked.into_iter().map(|(.., slot)| slot).collect()
 }
