@@ -88,6 +88,24 @@ fn service_with_a_volume_recovers_from_a_wrong_ca() {
 }
 
 #[test]
+fn writer_that_fails_its_handshake_serves_under_the_previous_routes() {
+    let (cluster, files) = start_with_image();
+    let host = cluster.host(1);
+    let dir = files.path().to_str().unwrap();
+    let with_volume = |ca| stack(dir, "old", ca) + "\n    volumes: [data:/data]\nvolumes: {data: {}}";
+    deploy_on(host, "--detach=false", &with_volume("old"));
+
+    let wrong = with_volume("new").replace("monitor: 1s", "monitor: 1s, x-orca-progress-deadline: 10s");
+    let wrong = wrong.replace("-www", "-www -no_ticket");
+    // Repeating the deployment must not pass because the task serves by then.
+    for _ in 0..2 {
+        let output = host.orca_with(&["stack", "deploy", "--detach=false", "-c", "-", "shop"], &wrong);
+        assert!(String::from_utf8_lossy(&output.stderr).contains("update paused"), "{output:?}");
+        cluster.wait_for("the site is back", || page(host).contains("-no_ticket"));
+    }
+}
+
+#[test]
 fn revision_that_the_proxy_cannot_verify_replaces_no_task() {
     let (cluster, files) = start_with_image();
     let host = cluster.host(1);

@@ -131,6 +131,7 @@ impl AffectedNodes {
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
             affected.add_backend_cas(after, old, new);
+            affected.add_tls_checks(before, after, old.or(new));
         }
 
         for (old, new) in before.services.diff(&after.services).map(old_and_new) {
@@ -407,6 +408,15 @@ impl AffectedNodes {
 
         if let Some(service) = service.filter(|it| !(&was | &is).is_subset(&cas_of_revisions(it))) {
             service.claimed_routes().chain(&service.interim_routes).for_each(|route| self.add_host(&route.host));
+        }
+    }
+
+    /// Marks the service of a task whose start or end decides whether a failed candidate is tested.
+    fn add_tls_checks(&mut self, before: &State, after: &State, task: Option<&Task>) {
+        let service = task.and_then(|task| after.services.get(&task.service));
+        if let Some(service) = service.filter(|it| before.serves_untested(it) != after.serves_untested(it)) {
+            self.changes.services.insert(service.id);
+            self.add_consumers(after, service);
         }
     }
 

@@ -49,6 +49,11 @@ impl State {
         created.max().map_or(now, |newest| now.max(newest.plus(Duration::from_nanos(1))))
     }
 
+    /// Returns whether a live task of any revision serves.
+    pub(crate) fn has_serving_task(&self, service: &Service) -> bool {
+        self.tasks_of(service.id).any(|task| task.is_live() && task.status.is_serving())
+    }
+
     /// Returns the live tasks of the service that have the spec `version`, except canaries.
     pub(crate) fn replicas_of(&self, service: &Service, version: u64) -> impl Iterator<Item = &Task> {
         self.tasks_of(service.id)

@@ -1,8 +1,8 @@
 //! Records in each revision the versions of `backend_ca` that verify its tasks (ADR 136).
 
-use model::{BackendCa, Secret, Service, ServiceSpec, UpdateOrder};
+use model::{BackendCa, Secret, Service, ServiceSpec};
 
-use super::{ApplyError, Draft};
+use super::Draft;
 
 fn describe(secret: &Secret) -> BackendCa {
     let certificates = sys::tls::parse_certificates(secret.spec.data.reveal());
@@ -32,30 +32,16 @@ impl Draft<'_> {
         let kept = Vec::from_iter(trusted.filter_map(|id| self.state.secret(id)).map(describe).filter(was_used));
         self.pin_backend_cas(spec, &kept);
     }
-
-    /// Rejects a stack's rollback that would stop tasks for the `released` revision, which the proxies may reject.
-    pub(super) fn check_restored_ca(&self, released: &ServiceSpec) -> Result<(), ApplyError> {
-        let stops_first = |it: &&Service| {
-            let is_tested = it.has_candidate() || it.awaits_first_handshake;
-            is_tested && it.active_config().order == UpdateOrder::StopFirst || self.state.predecessor_of(it).is_some()
-        };
-        let service = self.state.service_named(&released.name).filter(stops_first);
-        let Some(ca) = service.and_then(|it| released.narrowed_backend_ca(&it.spec)) else { return Ok(()) };
-
-        let reason = format!(
-            "backend_ca {ca} has lost a certificate since that release, and a rollback would stop the current tasks \
-             before it could test the earlier ones; deploy the earlier stack file instead, with a CA that matches"
-        );
-        Err(ApplyError::Invalid { kind: "service", name: released.name.clone(), reason })
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use model::{FailureAction, ServiceSpec, Stack, TaskState, UpdateOrder};
+    use model::{
+        ContainerPhase, FailureAction, Health, Mount, MountSource, ServiceSpec, Stack, TaskState, UpdateOrder,
+    };
 
     use crate::state::{Command, IdSource};
-    use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
+    use crate::test_fixture::{STACK, TestCluster, container, rolling, secret, secret_file, stack};
 
     const ROUTE: &str = "host=a.test,target=443,protocol=https,backend-ca=ca,backend-name=web";
 
@@ -262,6 +248,117 @@ mod tests {
         let rollback = Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) };
         let error = world.try_apply([rollback]).unwrap_err().to_string();
         assert!(error.contains("has lost a certificate"), "{error}");
+    }
+
+    /// Starts to deploy a service with a volume. It mounts its `certificate`, and the route names one of two CAs.
+    fn deploy_writer(world: &mut TestCluster, key: &str, certificate: &str, route: &str) {
+        static CA: std::sync::LazyLock<String> = std::sync::LazyLock::new(new_ca);
+        let source =
+            MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
+        let mut spec = ServiceSpec { routes: vec![route.parse().unwrap()], ..rolling(key, |_| ()) };
+        spec.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        spec.container.secrets = vec![secret_file("tls")];
+
+        let secrets = vec![secret("ca", &CA), secret("ca2", &CA), secret("tls", certificate)];
+        world.shift_clock(1_000_000);
+        world.up_with(Stack { secrets, ..stack([spec]) }, |apply| apply.remove_orphans = true).unwrap();
+    }
+
+    fn roll_back_to(world: &mut TestCluster, release: u64) -> Result<(), String> {
+        let rollback = Command::RollbackStack { stack: STACK.into(), release, ids: IdSource::new(9) };
+        world.try_apply([rollback]).map(drop).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn rollback_stops_no_writer_to_pair_earlier_tls_settings_with_current_secrets() {
+        let routes = [ROUTE.into(), ROUTE.replace("ca=ca", "ca=ca2"), ROUTE.replace("=web", "=new")];
+        for (key, certificate) in [("web", "old"), ("web", "new"), ("next", "old"), ("next", "new")] {
+            for route in &routes {
+                let mut world = TestCluster::new(1);
+                for (key, certificate, route) in
+                    [("web", "old", ROUTE), ("web", certificate, route), (key, certificate, route)]
+                {
+                    deploy_writer(&mut world, key, certificate, route);
+                    world.finish();
+                }
+
+                let error = roll_back_to(&mut world, 1).err().unwrap_or_default();
+                let is_refused = certificate == "new" && route != ROUTE;
+                assert_eq!(error.contains("have both changed"), is_refused, "{key} {certificate} {route}: {error}");
+            }
+        }
+    }
+
+    /// Leaves the service with a paused update, whose task has run and has never served.
+    fn fail_handshake(world: &mut TestCluster) {
+        for _ in 0..20 {
+            world.reconcile();
+            for task in world.tasks("web").iter().filter(|task| !task.status.state.is_terminal()) {
+                match task.desired {
+                    TaskState::Ready => world.report(task, TaskState::Ready, |_| ()),
+                    TaskState::Running if task.status.state != TaskState::Starting => {
+                        if task.spec_version == world.service("web").spec_version {
+                            let running = container(ContainerPhase::Running, Health::None);
+                            world.report(task, TaskState::Starting, |status| status.container = Some(running));
+                        }
+                    }
+                    TaskState::Running => {}
+                    _ => world.report(task, TaskState::Shutdown, |_| ()),
+                }
+            }
+        }
+        assert!(is_tested(world, "web"));
+
+        world.now = world.now.plus(std::time::Duration::from_secs(3600));
+        world.reconcile();
+        assert!(world.service("web").is_paused());
+    }
+
+    fn is_tested(world: &TestCluster, key: &str) -> bool {
+        world.state.tls_checks(world.service(key)).is_some_and(|checks| !checks.targets.is_empty())
+    }
+
+    #[test]
+    fn failed_writer_serves_what_it_can_and_is_tested_again_by_the_next_deployment() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", ROUTE);
+        world.finish();
+        deploy_writer(&mut world, "web", "expired", ROUTE);
+        fail_handshake(&mut world);
+        assert!(!is_tested(&world, "web"));
+
+        world.finish();
+        let untested = world.live("web")[0].spec_version;
+        deploy_writer(&mut world, "web", "expired", ROUTE);
+        assert!(is_tested(&world, "web"));
+        assert!(world.service("web").spec_version > untested);
+    }
+
+    #[test]
+    fn rollback_removes_no_working_service_for_a_release_that_has_failed() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", ROUTE);
+        world.finish();
+        deploy_writer(&mut world, "web", "old", &ROUTE.replace("443", "444"));
+        fail_handshake(&mut world);
+        for key in ["web", "next"] {
+            deploy_writer(&mut world, key, "old", ROUTE);
+            world.finish();
+        }
+
+        let error = roll_back_to(&mut world, 2).unwrap_err();
+        assert!(error.contains("must be removed before"), "{error}");
+        roll_back_to(&mut world, 1).unwrap();
+    }
+
+    #[test]
+    fn service_that_displaces_a_working_one_is_not_held_back() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", ROUTE);
+        world.finish();
+
+        deploy_writer(&mut world, "next", "old", ROUTE);
+        assert!(!is_tested(&world, "next"));
     }
 
     #[test]

@@ -55,12 +55,23 @@ impl Draft<'_> {
             let mut after = Service { retiring, removing: !retiring, ..orphan.clone() };
             let is_wanted = |held: &PortSpec| specs.iter().flat_map(|it| &it.ports).any(|it| can_hand_over(held, it));
             after.spec.ports.retain(|held| !retiring || !is_wanted(held));
+            self.waive_handshakes(before, &after, &declared);
             if after != orphan {
                 self.put_service(after);
             }
         }
 
         Ok(())
+    }
+
+    /// Lets the services that displace a working orphan serve without a first handshake. The orphan is gone by then, so
+    /// a failure would only take their other routes down too.
+    fn waive_handshakes(&mut self, before: &State, leaving: &Service, declared: &[Service]) {
+        for new in declared.iter().filter(|new| new.awaits_first_handshake) {
+            if before.has_serving_task(leaving) && displaces(before, &self.state, leaving, new) {
+                self.amend_service(new.id, |service| service.awaits_first_handshake = false);
+            }
+        }
     }
 }
 
@@ -157,8 +168,14 @@ fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyErro
     Err(ApplyError::Invalid { kind: "service", name, reason })
 }
 
+/// Returns whether a pruned orphan must stop before `new` starts. Both services are as in `after`.
+pub(super) fn displaces(before: &State, after: &State, leaving: &Service, new: &Service) -> bool {
+    let old = before.services.get(&leaving.id);
+    old.is_some_and(|old| is_in_the_way(before, old, &new.spec)) || after.is_successor(new, leaving)
+}
+
 /// Returns whether `new` cannot even be prepared while the orphan runs.
-pub(super) fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
+fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
     let proxy = before.proxy_ports();
     let blocks_proxy = |one: &ServiceSpec, other: &ServiceSpec| {
         let mut ports = one.ports.iter().filter_map(|port| port.published);

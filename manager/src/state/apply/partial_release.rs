@@ -5,20 +5,19 @@
 use std::collections::BTreeSet;
 
 use model::{
-    CertificateSource, ContainerSpec, Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec,
+    CertificateSource, ContainerSpec, Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service,
+    ServiceSpec, UpdateOrder,
 };
 
 use super::ApplyError;
-use super::orphans::{exclusive_volumes, is_in_the_way};
+use super::orphans::{displaces, exclusive_volumes};
 use crate::state::{MovedTargets, State};
 
 const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0`";
 
 /// Checks the deployment of `stack` that leads from `before` to `after`.
 pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), ApplyError> {
-    let members = Vec::from_iter(after.services_of_stack(stack).filter(|it| it.spec.is_swarm()));
-    let release = Release { before, after, members };
-
+    let release = Release::new(before, after, stack);
     for &new in &release.members {
         let refuse = |reason| Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
         // A writer that is down now may come back during the update.
@@ -48,6 +47,49 @@ pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), Ap
     Ok(())
 }
 
+/// Checks the rollback to `target` that leads from `before` to `after`. It must not stop a working service for a
+/// revision that has never worked as it is restored.
+pub(super) fn check_rollback(before: &State, after: &State, target: &model::Release) -> Result<(), ApplyError> {
+    let release = Release::new(before, after, &target.stack);
+    for &new in &release.members {
+        let Some(old) = release.working(new) else { continue };
+        let reason = if new.removing || new.retiring {
+            let mut successors = release.others(old).filter(|other| displaces(before, after, new, other));
+            let unverifiable = successors.find_map(|successor| unverifiable_certificate(old, successor, target));
+            unverifiable.or_else(|| release.early_removal(old, new).filter(|_| !target.converged))
+        } else if new.has_candidate() && new.active_config().order == UpdateOrder::StopFirst {
+            unverifiable_certificate(old, new, target)
+        } else {
+            None
+        };
+
+        if let Some(reason) = reason {
+            return Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
+        }
+    }
+    Ok(())
+}
+
+/// Returns why the proxies may reject `restored`, which replaces `current`. A rollback combines the routes and images of
+/// the `target` with the current secrets, and either can hold the tasks' certificate.
+fn unverifiable_certificate(current: &Service, restored: &Service, target: &model::Release) -> Option<String> {
+    let released = target.services.iter().find(|spec| spec.name == restored.spec.name)?;
+    let has_other_secrets = released.secret_files().ne(restored.spec.secret_files());
+    let earlier_targets = &restored.spec.tls_targets() - &current.spec.tls_targets();
+
+    let cause = match released.narrowed_backend_ca(&restored.spec) {
+        Some(ca) => format!("backend_ca {ca} has lost a certificate since that release"),
+        None if has_other_secrets && earlier_targets.iter().any(|it| it.ca.is_some()) => {
+            "its secrets and the TLS settings of its routes have both changed since that release".to_owned()
+        }
+        None => return None,
+    };
+    Some(format!(
+        "{cause}, and a rollback would stop the current tasks before it could test the earlier ones; deploy the \
+         earlier stack file instead, with a CA that matches"
+    ))
+}
+
 /// A deployment. Each method that returns a string gives a reason to refuse it.
 struct Release<'a> {
     before: &'a State,
@@ -56,11 +98,14 @@ struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
+    fn new(before: &'a State, after: &'a State, stack: &'a str) -> Self {
+        Self { before, after, members: after.services_of_stack(stack).filter(|it| it.spec.is_swarm()).collect() }
+    }
+
     /// Returns the service as it was before the deployment, if it was serving or scheduled.
     fn working(&self, service: &Service) -> Option<&'a Service> {
         let old = self.before.services.get(&service.id).filter(|old| !old.removing)?;
-        let serves = self.before.tasks_of(old.id).any(|task| task.is_live() && task.status.is_serving());
-        (old.is_scheduled() || serves && !self.before.is_one_off(old)).then_some(old)
+        (old.is_scheduled() || self.before.has_serving_task(old) && !self.before.is_one_off(old)).then_some(old)
     }
 
     /// Returns the services other than `service` that stay in the stack.
@@ -83,7 +128,7 @@ impl<'a> Release<'a> {
             if old.is_scheduled() {
                 return new.is_scheduled() && self.is_added(new) && !new.spec.depends_on.is_empty();
             }
-            is_in_the_way(self.before, old, &new.spec) || self.after.is_successor(new, leaving)
+            displaces(self.before, self.after, leaving, new)
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;

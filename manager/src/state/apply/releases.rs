@@ -142,7 +142,7 @@ impl Draft<'_> {
         self.restart_dependents(stack, &found.services, &recreated, &mut ids);
         self.start_stopped(&found.services, &mut ids);
         self.mark_updates_as_rollback(stack);
-        found.services.iter().try_for_each(|spec| self.check_restored_ca(spec))?;
+        super::partial_release::check_rollback(&before, &self.state, &found)?;
         self.record_release(stack, found.number, &scaled);
         Ok(())
     }

@@ -88,7 +88,7 @@ impl Draft<'_> {
         // Only a deployment ends the trust in a CA, so that scaling does not try a failed rotation again.
         self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
         self.check_service(&spec)?;
-        let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
+        let needs_recreate = before.spec.needs_recreate(&spec);
         let is_changed = !before.spec.has_same_settings(&spec);
         let unscaled = ServiceSpec {
             mode: before.spec.mode,
@@ -98,7 +98,9 @@ impl Draft<'_> {
             ..spec.clone()
         };
         let is_same_release = before.spec.has_same_settings(&unscaled);
-        let stays_paused = is_changed && is_same_release && recreate == Recreate::Never && before.is_paused();
+        let stays_paused = is_changed && is_same_release && !needs_recreate && before.is_paused();
+        let needs_test = !stays_paused && self.state.serves_untested(&before);
+        let recreate = if needs_recreate || needs_test { Recreate::Changed } else { Recreate::Never };
         let paused = before.update.clone().filter(|_| stays_paused);
 
         // Restarting or tuning the version that serves does not wait for the migration of a failed release.

@@ -30,10 +30,22 @@ impl State {
         versions.filter(move |ca| ca.superseded && ca.spec.name == name)
     }
 
+    /// Returns whether a failed candidate serves without its handshakes. It has written to the volumes of all replicas,
+    /// so no revision can take its place, and holding it back would only take its other routes down too. Its
+    /// update must continue with new tasks, which are tested.
+    pub(crate) fn serves_untested(&self, service: &Service) -> bool {
+        service.is_paused()
+            && service.has_candidate()
+            && !service.spec.tls_targets().is_empty()
+            && [service.serving_spec(), &service.spec].iter().all(|spec| spec.has_exclusive_volume())
+            && !service.only_tests_routes()
+            && self.replicas_of(service, service.serving_version()).next().is_none()
+    }
+
     /// Computes [`model::RouteState::tls_checks`]. Only a revision that has yet to work has targets, so that an expired
     /// certificate does not also cost a restarted task its other ports.
     pub fn tls_checks(&self, service: &Service) -> Option<TlsChecks> {
-        let is_tested = service.has_candidate() || service.awaits_first_handshake;
+        let is_tested = service.has_candidate() && !self.serves_untested(service) || service.awaits_first_handshake;
         let is_updating = service.update.as_ref().is_some_and(|it| !it.state.is_finished());
         service.claimed_routes().next().filter(|_| is_tested || is_updating)?;
 
