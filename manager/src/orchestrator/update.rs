@@ -189,14 +189,17 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Opti
     let monitor = service.active_config().monitor;
     let works =
         |task: &Task| is_available(state, task) && now.since(task.meta.updated_at) >= trial_period(task, monitor);
-    // A node that was lost before its task started says nothing about the candidate.
     let is_lost_with_node = |task: &Task| {
         let is_down = task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Down);
-        let was_tried =
-            task.meta.created_at >= update.started_at && (task.status.has_run() || task.failed_attempts > 0);
-        service.spec.mode.is_global() && is_down && was_tried && !trial_period(task, monitor).is_zero()
+        let is_own = task.meta.created_at >= update.started_at;
+        service.spec.mode.is_global() && is_down && is_own && !trial_period(task, monitor).is_zero()
     };
-    let is_lost = |task: &&Task| may_run(task) && !desired.keeps(task.slot_key()) || is_lost_with_node(task);
+    // A task that is only prepared holds the update once its predecessor has been told to stop.
+    let has_begun = |task: &Task| {
+        let mut slot = state.tasks_in_slot(service.id, task.slot_key());
+        may_run(task) || slot.all(|other| other.id == task.id || !other.is_live())
+    };
+    let is_lost = |task: &&Task| !desired.keeps(task.slot_key()) && has_begun(task) || is_lost_with_node(task);
     let is_at_risk = |task: &Task| {
         task.spec_version != service.spec_version && desired.contains(task.slot_key()) && is_available(state, task)
     };

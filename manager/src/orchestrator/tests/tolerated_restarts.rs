@@ -118,6 +118,28 @@ fn scaling_down_does_not_pass_an_unproven_release_on_to_the_last_replica() {
 }
 
 #[test]
+fn replica_that_is_still_stopping_counts_as_the_attempt() {
+    for mode in [replicas(2), ServiceMode::Global] {
+        let mut world = running(2, ServiceSpec { mode, ..with_volume(web(2, UpdateOrder::StopFirst)) });
+        world.update("web", |spec| spec.container.image = "new".into());
+        world.reconcile();
+        world.run_agents();
+        world.reconcile();
+        let [new] = &new_tasks(&world)[..] else { panic!("expected one new task") };
+        assert!(!new.status.has_run());
+
+        if mode.is_global() {
+            world.apply([Command::SetNodeState { node: new.node.unwrap(), state: NodeState::Down }]);
+        } else {
+            world.update("web", |spec| spec.mode = replicas(1));
+        }
+        world.converge();
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+        assert!(new_tasks(&world).iter().all(|task| task.slot_key() == new.slot_key()));
+    }
+}
+
+#[test]
 fn scaling_down_removes_an_interchangeable_replica_that_has_crashed() {
     let mut world = update(running(1, web(3, UpdateOrder::StopFirst)));
     restart_after(&mut world, 2);
