@@ -88,7 +88,7 @@ fn service_with_a_volume_recovers_from_a_wrong_ca() {
 }
 
 #[test]
-fn writer_that_fails_its_handshake_serves_under_the_previous_routes() {
+fn writer_that_fails_its_handshake_serves_with_the_previous_ca() {
     let (cluster, files) = start_with_image();
     let host = cluster.host(1);
     let dir = files.path().to_str().unwrap();

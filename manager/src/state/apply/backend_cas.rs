@@ -284,7 +284,7 @@ mod tests {
 
                 let error = roll_back_to(&mut world, 1).err().unwrap_or_default();
                 let is_refused = certificate == "new" && route != ROUTE;
-                assert_eq!(error.contains("have both changed"), is_refused, "{key} {certificate} {route}: {error}");
+                assert_eq!(error.contains("not known to work"), is_refused, "{key} {certificate} {route}: {error}");
             }
         }
     }
@@ -344,11 +344,40 @@ mod tests {
         for key in ["web", "next"] {
             deploy_writer(&mut world, key, "old", ROUTE);
             world.finish();
+
+            let error = roll_back_to(&mut world, 2).unwrap_err();
+            assert!(error.contains("not known to work"), "{error}");
+        }
+        roll_back_to(&mut world, 1).unwrap();
+    }
+
+    #[test]
+    fn rollback_removes_no_working_service_for_a_plain_route_that_has_failed() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", "a.test:80");
+        world.finish();
+        deploy_writer(&mut world, "web", "old", "a.test:81");
+        for key in ["web", "next"] {
+            deploy_writer(&mut world, key, "old", "a.test:80");
+            world.finish();
         }
 
         let error = roll_back_to(&mut world, 2).unwrap_err();
         assert!(error.contains("must be removed before"), "{error}");
-        roll_back_to(&mut world, 1).unwrap();
+    }
+
+    #[test]
+    fn rollback_stops_no_writer_for_the_secret_of_a_rejected_release() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", ROUTE);
+        world.finish();
+        deploy_writer(&mut world, "web", "expired", ROUTE);
+        fail_handshake(&mut world);
+        roll_back_service(&mut world);
+        world.finish();
+
+        let error = roll_back_to(&mut world, 1).unwrap_err();
+        assert!(error.contains("not known to work"), "{error}");
     }
 
     #[test]

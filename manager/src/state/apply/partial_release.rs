@@ -74,13 +74,19 @@ pub(super) fn check_rollback(before: &State, after: &State, target: &model::Rele
 /// the `target` with the current secrets, and either can hold the tasks' certificate.
 fn unverifiable_certificate(current: &Service, restored: &Service, target: &model::Release) -> Option<String> {
     let released = target.services.iter().find(|spec| spec.name == restored.spec.name)?;
-    let has_other_secrets = released.secret_files().ne(restored.spec.secret_files());
-    let earlier_targets = &restored.spec.tls_targets() - &current.spec.tls_targets();
+    let working = current.serving_spec();
+
+    // The newest version of a secret may be from a release that has failed.
+    let mut newer = restored.spec.secret_files().filter(|file| released.secret_files().all(|it| it.id != file.id));
+    let is_as_released = target.converged && newer.clone().next().is_none();
+    let is_as_working = newer.all(|file| working.secret_files().any(|it| it.id == file.id))
+        && restored.spec.tls_targets().is_subset(&working.tls_targets());
+    let is_verified = !restored.spec.backend_ca_names().is_empty();
 
     let cause = match released.narrowed_backend_ca(&restored.spec) {
         Some(ca) => format!("backend_ca {ca} has lost a certificate since that release"),
-        None if has_other_secrets && earlier_targets.iter().any(|it| it.ca.is_some()) => {
-            "its secrets and the TLS settings of its routes have both changed since that release".to_owned()
+        None if is_verified && !is_as_released && !is_as_working => {
+            "the TLS settings of that release are not known to work with the current secrets".to_owned()
         }
         None => return None,
     };
