@@ -70,8 +70,8 @@ pub(super) fn check_rollback(before: &State, after: &State, target: &model::Rele
     Ok(())
 }
 
-/// Returns why the proxies may reject `restored`, which replaces `current`. A rollback combines the routes and images of
-/// the `target` with the current secrets, and either can hold the tasks' certificate.
+/// Returns why the proxies may reject `restored`, which replaces `current`. A rollback combines the routes and images
+/// of the `target` with the current secrets, and either can hold the tasks' certificate.
 fn unverifiable_certificate(current: &Service, restored: &Service, target: &model::Release) -> Option<String> {
     let released = target.services.iter().find(|spec| spec.name == restored.spec.name)?;
     let working = current.serving_spec();
