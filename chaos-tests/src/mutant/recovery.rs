@@ -31,7 +31,7 @@ pub enum Bug {
     AlwaysFallsBack,
     /// A reserve with a ready task ends the turns, even if no request can reach it.
     KeepsUnreachable,
-    /// An update goes on to the remaining replicas instead of pausing.
+    /// An update continues with the remaining replicas instead of pausing.
     SpreadsFailure,
 }
 

@@ -194,7 +194,7 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Opti
         let is_own = task.meta.created_at >= update.started_at;
         service.spec.mode.is_global() && is_down && is_own && !trial_period(task, monitor).is_zero()
     };
-    // A task that is only prepared holds the update once its predecessor has been told to stop.
+    // A task that is only prepared holds the update once its predecessor is stopping.
     let has_begun = |task: &Task| {
         let mut slot = state.tasks_in_slot(service.id, task.slot_key());
         may_run(task) || slot.all(|other| other.id == task.id || !other.is_live())
