@@ -14,7 +14,7 @@ use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
 use crate::rollout::converge;
-use crate::stacks::{deployment, is_issued_by};
+use crate::stacks::{deployment, is_issued_by, volume_mount};
 use crate::world::World;
 use crate::world::invariants::{Invariant, Observation};
 
@@ -48,6 +48,37 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
         world.run_until(world.now() + pause);
     }
     succeed(&mut world, CAS[2], &mut random)
+}
+
+/// Runs a scenario in which the only replica of a service with a volume gets new containers, and a wrong CA under a new
+/// name. It must serve again, although it cannot return to its previous revision.
+///
+/// # Errors
+/// Returns the violated invariant, or the reason for not converging.
+pub fn run_writer(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    let mut world = World::new(RunConfig { seed, nodes: Some(2), mutant });
+    world.disable_chaos();
+    world.run_until(Duration::from_secs(1));
+    world.invariants.push(Box::new(StaysTrusted::default()));
+
+    // The last deployment resumes the update, which must not complete.
+    for (number, (name, ca)) in (1..).zip([("ca", CAS[0]), ("wrong", CAS[1]), ("wrong", CAS[1])]) {
+        let mut stack = stack(CAS[0], name, &[ca], FailureAction::Pause);
+        for web in &mut stack.services {
+            web.mode = ServiceMode::Replicated { replicas: 1 };
+            web.container.mounts.push(volume_mount("data"));
+            web.container.command = Some(vec![name.into()]);
+        }
+        world.commit(Author::User, vec![Command::ApplyStack(Box::new(deployment(stack, IdSource::new(number))))]);
+
+        converge(&mut world, |world| {
+            let has_ended = |web: &Service| web.is_paused() == (number > 1);
+            let serves = |web: &Service| world.state().tasks_of(web.id).any(|it| it.status.is_serving());
+            let is_done = world.state().service_named(NAME).is_some_and(|web| has_ended(web) && serves(web));
+            (!is_done).then(|| format!("the service does not serve after release {number}"))
+        })?;
+    }
+    Ok(())
 }
 
 /// Deploys a matching certificate and CA. Afterwards, the nodes must trust no other CA.
@@ -87,14 +118,19 @@ fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
 
 /// Returns the deployment of an image whose certificate is from `issuer`, with a `backend_ca` that has the `cas`.
 fn deploy(issuer: &str, cas: &[&str], random: &mut Random, ids: IdSource) -> Command {
+    let failure_action = if random.chance(50) { FailureAction::Rollback } else { FailureAction::Pause };
+    Command::ApplyStack(Box::new(deployment(stack(issuer, "ca", cas, failure_action), ids)))
+}
+
+fn stack(issuer: &str, ca_name: &str, cas: &[&str], failure_action: FailureAction) -> Stack {
     let update = UpdateConfig {
         order: UpdateOrder::StartFirst,
-        failure_action: if random.chance(50) { FailureAction::Rollback } else { FailureAction::Pause },
+        failure_action,
         monitor: Duration::from_secs(1),
         progress_deadline: Duration::from_secs(20),
         ..UpdateConfig::default()
     };
-    let route = format!("host={HOST},tls=off,target=443,protocol=https,backend-ca=ca,backend-name=web");
+    let route = format!("host={HOST},tls=off,target=443,protocol=https,backend-ca={ca_name},backend-name=web");
     let web = ServiceSpec {
         name: NAME.into(),
         stack: Some(StackMember { stack: STACK.into(), key: "web".into() }),
@@ -109,7 +145,7 @@ fn deploy(issuer: &str, cas: &[&str], random: &mut Random, ids: IdSource) -> Com
 
     let pem = |ca: &&str| format!("-----BEGIN CERTIFICATE-----\n{ca}\n-----END CERTIFICATE-----\n");
     let secret = SecretSpec {
-        name: "ca".into(),
+        name: ca_name.into(),
         labels: Default::default(),
         stack: Some(STACK.into()),
         data: SecretData::new(String::from_iter(cas.iter().map(pem)).into_bytes()),
@@ -117,13 +153,14 @@ fn deploy(issuer: &str, cas: &[&str], random: &mut Random, ids: IdSource) -> Com
     };
 
     let networks = vec![NetworkSpec { name: NETWORK.into(), stack: Some(STACK.into()), ..NetworkSpec::default() }];
-    let stack = Stack { name: STACK.into(), services: vec![web], secrets: vec![secret], networks, ..Stack::default() };
-    Command::ApplyStack(Box::new(deployment(stack, ids)))
+    Stack { name: STACK.into(), services: vec![web], secrets: vec![secret], networks, ..Stack::default() }
 }
 
-/// Returns the CAs that the leader has sent to the node's proxy.
+/// Returns the CAs with which the leader has configured the route on the node's proxy.
 fn sent_file(world: &World, node: usize) -> Option<String> {
-    let file = world.manager.sessions.get(&node)?.sent.hosts.get(HOST)?.public_files.get("ca")?;
+    let sent = &world.manager.sessions.get(&node)?.sent;
+    let route = sent.endpoints.values().flat_map(|endpoint| &endpoint.routes).find(|route| route.host == HOST)?;
+    let file = sent.hosts.get(HOST)?.public_files.get(route.options.backend_ca.as_ref()?)?;
     Some(String::from_utf8_lossy(file.reveal()).into_owned())
 }
 

@@ -52,6 +52,8 @@ pub enum Event {
     Execute { node: usize, incarnation: u64, container: ContainerId, action: task::Action },
     /// An event is delivered to a container's state machine.
     Container { node: usize, incarnation: u64, container: ContainerId, event: task::Event },
+    /// An agent tests a run that has failed its TLS handshakes again.
+    Handshake { node: usize, incarnation: u64, container: ContainerId, generation: u64 },
     /// An agent works on the current steps of its volume moves.
     MoveVolumes { node: usize, incarnation: u64 },
     /// An agent works on the standby copies that it holds.
@@ -116,6 +118,7 @@ impl Event {
             | Self::SendStatuses { node, .. }
             | Self::Execute { node, .. }
             | Self::Container { node, .. }
+            | Self::Handshake { node, .. }
             | Self::Tick { node, .. }
             | Self::MoveVolumes { node, .. }
             | Self::CopyStandbys { node, .. }

@@ -151,6 +151,8 @@ pub enum Mutant {
     DropsFormerCas,
     /// A candidate's tasks serve without a TLS handshake. Only [`crate::backend_cas`] detects this.
     SkipsHandshake,
+    /// A task that serves despite a failed handshake does not report it. Only [`crate::backend_cas`] detects this.
+    HidesFailedHandshake,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
     TakesOverEarly,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.

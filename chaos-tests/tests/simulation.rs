@@ -153,6 +153,15 @@ fn proxies_trust_every_serving_task_while_cas_change() {
 }
 
 #[test]
+fn writer_with_a_wrong_ca_serves_under_its_previous_route() {
+    let run = chaos_tests::backend_cas::run_writer;
+    assert_eq!(parallel_filter_map(10, |seed| run(seed, None).err()), [""; 0]);
+
+    let violation = run(0, Some(Mutant::HidesFailedHandshake)).err().unwrap_or_default();
+    assert!(violation.contains("untrusted"), "the mutant was not detected: {violation}");
+}
+
+#[test]
 fn crashing_release_spares_the_last_replica_when_its_slot_goes_away() {
     use chaos_tests::lost_attempt::{Loss, run};
 

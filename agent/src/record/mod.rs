@@ -276,7 +276,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
             None if let Some(message) = machine.probe_message() => message,
-            None if let Some(error) = machine.handshake_error() => error.into(),
+            None if let Some(message) = machine.failed_handshakes().values().next() => message.clone(),
             None if machine.is_awaiting_listener() => listen_message(&record.required_ports),
             None if let Some(address) = record.missing_static_address() => format!(
                 "running with a dynamic address until it gets {address}, which needs a manager, a subnet that contains \
@@ -311,5 +311,6 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         members: BTreeMap::new(),
         volumes: BTreeMap::new(),
         has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),
+        failed_handshakes: machine.failed_handshakes().keys().cloned().collect(),
     }
 }

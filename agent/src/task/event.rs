@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{ErrorText, RunRequest, Timestamp};
 
-use super::{DesiredState, Exit, HookPhase, HookResult};
+use super::{DesiredState, Exit, FailedHandshakes, HookPhase, HookResult};
 use crate::health::{Check, Probe};
 use crate::signal;
 
@@ -81,11 +81,11 @@ pub enum Event {
         /// The number of the run.
         generation: u64,
     },
-    /// A run listens, but the proxies could not connect to it with TLS.
-    HandshakeFailed {
+    /// A run was tested with the TLS handshakes of the proxies.
+    TlsChecked {
         /// The number of the run.
         generation: u64,
-        error: String,
+        failures: FailedHandshakes,
     },
     /// A health probe has finished.
     Probed(Probe),

@@ -75,6 +75,7 @@ pub struct StateMachine {
     pub(super) monitor: Option<Monitor>,
     /// Set while the current run gets no traffic because it does not listen yet.
     pub(super) listen_wait: Option<super::readiness::ListenWait>,
+    pub(super) failed_handshakes: super::FailedHandshakes,
     /// The monotonic time at which the current run started.
     pub(super) run_started_at: Option<Duration>,
     /// The health status that was saved before the daemon restarted, for a container that kept running.
@@ -188,6 +189,7 @@ impl StateMachine {
             error,
             monitor: None,
             listen_wait: None,
+            failed_handshakes: Default::default(),
             run_started_at: None,
             restored_health: health,
             restored_startup: has_started_up,
@@ -309,8 +311,8 @@ impl StateMachine {
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
             Event::Paused(paused) => self.set_paused(paused && matches!(self.state, ContainerState::Running { .. })),
             Event::Listening { generation } if generation == self.generation => self.listen_wait = None,
-            Event::HandshakeFailed { generation, error } if generation == self.generation => {
-                self.handshake_failed(error)
+            Event::TlsChecked { generation, failures } if self.is_running(generation) => {
+                self.failed_handshakes = failures;
             }
             Event::Probed(probe) => self.probed(probe, now),
             Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
@@ -328,7 +330,7 @@ impl StateMachine {
             | Event::StartFailed { .. }
             | Event::Exited { .. }
             | Event::Listening { .. }
-            | Event::HandshakeFailed { .. }
+            | Event::TlsChecked { .. }
             | Event::HookFinished { .. }
             | Event::Removed
             | Event::RemoveFailed(_)
@@ -499,6 +501,7 @@ impl StateMachine {
         self.failed_probe = self.monitor.as_ref().filter(|_| has_failed_probe).map(Monitor::failure_summary);
         self.restored_startup = false;
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
+        self.failed_handshakes.clear();
         self.state = ContainerState::Exited;
 
         let interrupted = self.interruption.take() == Some(Interruption::Saved);

@@ -1,9 +1,9 @@
 //! Keeps traffic away from a task until it listens (ADR 59).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{EndpointMode, Health, Protocol, ServiceEndpoint};
+use model::{EndpointMode, Health, Protocol, ServiceEndpoint, TlsTarget};
 
 use super::{ContainerState, StateMachine};
 use crate::clock::Now;
@@ -16,9 +16,10 @@ pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct ListenWait {
     /// The monotonic time at which the run gets traffic anyway. `None` if it must listen.
     pub deadline: Option<Duration>,
-    /// Why the last TLS handshake with the run has failed.
-    handshake_error: Option<String>,
 }
+
+/// The TLS handshakes that a run fails, with a message for each.
+pub type FailedHandshakes = BTreeMap<TlsTarget, String>;
 
 /// Returns the target ports of which a task of `service` must open one: the TCP ports, or else the UDP ports.
 ///
@@ -36,7 +37,7 @@ impl StateMachine {
     /// Returns `false` if the container has a health check or a probe that decides instead.
     pub fn await_listener(&mut self, now: Now) -> bool {
         let deadline = Some(now.monotonic + LISTEN_TIMEOUT);
-        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline, handshake_error: None });
+        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline });
         self.listen_wait.is_some()
     }
 
@@ -51,15 +52,19 @@ impl StateMachine {
         self.listen_wait.is_some() && matches!(self.state, ContainerState::Running { .. })
     }
 
-    pub(super) fn handshake_failed(&mut self, error: String) {
-        if let Some(wait) = &mut self.listen_wait {
-            wait.handshake_error = Some(error);
-        }
+    /// Returns whether the run with this number has started, and has not exited.
+    pub fn is_running(&self, generation: u64) -> bool {
+        generation == self.generation && matches!(self.state, ContainerState::Running { .. })
     }
 
-    /// Returns why the container gets no traffic although it listens.
-    pub fn handshake_error(&self) -> Option<&str> {
-        self.listen_wait.as_ref()?.handshake_error.as_deref()
+    /// Restores what a previous daemon has found out about the run whose `Started` event comes next.
+    pub fn adopt_failed_handshakes(&mut self, failures: FailedHandshakes) {
+        self.failed_handshakes = failures;
+    }
+
+    /// Returns the TLS handshakes that the current run fails.
+    pub fn failed_handshakes(&self) -> &FailedHandshakes {
+        &self.failed_handshakes
     }
 
     /// Returns the health to report to the managers. It is also `Starting` while the task does not listen yet.

@@ -181,6 +181,11 @@ impl World {
             Event::Container { node, incarnation, container, event } if self.is_current_daemon(node, incarnation) => {
                 self.on_container_event(node, container, event);
             }
+            Event::Handshake { node, incarnation, container, generation }
+                if self.is_current_daemon(node, incarnation) =>
+            {
+                self.check_tls(node, container, generation);
+            }
             // Discard the events of a daemon that has been killed.
             Event::Reconcile { .. }
             | Event::SendStatuses { .. }
@@ -188,6 +193,7 @@ impl World {
             | Event::MoveVolumes { .. }
             | Event::CopyStandbys { .. }
             | Event::Execute { .. }
+            | Event::Handshake { .. }
             | Event::Container { .. } => {}
         }
     }

@@ -222,7 +222,14 @@ fn status(id: ContainerId, machine: &StateMachine) -> TaskStatus {
     };
 
     let error = machine.error().cloned();
-    TaskStatus { state: machine.task_state(), error, container: Some(container), ..TaskStatus::default() }
+    let failed_handshakes = machine.failed_handshakes().keys().cloned().collect();
+    TaskStatus {
+        state: machine.task_state(),
+        error,
+        container: Some(container),
+        failed_handshakes,
+        ..TaskStatus::default()
+    }
 }
 
 impl World {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use agent::clock::Now;
-use agent::task::{Event as TaskEvent, LISTEN_TIMEOUT, awaited_ports};
-use model::{ContainerId, ServiceEndpoint, Task};
+use agent::task::{Event as TaskEvent, FailedHandshakes, LISTEN_TIMEOUT, awaited_ports};
+use model::{ContainerId, TlsTarget};
 
 use super::invariants::Observation;
 use super::{Shim, World};
@@ -12,10 +12,7 @@ use crate::event::Event;
 use crate::mutant::Mutant;
 use crate::stacks::is_issued_by;
 
-fn fails_handshake(service: &ServiceEndpoint, task: &Task) -> bool {
-    let checks = service.route_state.tls_checks.iter().filter(|checks| checks.spec_version == task.spec_version);
-    checks.flat_map(|checks| checks.cas.values()).any(|pem| !is_issued_by(&task.spec.container, pem))
-}
+const HANDSHAKE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shim {
     /// Returns the virtual time at which the process listens, or `None` if it never does. The random PID decides.
@@ -47,21 +44,57 @@ impl World {
         }
 
         if record.must_listen || machine.await_listener(now) {
-            let task = agent.saved_assignments.as_ref().and_then(|assigned| assigned.tasks.get(&record.task));
-            let is_rejected = service.zip(task).is_some_and(|(service, task)| fails_handshake(service, task));
-
-            let at = if is_rejected && self.mutant != Some(Mutant::SkipsHandshake) {
-                None
-            } else if self.mutant == Some(Mutant::ServesBeforeListening) {
+            let at = if self.mutant == Some(Mutant::ServesBeforeListening) {
                 Some(shim.since)
             } else {
                 shim.listens_at(record.must_listen)
             };
+
+            let (incarnation, generation) = (agent.incarnation, shim.generation);
+            let passes = self.handshakes(node, container).is_none_or(|(failures, _)| failures.is_empty());
+            let event = if passes || self.mutant == Some(Mutant::SkipsHandshake) {
+                Event::Container { node, incarnation, container, event: TaskEvent::Listening { generation } }
+            } else {
+                Event::Handshake { node, incarnation, container, generation }
+            };
             if let Some(at) = at {
-                let event = TaskEvent::Listening { generation: shim.generation };
-                self.queue.at(at, Event::Container { node, incarnation: agent.incarnation, container, event });
+                self.queue.at(at, event);
             }
         }
         self.check_invariants(&Observation::PortPublished { node, container });
+    }
+
+    /// Returns the handshakes that the container fails and whether they are advisory, if its revision is tested.
+    fn handshakes(&self, node: usize, container: ContainerId) -> Option<(FailedHandshakes, bool)> {
+        let agent = &self.nodes[node];
+        let assigned = agent.saved_assignments.as_ref()?;
+        let task = assigned.tasks.get(&agent.containers.get(&container)?.task)?;
+        let checks = assigned.endpoints.get(&task.service)?.route_state.tls_checks.as_ref();
+        let checks = checks.filter(|checks| checks.spec_version == task.spec_version)?;
+
+        let ca_of = |target: &TlsTarget| checks.cas.get(target.ca.as_ref()?);
+        let failed =
+            checks.targets.iter().filter(|it| ca_of(it).is_some_and(|pem| !is_issued_by(&task.spec.container, pem)));
+        Some((failed.map(|target| (target.clone(), "unknown issuer".into())).collect(), checks.is_advisory))
+    }
+
+    /// Repeats the handshakes with a run until it passes them, or its revision is given up.
+    pub(super) fn check_tls(&mut self, node: usize, container: ContainerId, generation: u64) {
+        let agent = &self.nodes[node];
+        let runs = agent.daemon.machines.get(&container).is_some_and(|machine| machine.is_running(generation));
+        let Some((failures, is_advisory)) = self.handshakes(node, container).filter(|_| runs) else { return };
+
+        let passes = failures.is_empty();
+        if !passes {
+            let incarnation = agent.incarnation;
+            self.queue.after(HANDSHAKE_INTERVAL, Event::Handshake { node, incarnation, container, generation });
+        }
+
+        if self.mutant != Some(Mutant::HidesFailedHandshake) {
+            self.on_container_event(node, container, TaskEvent::TlsChecked { generation, failures });
+        }
+        if passes || is_advisory {
+            self.on_container_event(node, container, TaskEvent::Listening { generation });
+        }
     }
 }

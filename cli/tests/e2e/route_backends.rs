@@ -73,36 +73,42 @@ fn renamed_service_gets_the_route_only_once_the_proxy_can_verify_it() {
     cluster.wait_for("the new service has the route", || page(host).contains("new.pem"));
 }
 
-#[test]
-fn service_with_a_volume_recovers_from_a_wrong_ca() {
+/// Starts a service with a volume. Returns its stack file, in which an update fails after a few seconds.
+fn start_writer() -> (Cluster, TempDir, String) {
     let (cluster, files) = start_with_image();
-    let host = cluster.host(1);
-    let dir = files.path().to_str().unwrap();
-    let with_volume = |ca| stack(dir, "old", ca) + "\n    volumes: [data:/data]\nvolumes: {data: {}}";
-    deploy_on(host, "--detach=false", &with_volume("old"));
+    let file = stack(files.path().to_str().unwrap(), "old", "old") + "\n    volumes: [data:/data]\nvolumes: {data: {}}";
+    deploy_on(cluster.host(1), "--detach=false", &file);
+    (cluster, files, file.replace("monitor: 1s", "monitor: 1s, x-orca-progress-deadline: 10s"))
+}
 
-    let wrong = with_volume("new").replace("monitor: 1s", "monitor: 1s, x-orca-progress-deadline: 10s");
-    deploy_on(host, "--detach", &wrong);
-    cluster.wait_for("the update pauses", || host.ok(&["service", "inspect", "shop_web"]).contains("update paused"));
-    cluster.wait_for("the site is back", || page(host).contains("old.pem"));
+fn deploy_until_paused(host: &Host, file: &str) {
+    let output = host.orca_with(&["stack", "deploy", "--detach=false", "-c", "-", "shop"], file);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("update paused"), "{output:?}");
 }
 
 #[test]
-fn writer_that_fails_its_handshake_serves_with_the_previous_ca() {
-    let (cluster, files) = start_with_image();
-    let host = cluster.host(1);
-    let dir = files.path().to_str().unwrap();
-    let with_volume = |ca| stack(dir, "old", ca) + "\n    volumes: [data:/data]\nvolumes: {data: {}}";
-    deploy_on(host, "--detach=false", &with_volume("old"));
+fn service_with_a_volume_recovers_from_a_wrong_ca() {
+    let (cluster, _files, file) = start_writer();
+    deploy_until_paused(cluster.host(1), &file.replace("root/old.pem", "root/new.pem"));
+    cluster.wait_for("the site is back", || page(cluster.host(1)).contains("old.pem"));
+}
 
-    let wrong = with_volume("new").replace("monitor: 1s", "monitor: 1s, x-orca-progress-deadline: 10s");
-    let wrong = wrong.replace("-www", "-www -no_ticket");
-    // Repeating the deployment must not pass because the task serves by then.
+#[test]
+fn writer_that_fails_its_handshake_serves_with_the_previous_settings() {
+    let (mut cluster, _files, file) = start_writer();
+    let file = file.replace("-www", "-www -no_ticket");
+    let wrong = file.replace("root/old.pem", "root/new.pem").replace("backend_name: web", "backend_name: typo");
+
+    // Repeating the deployment must not pass because the task serves by then, also under the next daemon.
     for _ in 0..2 {
-        let output = host.orca_with(&["stack", "deploy", "--detach=false", "-c", "-", "shop"], &wrong);
-        assert!(String::from_utf8_lossy(&output.stderr).contains("update paused"), "{output:?}");
-        cluster.wait_for("the site is back", || page(host).contains("-no_ticket"));
+        deploy_until_paused(cluster.host(1), &wrong);
+        cluster.wait_for("the site is back", || page(cluster.host(1)).contains("-no_ticket"));
+        cluster.kill_daemon(1);
+        cluster.start_daemon(1);
     }
+
+    deploy_on(cluster.host(1), "--detach=false", &file);
+    assert!(page(cluster.host(1)).contains("-no_ticket"));
 }
 
 #[test]

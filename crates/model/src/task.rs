@@ -276,6 +276,9 @@ pub struct TaskStatus {
     /// Whether the container has an anonymous volume, which its image may have declared.
     #[serde(skip)]
     pub has_anonymous_volume: bool,
+    /// The targets of the [TLS checks](crate::TlsChecks) that the current run fails.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_handshakes: BTreeSet<crate::TlsTarget>,
 }
 
 /// The observed state of a container.

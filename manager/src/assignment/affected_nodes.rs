@@ -131,7 +131,7 @@ impl AffectedNodes {
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
             affected.add_backend_cas(after, old, new);
-            affected.add_tls_checks(before, after, old.or(new));
+            affected.add_tls_checks(before, old, after, new);
         }
 
         for (old, new) in before.services.diff(&after.services).map(old_and_new) {
@@ -411,10 +411,13 @@ impl AffectedNodes {
         }
     }
 
-    /// Marks the service of a task whose start or end decides whether a failed candidate is tested.
-    fn add_tls_checks(&mut self, before: &State, after: &State, task: Option<&Task>) {
-        let service = task.and_then(|task| after.services.get(&task.service));
-        if let Some(service) = service.filter(|it| before.serves_untested(it) != after.serves_untested(it)) {
+    /// Marks the service of a task whose handshakes may change its routes, or whose start or end decides whether they
+    /// are advisory.
+    fn add_tls_checks(&mut self, before: &State, old: Option<&Task>, after: &State, new: Option<&Task>) {
+        let Some(service) = old.or(new).and_then(|task| after.services.get(&task.service)) else { return };
+        let [was, is] = [old, new].map(|task| task.map(|it| &it.status.failed_handshakes).filter(|it| !it.is_empty()));
+
+        if was != is || before.has_advisory_checks(service) != after.has_advisory_checks(service) {
             self.changes.services.insert(service.id);
             self.add_consumers(after, service);
         }

@@ -1,6 +1,7 @@
 //! Keeps a service reachable while an update changes the ports on which its containers listen.
 //!
-//! A route or a port has one target, so it leads to the revision that has more serving tasks.
+//! A route or a port has one target, so it leads to the revision that has more serving tasks. A route whose new TLS
+//! settings those tasks fail keeps the settings that have worked.
 
 use std::cmp::Reverse;
 
@@ -27,8 +28,13 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let stays = old_tasks > new_tasks || old_tasks == new_tasks && service.is_paused() && service.has_candidate();
     let (spec, version) = if stays { (&old.spec, old.spec_version) } else { (&service.spec, service.spec_version) };
 
+    let tasks = endpoint.backends.iter().filter(|it| it.is_serving).filter_map(|it| state.tasks.get(&it.task));
+    let tasks = Vec::from_iter(tasks.filter(|task| task.spec_version == version));
+    let fails = |target| !tasks.is_empty() && tasks.iter().all(|task| task.status.failed_handshakes.contains(&target));
     for route in &mut endpoint.routes {
-        if let Some(own) = counterpart_route(spec, route) {
+        let own = counterpart_route(spec, route);
+        let is_rejected = own.and_then(RouteSpec::tls_target).is_some_and(fails);
+        if let Some(own) = counterpart_route(service.serving_spec(), route).filter(|_| is_rejected).or(own) {
             route.copy_target(own);
         }
     }

@@ -133,6 +133,7 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
 /// Explains that `task` does not serve, with its node's message if that says more than its state.
 fn not_serving_reason(task: &Task) -> String {
     let status = &task.status;
-    let reason = format!("task {} is {}, but does not serve", task.name, status.state);
+    let what = if status.failed_handshakes.is_empty() { "does not serve" } else { "its routes do not work" };
+    let reason = format!("task {} is {}, but {what}", task.name, status.state);
     if status.has_detail() { format!("{reason}: {}", status.message) } else { reason }
 }

@@ -268,7 +268,8 @@ fn has_passed_checks(task: &Task) -> bool {
 }
 
 fn has_arrived(service: &Service, slot: &Slot<'_>) -> bool {
-    slot.current.is_some_and(|task| slot.is_available && task.status.is_serving() || is_complete(service, task))
+    let serves = |task: &Task| task.status.is_serving() && task.status.failed_handshakes.is_empty();
+    slot.current.is_some_and(|task| slot.is_available && serves(task) || is_complete(service, task))
 }
 
 /// Returns whether a task created by the running update has failed. A task that replaces a failed attempt counts as

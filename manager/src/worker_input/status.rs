@@ -40,7 +40,12 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         mut members,
         mut volumes,
         has_anonymous_volume,
+        mut failed_handshakes,
     } = status;
+    let tls_targets = || state.services.get(&task.service).map(|it| it.spec.tls_targets()).unwrap_or_default();
+    if !failed_handshakes.is_empty() {
+        failed_handshakes = &failed_handshakes & &tls_targets();
+    }
     volumes.retain(|name, _| task.volumes.contains_key(name));
     members.retain(|name, _| task.spec.group.member(name).is_some());
     members.values_mut().for_each(|member| member.attachments = Vec::new());
@@ -57,7 +62,18 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     let error = error.map(ErrorText::into_parts).map(|(full, public)| {
         ErrorText::from_parts(sanitize_multiline(&full, ERROR_MAX), sanitize_multiline(&public, MESSAGE_MAX))
     });
-    Some(TaskStatus { state: reached, revision, at, message, error, container, members, volumes, has_anonymous_volume })
+    Some(TaskStatus {
+        state: reached,
+        revision,
+        at,
+        message,
+        error,
+        container,
+        members,
+        volumes,
+        has_anonymous_volume,
+        failed_handshakes,
+    })
 }
 
 fn own_attachments(state: &State, task: &Task, reported: &[Attachment]) -> Vec<Attachment> {

@@ -43,3 +43,16 @@ fn task_with_required_ports_never_serves_before_it_listens() {
     harness.step(Event::Listening { generation: 2 });
     assert_eq!(harness.machine.task_health(), Health::None);
 }
+
+#[test]
+fn failed_handshakes_belong_to_one_run() {
+    let failures = FailedHandshakes::from([(model::TlsTarget { port: 443, name: None, ca: None }, "refused".into())]);
+    let mut harness = restarted();
+    harness.step(Event::TlsChecked { generation: 2, failures: failures.clone() });
+    harness.step(Event::Listening { generation: 2 });
+    assert_eq!((harness.machine.task_health(), harness.machine.failed_handshakes()), (Health::None, &failures));
+
+    harness.exited(1);
+    harness.step(Event::TlsChecked { generation: 2, failures });
+    assert!(harness.machine.failed_handshakes().is_empty());
+}

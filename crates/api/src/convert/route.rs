@@ -51,7 +51,7 @@ messages! {
 
     BackendCa as "backend_ca" { name, id: Text, certificates: List<Same> }
 
-    TlsChecks as "tls_checks" { spec_version, targets: List<Message>, cas: Map<Same, Same> }
+    TlsChecks as "tls_checks" { spec_version, targets: List<Message>, cas: Map<Same, Same>, is_advisory }
 
     TlsTarget as "tls_target" { port: Narrow, name, ca }
 }

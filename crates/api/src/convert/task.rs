@@ -33,6 +33,7 @@ messages! {
         members: Map<Same, Message>,
         volumes: Map<Same, Text>,
         has_anonymous_volume,
+        failed_handshakes: List<Message>,
     }
 
     ContainerStatus as "container_status" {

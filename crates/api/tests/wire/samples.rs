@@ -263,6 +263,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             container: Some(container),
             members: Default::default(),
             has_anonymous_volume: false,
+            failed_handshakes: Default::default(),
         },
     }
 }

@@ -175,6 +175,15 @@ impl RouteSpec {
             && self.options.backend_name == other.options.backend_name
     }
 
+    /// Returns how the route connects to tasks, if it has `protocol: https`.
+    pub fn tls_target(&self) -> Option<TlsTarget> {
+        (self.protocol == BackendProtocol::Https).then(|| TlsTarget {
+            port: self.target,
+            name: self.options.backend_name.clone(),
+            ca: self.options.backend_ca.clone(),
+        })
+    }
+
     /// Makes the route connect to tasks as `other` does.
     pub fn copy_target(&mut self, other: &Self) {
         self.target = other.target;
@@ -263,14 +272,7 @@ impl ServiceSpec {
     /// Returns how the routes with `protocol: https` connect to the [required ports](Self::required_ports).
     pub fn tls_targets(&self) -> BTreeSet<TlsTarget> {
         let ports = self.required_ports();
-        let routes =
-            self.routes.iter().filter(|it| it.protocol == BackendProtocol::Https && ports.contains(&it.target));
-        let target = |route: &RouteSpec| TlsTarget {
-            port: route.target,
-            name: route.options.backend_name.clone(),
-            ca: route.options.backend_ca.clone(),
-        };
-        routes.map(target).collect()
+        self.routes.iter().filter_map(RouteSpec::tls_target).filter(|it| ports.contains(&it.port)).collect()
     }
 
     /// Returns whether an update must test `after`: it requires a port, which could otherwise fail a later restart,

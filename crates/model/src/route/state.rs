@@ -46,6 +46,8 @@ pub struct TlsChecks {
     pub targets: BTreeSet<TlsTarget>,
     /// The PEM certificates that the proxies will trust once the candidate has succeeded, keyed by [`TlsTarget::ca`].
     pub cas: BTreeMap<String, String>,
+    /// Whether a task that fails them only reports that, and serves anyway.
+    pub is_advisory: bool,
 }
 
 /// How the proxies connect to a container port with TLS.

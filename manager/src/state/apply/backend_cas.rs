@@ -315,23 +315,55 @@ mod tests {
     }
 
     fn is_tested(world: &TestCluster, key: &str) -> bool {
-        world.state.tls_checks(world.service(key)).is_some_and(|checks| !checks.targets.is_empty())
+        world.state.tls_checks(world.service(key)).is_some_and(|it| !it.targets.is_empty() && !it.is_advisory)
     }
 
-    #[test]
-    fn failed_writer_serves_what_it_can_and_is_tested_again_by_the_next_deployment() {
+    /// Returns a paused writer whose new task serves, but fails the handshake for the `backend_name` "typo".
+    fn writer_with_wrong_name() -> TestCluster {
         let mut world = TestCluster::new(1);
         deploy_writer(&mut world, "web", "old", ROUTE);
         world.finish();
-        deploy_writer(&mut world, "web", "expired", ROUTE);
+        deploy_writer(&mut world, "web", "new", &ROUTE.replace("=web", "=typo"));
         fail_handshake(&mut world);
         assert!(!is_tested(&world, "web"));
 
-        world.finish();
-        let untested = world.live("web")[0].spec_version;
-        deploy_writer(&mut world, "web", "expired", ROUTE);
-        assert!(is_tested(&world, "web"));
-        assert!(world.service("web").spec_version > untested);
+        let targets = world.service("web").spec.tls_targets();
+        world.report(&world.live("web")[0], TaskState::Running, |status| {
+            status.container = Some(container(ContainerPhase::Running, Health::None));
+            status.failed_handshakes = targets;
+        });
+        world
+    }
+
+    fn name_in_use(world: &TestCluster) -> String {
+        let assigned = crate::assignment::assignments(&world.state, world.live("web")[0].node.unwrap());
+        assigned.endpoints[&world.service("web").id].routes[0].options.backend_name.clone().unwrap()
+    }
+
+    #[test]
+    fn route_keeps_its_tls_settings_until_the_writer_passes_the_new_ones() {
+        let mut world = writer_with_wrong_name();
+        assert_eq!(name_in_use(&world), "web");
+
+        world.report(&world.live("web")[0], TaskState::Running, |status| status.failed_handshakes.clear());
+        assert_eq!(name_in_use(&world), "typo");
+    }
+
+    #[test]
+    fn resumed_update_keeps_the_writer_and_completes_only_after_its_handshake() {
+        let mut world = writer_with_wrong_name();
+        let task = world.live("web")[0].id;
+
+        for passes in [false, true] {
+            deploy_writer(&mut world, "web", "new", &ROUTE.replace("=web", "=typo"));
+            if passes {
+                world.report(&world.live("web")[0], TaskState::Running, |status| status.failed_handshakes.clear());
+            }
+            world.finish();
+
+            assert_eq!(world.live("web")[0].id, task);
+            assert_eq!([world.service("web").is_paused(), world.service("web").has_candidate()], [!passes; 2]);
+        }
     }
 
     #[test]

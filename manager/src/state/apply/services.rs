@@ -99,8 +99,7 @@ impl Draft<'_> {
         };
         let is_same_release = before.spec.has_same_settings(&unscaled);
         let stays_paused = is_changed && is_same_release && !needs_recreate && before.is_paused();
-        let needs_test = !stays_paused && self.state.serves_untested(&before);
-        let recreate = if needs_recreate || needs_test { Recreate::Changed } else { Recreate::Never };
+        let recreate = if needs_recreate { Recreate::Changed } else { Recreate::Never };
         let paused = before.update.clone().filter(|_| stays_paused);
 
         // Restarting or tuning the version that serves does not wait for the migration of a failed release.

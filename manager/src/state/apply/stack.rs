@@ -274,8 +274,7 @@ impl Draft<'_> {
             || is_paused
         {
             let is_forced = is_forced || apply.recreate == Recreate::Force;
-            let needs_test = self.state.serves_untested(&before);
-            let after = self.with_new_spec(before, spec, recreation(recreate || needs_test, is_forced));
+            let after = self.with_new_spec(before, spec, recreation(recreate, is_forced));
             let renews = recreate && apply.renew_volumes;
             let volumes_since = if renews { after.spec_version } else { after.volumes_since };
             for task in kept {

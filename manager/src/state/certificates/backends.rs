@@ -30,10 +30,9 @@ impl State {
         versions.filter(move |ca| ca.superseded && ca.spec.name == name)
     }
 
-    /// Returns whether a failed candidate serves without its handshakes. It has written to the volumes of all replicas,
-    /// so no revision can take its place, and holding it back would only take its other routes down too. Its
-    /// update must continue with new tasks, which are tested.
-    pub(crate) fn serves_untested(&self, service: &Service) -> bool {
+    /// Computes [`TlsChecks::is_advisory`]. A failed candidate that has written to the volumes of all replicas must
+    /// serve, because no revision can take its place.
+    pub(crate) fn has_advisory_checks(&self, service: &Service) -> bool {
         service.is_paused()
             && service.has_candidate()
             && !service.spec.tls_targets().is_empty()
@@ -45,14 +44,19 @@ impl State {
     /// Computes [`model::RouteState::tls_checks`]. Only a revision that has yet to work has targets, so that an expired
     /// certificate does not also cost a restarted task its other ports.
     pub fn tls_checks(&self, service: &Service) -> Option<TlsChecks> {
-        let is_tested = service.has_candidate() && !self.serves_untested(service) || service.awaits_first_handshake;
+        let is_tested = service.has_candidate() || service.awaits_first_handshake;
         let is_updating = service.update.as_ref().is_some_and(|it| !it.state.is_finished());
         service.claimed_routes().next().filter(|_| is_tested || is_updating)?;
 
         let targets = if is_tested { service.spec.tls_targets() } else { BTreeSet::new() };
         let names = BTreeSet::from_iter(targets.iter().filter_map(|target| target.ca.as_ref()));
         let cas = names.into_iter().map(|name| (name.clone(), self.lasting_cas(service, name))).collect();
-        Some(TlsChecks { spec_version: service.spec_version, targets, cas })
+        Some(TlsChecks {
+            spec_version: service.spec_version,
+            targets,
+            cas,
+            is_advisory: self.has_advisory_checks(service),
+        })
     }
 
     /// Returns the certificates of the `backend_ca` with this name that stay trusted if the candidate succeeds.

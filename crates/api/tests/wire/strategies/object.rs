@@ -313,7 +313,11 @@ prop_compose! {
         has_anonymous_volume in any::<bool>(),
     ) -> TaskStatus {
         let members = container.iter().map(|status| (message.clone(), status.clone())).collect();
-        TaskStatus { state, revision, at, message, error, container, members, volumes, has_anonymous_volume }
+        let target = |name: &String| model::TlsTarget { port: 443, name: Some(name.clone()), ca: None };
+        let failed_handshakes = volumes.keys().map(target).collect();
+        TaskStatus {
+            state, revision, at, message, error, container, members, volumes, has_anonymous_volume, failed_handshakes,
+        }
     }
 }
 

@@ -42,6 +42,7 @@ prop_compose! {
                 spec_version: 2,
                 targets: [model::TlsTarget { port: 443, name: Some("web".into()), ca: Some(name.clone()) }].into(),
                 cas: [(name, "pem".into())].into(),
+                is_advisory: services.len() > 1,
             }),
             auth_services: services.collect(),
         }

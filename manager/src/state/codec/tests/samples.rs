@@ -128,6 +128,7 @@ fn status() -> TaskStatus {
         container: None,
         members: Default::default(),
         has_anonymous_volume: false,
+        failed_handshakes: Default::default(),
     }
 }
 
