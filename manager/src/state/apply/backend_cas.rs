@@ -367,6 +367,20 @@ mod tests {
     }
 
     #[test]
+    fn rollback_stops_no_writer_for_a_release_that_never_converged() {
+        let mut world = TestCluster::new(1);
+        deploy_writer(&mut world, "web", "old", "a.test:80");
+        world.finish();
+        deploy_writer(&mut world, "web", "old", "a.test:81");
+        deploy_writer(&mut world, "web", "old", "a.test:82");
+        world.finish();
+
+        let error = roll_back_to(&mut world, 2).unwrap_err();
+        assert!(error.contains("release 2 never converged"), "{error}");
+        roll_back_to(&mut world, 1).unwrap();
+    }
+
+    #[test]
     fn rollback_removes_no_working_service_for_a_release_that_has_failed() {
         let mut world = TestCluster::new(1);
         deploy_writer(&mut world, "web", "old", ROUTE);

@@ -58,7 +58,7 @@ pub(super) fn check_rollback(before: &State, after: &State, target: &model::Rele
             let unverifiable = successors.find_map(|successor| unverifiable_certificate(old, successor, target));
             unverifiable.or_else(|| release.early_removal(old, new).filter(|_| !target.converged))
         } else if new.has_candidate() && new.active_config().order == UpdateOrder::StopFirst {
-            unverifiable_certificate(old, new, target)
+            unverifiable_certificate(old, new, target).or_else(|| unproven_writer(old, target))
         } else {
             None
         };
@@ -68,6 +68,17 @@ pub(super) fn check_rollback(before: &State, after: &State, target: &model::Rele
         }
     }
     Ok(())
+}
+
+/// Returns why `target` must not start on the volumes of `current`, from which a failure would not heal.
+fn unproven_writer(current: &Service, target: &model::Release) -> Option<String> {
+    (current.serving_spec().has_exclusive_volume() && !target.converged).then(|| {
+        format!(
+            "release {} never converged, and the service would stay down if it failed again on the volume. Choose a \
+             release that converged in `orca stack history {}`, or deploy that stack file to try it again",
+            target.number, target.stack
+        )
+    })
 }
 
 /// Returns why the proxies may reject `restored`, which replaces `current`. A rollback combines the routes and images
