@@ -25,6 +25,9 @@ pub enum Loss {
     Drain,
     /// The node of a global service's task is cut off.
     Partition,
+    /// The node of a global service with a volume is cut off before it can report the first crash. The monitoring
+    /// period ends before it is marked down, and restarts are not tolerated.
+    UnreportedCrash,
 }
 
 /// Runs the scenario.
@@ -41,27 +44,32 @@ pub fn run(seed: u64, loss: Loss, mutant: Option<Mutant>) -> Result<(), String> 
 fn execute(world: &mut World, loss: Loss) -> Result<(), String> {
     let update = UpdateConfig {
         order: UpdateOrder::StopFirst,
-        tolerate_restarts: true,
+        tolerate_restarts: loss != Loss::UnreportedCrash,
+        monitor: Duration::from_secs(2),
         progress_deadline: Duration::from_secs(100),
         ..UpdateConfig::default()
     };
     let ordered = loss == Loss::ScaleDown;
-    let is_global = matches!(loss, Loss::Drain | Loss::Partition);
+    let is_global = matches!(loss, Loss::Drain | Loss::Partition | Loss::UnreportedCrash);
     let mode = if is_global { ServiceMode::Global } else { ServiceMode::Replicated { replicas: 2 } };
     let kind = ServiceKind::Swarm(update);
     let mut spec = ServiceSpec { name: NAME.into(), kind, mode, ordered, ..ServiceSpec::default() };
     spec.container.restart.condition = RestartCondition::Always;
     spec.container.mounts.extend((loss == Loss::ScaleDownWithVolumes).then(|| volume_mount("data{{.Task.Slot}}")));
+    spec.container.mounts.extend((loss == Loss::UnreportedCrash).then(|| volume_mount("data")));
     deploy(world, &spec);
     converge(world, World::divergence)?;
 
     world.invariants.push(Box::new(KeepsLastReplica));
     spec.container.command = Some(Behaviour::Fails.command());
     deploy(world, &spec);
-    let pause = world.random.millis(10_000, 30_000);
-    world.run_until(world.now() + pause);
-
     let crashes = |task: &&Task| task.is_live() && Behaviour::from_spec(&task.spec.container) == Behaviour::Fails;
+    let has_started = |world: &World| world.state().tasks.in_order().filter(crashes).any(|it| it.status.is_serving());
+    let until = world.now() + world.random.millis(10_000, 30_000);
+    while world.now() < until && !(loss == Loss::UnreportedCrash && has_started(world)) {
+        world.run_until(world.now() + Duration::from_millis(50));
+    }
+
     let crashing = world.state().tasks.in_order().find(crashes);
     let node = crashing.and_then(|task| world.nodes.iter().position(|node| Some(node.id) == task.node));
     let node = node.ok_or("the update has not started a task")?;
@@ -70,7 +78,7 @@ fn execute(world: &mut World, loss: Loss) -> Result<(), String> {
             deploy(world, &ServiceSpec { mode: ServiceMode::Replicated { replicas: 1 }, ..spec })
         }
         Loss::Drain => world.set_availability(world.nodes[node].id, Availability::Drain),
-        Loss::Partition => world.toggle_partition(node),
+        Loss::Partition | Loss::UnreportedCrash => world.toggle_partition(node),
     }
 
     world.run_until(world.now() + Duration::from_secs(60));

@@ -166,7 +166,7 @@ fn crashing_release_spares_the_last_replica_when_its_slot_goes_away() {
     use chaos_tests::lost_attempt::{Loss, run};
 
     let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::SpreadsFailure);
-    for loss in [Loss::ScaleDown, Loss::ScaleDownWithVolumes, Loss::Drain, Loss::Partition] {
+    for loss in [Loss::ScaleDown, Loss::ScaleDownWithVolumes, Loss::Drain, Loss::Partition, Loss::UnreportedCrash] {
         assert_eq!(parallel_filter_map(20, |seed| run(seed, loss, None).err()), [""; 0]);
         let violation = run(0, loss, Some(mutant)).err().unwrap_or_default();
         assert!(violation.contains("the last working replica"), "{loss:?} did not detect the mutant: {violation}");

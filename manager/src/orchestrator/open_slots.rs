@@ -49,12 +49,14 @@ pub fn reconcile(
     let mut removals = Plan::default();
     let slots = replicas_among(state, service, &desired, keys(), tasks.iter().copied(), &mut removals);
     let next = Vec::from_iter(slots.iter().filter(|slot| is_queued(service, slot) && open.contains(&slot.key)));
+    let limits = plan.limits;
     let needs_all_slots = match update::running(service) {
-        // Completing an update, deciding whether it has failed, a repair and a minimum of available replicas take all
-        // slots.
+        // Proving or completing an update, deciding whether it has failed, a repair and a minimum of available
+        // replicas take all slots.
         Some(status) => {
             let has_next_batch = (1..=next.len()).contains(&(service.active_config().parallelism as usize));
             !has_next_batch
+                || update::awaits_proof(state, service, now, &mut Plan { limits, ..Plan::default() })
                 || !status.repair.down_slots.is_empty()
                 || service.spec.min_available.is_some()
                 || slots.iter().any(|slot| update::has_failed(service, slot))
@@ -66,7 +68,6 @@ pub fn reconcile(
         return false;
     }
 
-    let limits = plan.limits;
     let unsettled = slots.iter().filter(|slot| is_unsettled(service, slot, now, limits));
     plan.open_slots = Some(unsettled.chain(next).map(|slot| slot.key).collect());
     plan.commands.extend(removals.commands);

@@ -12,6 +12,7 @@ use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
 use super::task::{is_available, is_complete, is_retried_by_update, may_run};
+use crate::liveness::Timing;
 use crate::state::running::STEADY_AFTER;
 use crate::state::{Command, State};
 
@@ -106,7 +107,7 @@ pub fn advance(
         // Outdated tasks that appear late, such as on a returning node, are limited only by the availability budget.
         return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
-    if let Some(reason) = failure(state, service, slots, dependencies, now) {
+    if let Some(reason) = failure(state, service, slots, dependencies, now, plan) {
         plan.commands.push(fail(state, service, update, reason, now));
         return None;
     }
@@ -116,8 +117,12 @@ pub fn advance(
         return None;
     }
 
-    let mut busy = Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan)));
-    let is_replaced = busy.is_empty() && !slots.iter().any(|slot| slot.is_outdated(service));
+    let has_outdated = slots.iter().any(|slot| slot.is_outdated(service));
+    let awaits_proof = has_outdated && awaits_proof(state, service, now, plan);
+    let is_on_trial = |slot: &Slot<'_>| awaits_proof && slot.is_available && slot.current.is_some();
+    let mut busy =
+        Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan) || is_on_trial(slot)));
+    let is_replaced = busy.is_empty() && !has_outdated;
     // Without replicas, only its dependencies can prove a candidate.
     let is_proven = dependencies.is_met() && !is_unproven(state, service, slots, now, plan) || !service.has_candidate();
     if is_replaced && is_proven && is_monitored(service, slots, update, now, plan) {
@@ -151,6 +156,7 @@ fn failure(
     slots: &[Slot<'_>],
     dependencies: &DependencyStatus,
     now: Timestamp,
+    plan: &mut Plan,
 ) -> Option<ErrorText> {
     let config = service.active_config();
     if config.failure_action == FailureAction::Continue {
@@ -166,7 +172,7 @@ fn failure(
             Some(reason.quote(|reason| format!("failure or early termination of task {}: {reason}", task.id)))
         }
         (_, DependencyStatus::Failed(reason)) if !slots.is_empty() || service.has_candidate() => Some(reason.clone()),
-        _ => lost_attempt(state, service, now).map(|task| {
+        _ => lost_attempt(state, service, now, plan).map(|task| {
             let event = if service.spec.mode.is_global() { "losing a node" } else { "scaling down" };
             ErrorText::public(format!(
                 "{event} before task {} served reliably, which would put the last replicas at risk",
@@ -178,7 +184,7 @@ fn failure(
 
 /// Returns the candidate's task whose slot has gone before any has worked, if the next attempt would stop every replica
 /// that is left. That task was all that held the update.
-fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Option<&'a Task> {
+fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp, plan: &mut Plan) -> Option<&'a Task> {
     let update = running(service).filter(|_| service.has_candidate())?;
     let desired = DesiredSlots::new(state, service);
     let count = service.spec.mode.slots().map_or_else(|| desired.iter().count(), |count| count as usize);
@@ -186,13 +192,10 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Opti
         return None;
     }
 
-    let monitor = service.active_config().monitor;
-    let works =
-        |task: &Task| is_available(state, task) && now.since(task.meta.updated_at) >= trial_period(task, monitor);
     let is_lost_with_node = |task: &Task| {
         let is_down = task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Down);
         let is_own = task.meta.created_at >= update.started_at;
-        service.spec.mode.is_global() && is_down && is_own && !trial_period(task, monitor).is_zero()
+        service.spec.mode.is_global() && is_down && is_own && !proof_period(state, service, task).is_zero()
     };
     // A task that is only prepared holds the update once its predecessor is stopping.
     let has_begun = |task: &Task| {
@@ -204,20 +207,57 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp) -> Opti
         task.spec_version != service.spec_version && desired.contains(task.slot_key()) && is_available(state, task)
     };
 
-    let new = || state.replicas_of(service, service.spec_version);
     let mut replicas = state.tasks_of(service.id).filter(|task| task.is_live() && !task.is_canary());
-    new().find(is_lost).filter(|_| !new().any(works) && replicas.any(is_at_risk))
+    let lost = state.replicas_of(service, service.spec_version).find(is_lost);
+    lost.filter(|_| replicas.any(is_at_risk) && !has_worked(state, service, now, plan))
+}
+
+/// Returns whether the update must not move past its first replicas yet. A start on a volume cannot be undone, so a
+/// release that crashes must not reach all copies of the data.
+pub fn awaits_proof(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
+    is_irreversible(service) && !is_forced(service) && !has_worked(state, service, now, plan)
+}
+
+/// Returns whether the replicas that the candidate takes go back only with a rollback.
+fn is_irreversible(service: &Service) -> bool {
+    service.serving().is_some_and(|serving| serving.spec.has_exclusive_volume())
+}
+
+/// Returns whether a task shows that the newest revision works.
+fn has_worked(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
+    let mut serving = state.replicas_of(service, service.spec_version).filter(|task| is_available(state, task));
+    serving.any(|task| has_served(task, proof_period(state, service, task), now, plan))
+}
+
+fn has_served(task: &Task, period: Duration, now: Timestamp, plan: &mut Plan) -> bool {
+    period.is_zero() || plan.has_elapsed(task.meta.updated_at, period, now)
 }
 
 /// Returns how long the task must serve after its last report to show that its revision works.
-fn trial_period(task: &Task, monitor: Duration) -> Duration {
-    // A task that keeps crashing serves between its crashes.
-    if task.failed_attempts > 0 || task.status.restart_count() > 0 {
-        monitor.max(STEADY_AFTER)
+fn proof_period(state: &State, service: &Service, task: &Task) -> Duration {
+    let monitor = service.active_config().monitor;
+    let probation = probation_period(service, task);
+    if !is_irreversible(service) || monitor.is_zero() {
+        return probation;
+    }
+
+    // A node that is cut off reports no crash either, and looks ready until it has missed its heartbeats.
+    probation.max(monitor).saturating_add(Timing::of(state).heartbeat_timeout)
+}
+
+/// Returns how long the task must serve after its last report to show that it stays up.
+fn probation_period(service: &Service, task: &Task) -> Duration {
+    let config = service.active_config();
+    if task.failed_attempts > 0 {
+        config.monitor.saturating_add(MAX_EXTRA_PROBATION).max(config.delay)
+    } else if task.status.restart_count() > 0 {
+        // This run must outlast those that failed.
+        let earlier_runs = task.meta.updated_at.since(task.meta.created_at);
+        config.monitor.saturating_add(earlier_runs.min(MAX_EXTRA_PROBATION)).max(config.delay)
     } else if has_passed_checks(task) {
         Duration::ZERO
     } else {
-        monitor
+        config.monitor
     }
 }
 
@@ -237,23 +277,7 @@ pub fn tolerated_task<'a>(service: &Service, slot: &Slot<'a>) -> Option<&'a Task
 /// release that crashes from replacing one replica after another.
 pub fn is_on_probation(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut Plan) -> bool {
     let Some(task) = tolerated_task(service, slot) else { return false };
-    if !has_arrived(service, slot) {
-        return true;
-    }
-
-    let config = service.active_config();
-    let period = if task.failed_attempts > 0 {
-        config.monitor.saturating_add(MAX_EXTRA_PROBATION).max(config.delay)
-    } else if slot.is_failing {
-        // This run must outlast those that failed.
-        let earlier_runs = task.meta.updated_at.since(task.meta.created_at);
-        config.monitor.saturating_add(earlier_runs.min(MAX_EXTRA_PROBATION)).max(config.delay)
-    } else if has_passed_checks(task) {
-        Duration::ZERO
-    } else {
-        config.monitor
-    };
-    !period.is_zero() && !plan.has_elapsed(task.meta.updated_at, period, now)
+    !has_arrived(service, slot) || !has_served(task, probation_period(service, task), now, plan)
 }
 
 /// Returns whether checks have shown that the task's main container and all its sidecars work. With only a liveness

@@ -72,6 +72,8 @@ fn update_without_budget_fails_and_names_the_blocker_and_the_override() {
 
     world.update("web", |spec| spec.min_available = Some(0));
     world.converge();
+    world.advance_to_deadline();
+    world.converge();
     assert_eq!(Vec::from_iter(serving(&world).iter().map(|task| task.spec_version)), [2; 2]);
 }
 

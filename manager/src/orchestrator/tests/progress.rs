@@ -115,6 +115,7 @@ fn replica_without_a_node_does_not_hold_up_the_others() {
         spec.min_available = Some(0);
         spec.mode = replicas(4);
         spec.placement.max_replicas = 1;
+        spec.update_config_mut().unwrap().monitor = std::time::Duration::ZERO;
     });
     world.converge();
     assert_eq!(Vec::from_iter(serving(&world).iter().map(|task| task.spec_version)), [2; 2]);

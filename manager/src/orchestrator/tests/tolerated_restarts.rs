@@ -152,7 +152,7 @@ fn scaling_down_removes_an_interchangeable_replica_that_has_crashed() {
 #[test]
 fn scaling_down_continues_an_update_that_has_worked() {
     let mut world = update(running(1, with_volume(web(3, UpdateOrder::StopFirst))));
-    world.now = world.now.plus(Duration::from_secs(6));
+    world.now = world.now.plus(Duration::from_secs(11));
     world.converge();
 
     world.update("web", |spec| spec.mode = replicas(1));
@@ -175,5 +175,49 @@ fn lost_node_stops_an_unproven_global_update_before_the_last_replica() {
         world.converge();
         assert_eq!(status(&world, "web").state == UpdateState::Paused, nodes == 2);
         assert_eq!(new_tasks(&world).iter().any(|task| task.node != Some(node)), nodes == 3);
+    }
+}
+
+/// Returns a service with volumes on three nodes, whose first new task serves. Restarts are not tolerated.
+fn updating_writers(mode: ServiceMode, health: Health) -> TestCluster {
+    let mut world = running(3, ServiceSpec { mode, ..with_volume(web(3, UpdateOrder::StopFirst)) });
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.update_config_mut().unwrap().monitor = Duration::from_secs(5);
+    });
+    world.converge();
+
+    world.report(&new_tasks(&world)[0], TaskState::Running, |status| {
+        status.container = Some(container(ContainerPhase::Running, health));
+    });
+    world.converge();
+    world
+}
+
+#[test]
+fn first_writer_must_outlast_the_monitor_period_and_a_heartbeat_timeout() {
+    for mode in [replicas(3), ServiceMode::Global] {
+        for health in [Health::None, Health::Healthy] {
+            let mut world = updating_writers(mode, health);
+            for (seconds, expected) in [(9, 1), (2, 3)] {
+                world.now = world.now.plus(Duration::from_secs(seconds));
+                world.converge();
+                assert_eq!(new_tasks(&world).len(), expected, "{mode:?} {health:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn writer_that_crashes_while_it_is_monitored_spares_the_other_volumes() {
+    for mode in [replicas(3), ServiceMode::Global] {
+        let mut world = updating_writers(mode, Health::Healthy);
+        restart_after(&mut world, 4);
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+
+        // The task serves between its crashes, which must not count when the update continues.
+        world.update("web", |_| ());
+        restart_after(&mut world, 4);
+        assert_eq!(new_tasks(&world).len(), 1, "{mode:?}");
     }
 }
