@@ -32,7 +32,7 @@ impl<'a> Budget<'a> {
         }
     }
 
-    /// Also counts `slots`, whose tasks serve at this moment but keep crashing.
+    /// Also counts `slots`, whose tasks serve at this moment, but keep crashing or have yet to prove their revision.
     pub fn with_unstable(mut self, slots: impl Iterator<Item = SlotKey>) -> Self {
         self.down.extend(slots);
         self

@@ -63,9 +63,11 @@ pub fn reconcile_slots(
     // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
     let was_stopped = service.serving_spec().mode.slots() == Some(0);
     let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
-    let is_crashing =
-        |slot: &&Slot<'_>| slot.is_available && slot.old.is_empty() && update::is_broken(service, slot, now, plan);
-    let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_crashing).map(|slot| slot.key));
+    let awaits_proof = update::awaits_proof(state, service, now, plan);
+    let is_unstable = |slot: &&Slot<'_>| {
+        slot.is_available && slot.old.is_empty() && (awaits_proof || update::is_broken(service, slot, now, plan))
+    };
+    let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_unstable).map(|slot| slot.key));
     let reserve = service.as_reserve();
     let mut rollout = Rollout {
         reserve: reserve.as_ref(),

@@ -130,13 +130,16 @@ pub fn advance(
         return None;
     }
 
+    let is_staged = |slot: &Slot<'_>| slot.is_available && !slot.current.is_some_and(may_run);
+    let claimed = busy.iter().filter(|slot| !is_staged(slot)).count();
+
     // A replica that had no node before the update either must not hold up the others.
     let had_node = |task: &&Task| task.node.is_some() && task.meta.updated_at >= update.started_at;
     let was_emptied = |slot: &Slot<'_>| slot.old.is_empty() && slot.tasks.iter().any(had_node);
     busy.retain(|slot| slot.is_available || slot.current.is_none_or(|task| task.node.is_some()) || was_emptied(slot));
 
-    let is_staged = |slot: &Slot<'_>| slot.is_available && !slot.current.is_some_and(may_run);
-    let started = busy.iter().filter(|slot| !is_staged(slot)).count();
+    // Such replicas start together when their nodes return, so they must not all have an unproven candidate.
+    let started = if awaits_proof { claimed } else { busy.iter().filter(|slot| !is_staged(slot)).count() };
     let repair_delay = REPAIR_DELAY.min(service.active_config().progress_deadline / 2);
     let repairs = slots.iter().any(|slot| slot.is_outdated(service) && needs_repair(service, slot))
         && plan.has_elapsed(update.started_at, repair_delay, now);
@@ -215,7 +218,8 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp, plan: &
 /// Returns whether the update must not move past its first replicas yet. A start on a volume cannot be undone, so a
 /// release that crashes must not reach all copies of the data.
 pub fn awaits_proof(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
-    is_irreversible(service) && !is_forced(service) && !has_worked(state, service, now, plan)
+    let is_guarded = running(service).is_some() && is_irreversible(service) && !is_forced(service);
+    is_guarded && !has_worked(state, service, now, plan)
 }
 
 /// Returns whether the replicas that the candidate takes go back only with a rollback.

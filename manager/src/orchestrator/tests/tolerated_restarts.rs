@@ -221,3 +221,49 @@ fn writer_that_crashes_while_it_is_monitored_spares_the_other_volumes() {
         assert_eq!(new_tasks(&world).len(), 1, "{mode:?}");
     }
 }
+
+/// Updates three replicas with a volume each while the nodes of some are down, and then brings those back.
+fn update_during_outage(down: usize, is_orphaned_before: bool) -> TestCluster {
+    let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
+    let nodes = Vec::from_iter(world.live("web").iter().take(down).filter_map(|task| task.node));
+    let set_nodes = |world: &mut TestCluster, state| {
+        world.apply(nodes.iter().map(|&node| Command::SetNodeState { node, state }));
+        world.converge();
+    };
+    let orphan = |world: &mut TestCluster| {
+        let lost = world.live("web").into_iter().filter(|task| task.node.is_some_and(|node| nodes.contains(&node)));
+        world.apply(lost.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
+        world.converge();
+    };
+
+    set_nodes(&mut world, NodeState::Down);
+    if is_orphaned_before {
+        orphan(&mut world);
+    }
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.update_config_mut().unwrap().monitor = Duration::from_secs(5);
+    });
+    world.converge();
+    if !is_orphaned_before {
+        world.now = world.now.plus(Duration::from_secs(1));
+        orphan(&mut world);
+    }
+
+    set_nodes(&mut world, NodeState::Ready);
+    world
+}
+
+#[test]
+fn returning_nodes_give_an_unproven_release_only_one_volume() {
+    for down in 1..=3 {
+        for is_orphaned_before in [true, false] {
+            let mut world = update_during_outage(down, is_orphaned_before);
+            let started = new_tasks(&world).into_iter().filter(|task| task.status.has_run());
+            assert_eq!(started.count(), 1, "{down} {is_orphaned_before}");
+
+            world.finish();
+            assert_eq!(images(&world), ["new"; 3], "{down} {is_orphaned_before}");
+        }
+    }
+}
