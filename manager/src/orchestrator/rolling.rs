@@ -14,7 +14,7 @@ use super::dependencies::{self, DependencyStatus};
 use super::healing::{self, Healing, Owner};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{last_writer, may_run, new_task};
+use super::task::{last_writer, may_run, new_task, shut_down};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, ordered, progress, separation};
 use crate::scheduler;
@@ -139,6 +139,7 @@ impl Rollout<'_> {
             Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
                 Some(task) => self.replacer.heal_incumbent(serving, task),
                 None if self.fits_only(serving, slot) => self.replacer.fall_back(serving, slot),
+                None if let Some(task) = overtaken(serving, slot) => self.replacer.plan.commands.push(shut_down(task)),
                 None => self.replacer.converge(service, slot),
             },
             Some(_) if is_working && slot.live().count() == 1 && !slot.is_separating => {}
@@ -219,6 +220,13 @@ impl Rollout<'_> {
         let is_lost = |task: &Task| task.desired == TaskState::Running && task.status.state == TaskState::Orphaned;
         (is_unplaced || is_starting && !may_run(old) || is_lost(current) && is_lost(old)).then_some(old)
     }
+}
+
+/// Returns the candidate's waiting task if the slot has been healed with a newer one. It must be created again, because
+/// [`last_writer`] relies on tasks starting on a volume in the order of their creation.
+fn overtaken<'t>(serving: &Service, slot: &Slot<'t>) -> Option<&'t Task> {
+    let waiting = slot.current.filter(|task| !may_run(task) && serving.spec.has_exclusive_volume())?;
+    slot.old.iter().any(|old| old.meta.created_at > waiting.meta.created_at).then_some(waiting)
 }
 
 /// Returns whether the slot has only one task, which its node may still restart.

@@ -267,3 +267,16 @@ fn returning_nodes_give_an_unproven_release_only_one_volume() {
         }
     }
 }
+
+#[test]
+fn replica_that_was_healed_during_the_update_keeps_the_release_that_wrote_its_volume() {
+    for is_orphaned_before in [true, false] {
+        let mut world = update_during_outage(1, is_orphaned_before);
+        let writer = new_tasks(&world).into_iter().find(|task| task.status.has_run()).unwrap();
+        world.exit(&writer, TaskState::Failed, 1);
+        world.finish();
+
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+        assert_eq!(Vec::from_iter(new_tasks(&world).iter().map(|task| task.slot)), [writer.slot]);
+    }
+}
