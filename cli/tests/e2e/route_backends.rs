@@ -31,7 +31,11 @@ services:
 
 /// Returns the server's status page, which shows its command line.
 fn page(host: &Host) -> String {
-    host.run(&["curl", "-s", "--noproxy", "*", "-m", "30", "-H", "Host: a.test", &host.address()])
+    page_of(host, "a.test")
+}
+
+fn page_of(host: &Host, name: &str) -> String {
+    host.run(&["curl", "-s", "--noproxy", "*", "-m", "30", "-H", &format!("Host: {name}"), &host.address()])
 }
 
 /// Starts a swarm that has the image `openssl`. The directory has its certificates.
@@ -109,6 +113,30 @@ fn writer_that_fails_its_handshake_serves_with_the_previous_settings() {
 
     deploy_on(cluster.host(1), "--detach=false", &file);
     assert!(page(cluster.host(1)).contains("-no_ticket"));
+}
+
+#[test]
+fn writer_keeps_the_ca_of_a_failed_release_until_an_update_succeeds() {
+    let (cluster, _files, file) = start_writer();
+    let host = cluster.host(1);
+    let rotated = file.replace("old.", "new.").replace("443", "8443");
+
+    for wrong in [rotated.replace("backend_name: web", "backend_name: typo"), rotated.replace("root/new", "root/old")] {
+        deploy_until_paused(host, &wrong);
+        cluster.wait_for("the site is back", || page(host).contains("new.pem"));
+    }
+
+    deploy_on(host, "--detach=false", &rotated);
+    assert!(page(host).contains("new.pem"));
+}
+
+#[test]
+fn writer_that_fails_its_handshake_serves_a_new_protected_host() {
+    let (cluster, _files, file) = start_writer();
+    let renamed =
+        file.replace("-www", "-www -no_ticket").replace("a.test,", "b.test, allow: [0.0.0.0/1, 128.0.0.0/1],");
+    deploy_until_paused(cluster.host(1), &renamed.replace("backend_name: web", "backend_name: typo"));
+    cluster.wait_for("the new host serves", || page_of(cluster.host(1), "b.test").contains("-no_ticket"));
 }
 
 #[test]

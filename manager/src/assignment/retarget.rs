@@ -14,7 +14,9 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let is_rolling = service.update.as_ref().is_some_and(|update| !update.state.is_finished());
     // A canary release divides the traffic itself.
     let has_canary = service.stable().is_some() || service.is_promoting();
-    if !is_rolling || has_canary || !service.earlier_revisions().any(|it| has_other_targets(&it.spec, &service.spec)) {
+    let has_moved = || service.earlier_revisions().any(|it| has_other_targets(&it.spec, &service.spec));
+    let has_new_tls = || !service.spec.tls_targets().is_subset(&service.serving_spec().tls_targets());
+    if !is_rolling || has_canary || !has_moved() && !has_new_tls() {
         return;
     }
 
@@ -32,11 +34,11 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let tasks = Vec::from_iter(tasks.filter(|task| task.spec_version == version));
     let fails = |target| !tasks.is_empty() && tasks.iter().all(|task| task.status.failed_handshakes.contains(&target));
     for route in &mut endpoint.routes {
-        let own = counterpart_route(spec, route);
-        let is_rejected = own.and_then(RouteSpec::tls_target).is_some_and(fails);
-        if let Some(own) = counterpart_route(service.serving_spec(), route).filter(|_| is_rejected).or(own) {
-            route.copy_target(own);
-        }
+        let Some(own) = counterpart_route(spec, route) else { continue };
+        let previous = previous_tls_settings(service, own).filter(|_| own.tls_target().is_some_and(fails));
+        route.copy_target(previous.unwrap_or(own));
+        // The tasks may have given the previous port to something that this route must not expose.
+        route.target = own.target;
     }
     for port in &mut endpoint.ports {
         port.target = counterpart_port(spec, port).map_or(port.target, |own| own.target);
@@ -51,6 +53,15 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     }
 
     super::avoid(&mut endpoint.backends, |backend| version_of(backend) != Some(version));
+}
+
+/// Returns the route of the serving revision whose settings may stand in for those of `route`: one to the same port, or
+/// else its counterpart if that uses TLS.
+fn previous_tls_settings<'a>(service: &'a Service, route: &RouteSpec) -> Option<&'a RouteSpec> {
+    let serving = service.serving_spec();
+    let same_port = serving.routes.iter().filter(|it| it.redirect.is_none() && it.target == route.target);
+    let best = same_port.max_by_key(|it| (it.has_same_name(route), it.options.backend_ca.is_some()));
+    best.or_else(|| counterpart_route(serving, route).filter(|it| it.tls_target().is_some()))
 }
 
 /// Closes the ports that would expose a reserve that serves alone. Call this before [`apply`].

@@ -318,12 +318,12 @@ mod tests {
         world.state.tls_checks(world.service(key)).is_some_and(|it| !it.targets.is_empty() && !it.is_advisory)
     }
 
-    /// Returns a paused writer whose new task serves, but fails the handshake for the `backend_name` "typo".
-    fn writer_with_wrong_name() -> TestCluster {
+    /// Returns a paused writer whose new task serves, but fails the handshake for `route`.
+    fn failed_writer(route: &str) -> TestCluster {
         let mut world = TestCluster::new(1);
         deploy_writer(&mut world, "web", "old", ROUTE);
         world.finish();
-        deploy_writer(&mut world, "web", "new", &ROUTE.replace("=web", "=typo"));
+        deploy_writer(&mut world, "web", "new", route);
         fail_handshake(&mut world);
         assert!(!is_tested(&world, "web"));
 
@@ -335,23 +335,26 @@ mod tests {
         world
     }
 
-    fn name_in_use(world: &TestCluster) -> String {
+    fn target_in_use(world: &TestCluster) -> String {
         let assigned = crate::assignment::assignments(&world.state, world.live("web")[0].node.unwrap());
-        assigned.endpoints[&world.service("web").id].routes[0].options.backend_name.clone().unwrap()
+        let route = &assigned.endpoints[&world.service("web").id].routes[0];
+        format!("{}:{}", route.options.backend_name.as_ref().unwrap(), route.target)
     }
 
     #[test]
-    fn route_keeps_its_tls_settings_until_the_writer_passes_the_new_ones() {
-        let mut world = writer_with_wrong_name();
-        assert_eq!(name_in_use(&world), "web");
+    fn route_keeps_its_tls_settings_but_never_its_port_until_the_writer_passes_the_new_ones() {
+        for port in ["443", "444"] {
+            let mut world = failed_writer(&ROUTE.replace("=web", "=typo").replace("443", port));
+            assert_eq!(target_in_use(&world), format!("web:{port}"));
 
-        world.report(&world.live("web")[0], TaskState::Running, |status| status.failed_handshakes.clear());
-        assert_eq!(name_in_use(&world), "typo");
+            world.report(&world.live("web")[0], TaskState::Running, |status| status.failed_handshakes.clear());
+            assert_eq!(target_in_use(&world), format!("typo:{port}"));
+        }
     }
 
     #[test]
     fn resumed_update_keeps_the_writer_and_completes_only_after_its_handshake() {
-        let mut world = writer_with_wrong_name();
+        let mut world = failed_writer(&ROUTE.replace("=web", "=typo"));
         let task = world.live("web")[0].id;
 
         for passes in [false, true] {

@@ -79,6 +79,16 @@ impl Draft<'_> {
             after.spec_version = self.next_version(&before);
         }
 
+        // The volumes cannot return to the serving revision, so the failed candidate's CAs are the ones that work.
+        if let Some(serving) = after.previous.as_mut().filter(|_| after.is_candidate)
+            && self.state.has_advisory_checks(&before)
+        {
+            let names = serving.spec.backend_ca_names();
+            let cas =
+                Vec::from_iter(before.spec.backend_cas.iter().filter(|ca| names.contains(ca.name.as_str())).cloned());
+            serving.spec.backend_cas.extend(cas);
+        }
+
         let mut after = self.with_canary(&before, after);
         if recreate == Recreate::Never {
             self.keep_placed_tasks(&before, &mut after);
