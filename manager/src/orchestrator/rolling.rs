@@ -128,7 +128,11 @@ impl Rollout<'_> {
         // The serving revision may be unable to read, or may damage, what a later one has written.
         let is_written = |serving: &Service| {
             let is_compatible = |version| {
-                version == serving.spec_version || version == service.spec_version && service.only_tests_routes()
+                if version == service.spec_version {
+                    service.only_tests_routes()
+                } else {
+                    version <= serving.spec_version
+                }
             };
             last_writer(&serving.spec, slot.tasks.iter().copied()).is_some_and(|task| !is_compatible(task.spec_version))
         };

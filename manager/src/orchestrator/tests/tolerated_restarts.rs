@@ -280,3 +280,25 @@ fn replica_that_was_healed_during_the_update_keeps_the_release_that_wrote_its_vo
         assert_eq!(Vec::from_iter(new_tasks(&world).iter().map(|task| task.slot)), [writer.slot]);
     }
 }
+
+#[test]
+fn node_that_missed_a_release_returns_with_the_serving_revision() {
+    let mut world =
+        running(3, ServiceSpec { mode: ServiceMode::Global, ..with_volume(web(1, UpdateOrder::StopFirst)) });
+    let absent = world.live("web").remove(0);
+    let node = absent.node.unwrap();
+    world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
+    world.update("web", |spec| spec.container.image = "good".into());
+    world.finish();
+
+    world.update("web", |spec| spec.container.image = "new".into());
+    world.converge();
+    restart_after(&mut world, 1);
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+
+    world.apply([Command::SetNodeState { node, state: NodeState::Ready }]);
+    world.exit(&absent, TaskState::Failed, 255);
+    world.finish();
+    let returned = world.live("web").into_iter().find(|task| task.node == Some(node)).unwrap();
+    assert_eq!(returned.spec.container.image, "good");
+}
