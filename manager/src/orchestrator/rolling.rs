@@ -81,7 +81,9 @@ pub fn reconcile_slots(
     };
 
     // Ordered replicas that are down come back upwards, as they first started, because each may need the previous one.
-    let (mut available, unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
+    let (mut available, mut unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
+    // A broken replica needs a turn more than one that waits for its node.
+    unavailable.sort_by_key(|slot| !update::needs_repair(service, slot));
     if update::goes_downwards(service) {
         available.reverse();
     }

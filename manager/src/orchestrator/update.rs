@@ -51,7 +51,7 @@ impl Turns {
 
 /// Returns whether the slot was down when the update began, and is down now. A slot that has failed since then says
 /// nothing for the candidate, so it stays with the serving revision.
-fn needs_repair(service: &Service, slot: &Slot<'_>) -> bool {
+pub fn needs_repair(service: &Service, slot: &Slot<'_>) -> bool {
     let SlotKey::Slot(number) = slot.key else { return false };
     !slot.is_available && running(service).is_some_and(|update| update.repair.down_slots.contains(&number))
 }

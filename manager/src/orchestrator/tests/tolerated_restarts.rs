@@ -250,6 +250,9 @@ fn update_during_outage(down: usize, is_orphaned_before: bool) -> TestCluster {
         orphan(&mut world);
     }
 
+    // Replicas that are broken would get a majority by now.
+    world.now = world.now.plus(Duration::from_secs(40));
+    world.converge();
     set_nodes(&mut world, NodeState::Ready);
     world
 }

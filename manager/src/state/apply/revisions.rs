@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::confinement::CONFINED_LABEL;
 use model::{
     Availability, ContainerPhase, MountSource, Node, NodeState, Repair, RestartCondition, Revision, RevisionOutcome,
-    STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
+    STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, SlotVolume, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::scale_down::slots_after;
@@ -280,7 +280,14 @@ impl Draft<'_> {
         let stand_in = serving_down_since.and(known).and_then(|it| it.update.as_ref()?.repair.stand_in);
 
         let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
-        Repair { down_slots: down.into_iter().take(limit).collect(), serving_down_since, outage_since: None, stand_in }
+        // A replica that waits for the node of its volume is not broken, and no revision can repair it.
+        let is_away = |volume: SlotVolume<'_>| {
+            let node = self.state.volumes.bound(&volume).and_then(|copy| self.state.nodes.get(&copy.node));
+            node.is_some_and(|node| node.state == NodeState::Down)
+        };
+        let broken =
+            down.into_iter().filter(|slot| known.is_none_or(|it| !SlotVolume::of_slot(it, *slot).any(is_away)));
+        Repair { down_slots: broken.take(limit).collect(), serving_down_since, outage_since: None, stand_in }
     }
 
     pub(super) fn drop_reserve(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
