@@ -174,6 +174,16 @@ fn crashing_release_spares_the_last_replica_when_its_slot_goes_away() {
 }
 
 #[test]
+fn release_gets_only_the_requests_that_it_has_declared() {
+    let run = chaos_tests::dropped_routes::run;
+    assert_eq!(parallel_filter_map(seeds(60), |seed| run(seed, None).err()), [""; 0]);
+
+    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::KeepsDroppedRoutes);
+    let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
+    assert!(violations.any(|violation| violation.contains("has not declared")), "the mutant was not detected");
+}
+
+#[test]
 fn network_that_nodes_configure_follows_its_tasks() {
     assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
 }

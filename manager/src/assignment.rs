@@ -433,6 +433,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
 
     retarget::close_undeclared_ports(service, &mut endpoint);
     retarget::apply(state, service, &mut endpoint);
+    retarget::spare_leftovers(state, service, &mut endpoint);
     endpoint
 }
 

@@ -3,7 +3,7 @@
 
 use agent::task::DesiredState;
 use manager::state::{Command, State};
-use model::{Assignments, Availability, Health, Task, TaskState, UpdateState};
+use model::{Assignments, Availability, Health, RouteSpec, Task, TaskState, UpdateState};
 
 /// Returns whether the task has last reported this `health`.
 pub fn has_health(task: &Task, health: Health) -> bool {
@@ -33,6 +33,8 @@ pub enum Bug {
     KeepsUnreachable,
     /// An update continues with the remaining replicas instead of pausing.
     SpreadsFailure,
+    /// The routes that a candidate drops stay as they are. Only [`crate::dropped_routes`] detects this.
+    KeepsDroppedRoutes,
 }
 
 impl Bug {
@@ -68,7 +70,7 @@ impl Bug {
                     super::stop_first(state.tasks.in_order(), TaskState::Shutdown, commands);
                 }
             }
-            Self::OverlapsWriters | Self::RoutesToUnready | Self::RestartsUnready => {}
+            Self::OverlapsWriters | Self::RoutesToUnready | Self::RestartsUnready | Self::KeepsDroppedRoutes => {}
             Self::ReplacesUnready => {
                 let unready = state.tasks.in_order().filter(|task| has_health(task, Health::Unready));
                 super::stop_first(unready, TaskState::Shutdown, commands);
@@ -91,6 +93,16 @@ impl Bug {
     }
 
     pub(super) fn break_backends(self, state: &State, assigned: &mut Assignments) {
+        if self == Self::KeepsDroppedRoutes {
+            for endpoint in assigned.endpoints.values_mut() {
+                let Some(service) = state.services.get(&endpoint.service) else { continue };
+                let is_dropped = |route: &&RouteSpec| service.spec.routes.iter().all(|it| !it.has_same_name(route));
+                for route in service.active_routes().filter(is_dropped) {
+                    endpoint.routes.retain(|it| !it.has_same_name(route));
+                    endpoint.routes.push(route.clone());
+                }
+            }
+        }
         if self != Self::RoutesToUnready {
             return;
         }

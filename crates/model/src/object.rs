@@ -97,7 +97,7 @@ pub struct Service {
     /// The outgoing routes, by `HOST[/PATH]`.
     pub held_routes: BTreeMap<String, crate::HeldRoute>,
     /// The routes that are served with other access rules than declared, until a handover has ended or an
-    /// authentication service works, or while the reserve is alone.
+    /// authentication service works, or while the reserve is alone. Also the routes of a candidate that apply early.
     pub interim_routes: Vec<crate::RouteSpec>,
     /// The routes that a retiring or authenticating service had before it lost the last one with a target.
     pub former_routes: Vec<crate::RouteSpec>,

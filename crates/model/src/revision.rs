@@ -254,6 +254,7 @@ impl Service {
             match routes.iter_mut().find(|route| route.has_same_name(&interim)) {
                 Some(route) => *route = interim,
                 None if self.reserve_traffic == ReserveTraffic::Alone => routes.push(interim),
+                None if self.has_candidate() && self.spec.routes.contains(&interim) => routes.push(interim),
                 None => {}
             }
         }

@@ -394,9 +394,12 @@ impl AffectedNodes {
             before.secrets.diff(&after.secrets).map(old_and_new).flat_map(|(old, new)| old.into_iter().chain(new));
         let names: BTreeSet<&str> = secrets.map(|secret| secret.spec.name.as_str()).collect();
         if !names.is_empty() {
-            let claimed = after.routed_services().flat_map(|it| it.claimed_routes().chain(&it.interim_routes));
-            for route in claimed.filter(|route| route.secrets().any(|name| names.contains(name.as_str()))) {
-                self.add_host(&route.host);
+            // During an update, a host also gets the CAs of the service's other hosts.
+            for service in after.routed_services() {
+                let routes = || service.claimed_routes().chain(&service.interim_routes);
+                if routes().flat_map(model::RouteSpec::secrets).any(|name| names.contains(name.as_str())) {
+                    routes().for_each(|route| self.add_host(&route.host));
+                }
             }
         }
     }

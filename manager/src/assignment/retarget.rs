@@ -1,13 +1,14 @@
 //! Keeps a service reachable while an update changes the ports on which its containers listen.
 //!
 //! A route or a port has one target, so it leads to the revision that has more serving tasks. A route whose new TLS
-//! settings those tasks fail keeps the settings that have worked.
+//! settings those tasks fail keeps the settings that have worked. The routes that a candidate drops count as moved,
+//! unless it serves their requests on the same port and with the same rules.
 
 use std::cmp::Reverse;
 
-use model::{PortSpec, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+use model::{Backend, PortSpec, ProbeKind, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
-use crate::state::{MovedTargets, State};
+use crate::state::{MovedTargets, State, fit_dropped_routes, unfit_route};
 
 /// Points the endpoint at one revision, if those of an unfinished update or rollback have different targets.
 pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
@@ -16,30 +17,52 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let has_canary = service.stable().is_some() || service.is_promoting();
     let has_moved = || service.earlier_revisions().any(|it| has_other_targets(&it.spec, &service.spec));
     let has_new_tls = || !service.spec.tls_targets().is_subset(&service.serving_spec().tls_targets());
-    if !is_rolling || has_canary || !has_moved() && !has_new_tls() {
+    let is_later = |version| version > service.serving_version();
+    let has_dropped = || {
+        let failed = service.earlier_revisions().filter(|it| is_later(it.spec_version)).map(|it| &it.spec);
+        failed.chain([&service.spec]).any(|later| unfit_route(service, later).is_some())
+    };
+    if !is_rolling || has_canary || !has_moved() && !has_new_tls() && !has_dropped() {
         return;
     }
 
-    let version_of = |backend: &model::Backend| state.tasks.get(&backend.task).map(|task| task.spec_version);
+    let version_of = |backend: &Backend| state.tasks.get(&backend.task).map(|task| task.spec_version);
     let serving = |version| {
         endpoint.backends.iter().filter(|it| it.is_serving && !it.is_unready && version_of(it) == Some(version)).count()
     };
     let Some(old) = service.earlier_revisions().min_by_key(|it| Reverse(serving(it.spec_version))) else { return };
     let old_tasks = serving(old.spec_version);
     let new_tasks = serving(service.spec_version);
-    let stays = old_tasks > new_tasks || old_tasks == new_tasks && service.is_paused() && service.has_candidate();
+    // With volumes, failed releases can have all slots.
+    let mut live = state.tasks_of(service.id).filter(|task| task.is_live()).peekable();
+    let may_return = live.peek().is_none() || live.any(|task| task.spec_version == old.spec_version);
+    let wins_tie = service.is_paused() && service.has_candidate() && may_return;
+    let stays = old_tasks > new_tasks || old_tasks == new_tasks && wins_tie;
     let (spec, version) = if stays { (&old.spec, old.spec_version) } else { (&service.spec, service.spec_version) };
 
     let tasks = endpoint.backends.iter().filter(|it| it.is_serving).filter_map(|it| state.tasks.get(&it.task));
     let tasks = Vec::from_iter(tasks.filter(|task| task.spec_version == version));
     let fails = |target| !tasks.is_empty() && tasks.iter().all(|task| task.status.failed_handshakes.contains(&target));
-    for route in &mut endpoint.routes {
-        let Some(own) = counterpart_route(spec, route) else { continue };
-        let previous = previous_tls_settings(service, own).filter(|_| own.tls_target().is_some_and(fails));
-        route.copy_target(previous.unwrap_or(own));
-        // The tasks may have given the previous port to something that this route must not expose.
-        route.target = own.target;
+    let mut declared = spec.routes.clone();
+    for route in declared.iter_mut().filter(|it| it.tls_target().is_some_and(fails)) {
+        if let Some(previous) = previous_tls_settings(service, route) {
+            // The tasks may have given the previous port to something that this route must not expose.
+            route.copy_target(&RouteSpec { target: route.target, ..previous.clone() });
+        }
     }
+
+    for route in &mut endpoint.routes {
+        if let Some(own) = counterpart_route(&declared, route) {
+            route.copy_target(own);
+        }
+    }
+    if !stays || is_later(version) {
+        let mut fitted = fit_dropped_routes(service, &endpoint.routes, &declared);
+        fitted.retain(|route| state.stays_within(service, &endpoint.routes, route));
+        endpoint.routes.retain(|route| fitted.iter().all(|it| !it.has_same_name(route)));
+        endpoint.routes.extend(fitted);
+    }
+
     for port in &mut endpoint.ports {
         port.target = counterpart_port(spec, port).map_or(port.target, |own| own.target);
     }
@@ -56,12 +79,47 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
 }
 
 /// Returns the route of the serving revision whose settings may stand in for those of `route`: one to the same port, or
-/// else its counterpart if that uses TLS.
+/// else its counterpart if that uses TLS. A route that was verified stays so.
 fn previous_tls_settings<'a>(service: &'a Service, route: &RouteSpec) -> Option<&'a RouteSpec> {
+    let serving = &service.serving_spec().routes;
+    let strength = |it: &RouteSpec| (it.options.backend_ca.is_some(), it.tls_target().is_some());
+    let counterpart = counterpart_route(serving, route).filter(|it| it.tls_target().is_some());
+
+    let same_port = serving.iter().filter(|it| it.redirect.is_none() && it.target == route.target);
+    let safe = same_port.filter(|it| counterpart.is_none_or(|own| strength(it) >= strength(own)));
+    safe.max_by_key(|it| (it.has_same_name(route), strength(it))).or(counterpart)
+}
+
+/// Keeps requests away from the ports that the remaining tasks of a replaced candidate have not declared. Its routes
+/// are no longer stored, so [`apply`] cannot follow them. Call this afterwards.
+pub(super) fn spare_leftovers(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
+    if service.update.as_ref().is_none_or(|update| update.state.is_finished()) {
+        return;
+    }
+
     let serving = service.serving_spec();
-    let same_port = serving.routes.iter().filter(|it| it.redirect.is_none() && it.target == route.target);
-    let best = same_port.max_by_key(|it| (it.has_same_name(route), it.options.backend_ca.is_some()));
-    best.or_else(|| counterpart_route(serving, route).filter(|it| it.tls_target().is_some()))
+    let required = serving.required_ports();
+    let mut routes = Vec::from_iter(endpoint.routes.iter_mut().filter(|route| {
+        required.contains(&route.target) && service.outgoing.routes.iter().all(|it| !it.has_same_name(route))
+    }));
+    let lacks = |backend: &Backend, route: &RouteSpec| {
+        state.tasks.get(&backend.task).is_some_and(|task| {
+            let version = task.spec_version;
+            let is_stored =
+                version == service.spec_version || service.earlier_revisions().any(|it| it.spec_version == version);
+            // Such a probe stands in for the test of an endpoint's port.
+            let is_probed =
+                !serving.endpoints.is_empty() && task.spec.container.probes.contains_key(&ProbeKind::Readiness);
+
+            let is_leftover = version > service.serving_version() && !is_stored && backend.accepts_requests();
+            is_leftover && !is_probed && !task.spec.required_ports.contains(&route.target)
+        })
+    };
+
+    super::avoid(&mut endpoint.backends, |backend| routes.iter().any(|route| lacks(backend, route)));
+    for route in routes.iter_mut().filter(|route| endpoint.backends.iter().any(|backend| lacks(backend, route))) {
+        **route = route.closed(&route.name());
+    }
 }
 
 /// Closes the ports that would expose a reserve that serves alone. Call this before [`apply`].
@@ -83,7 +141,8 @@ pub(super) fn close_undeclared_ports(service: &Service, endpoint: &mut ServiceEn
 }
 
 fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let is_route_moved = |route: &RouteSpec| counterpart_route(new, route).is_some_and(|it| !it.has_same_target(route));
+    let is_route_moved =
+        |route: &RouteSpec| counterpart_route(&new.routes, route).is_some_and(|it| !it.has_same_target(route));
     let is_port_moved = |port: &PortSpec| counterpart_port(new, port).is_some_and(|it| it.target != port.target);
     old.routes != new.routes && old.routes.iter().any(is_route_moved)
         || old.ports != new.ports && old.ports.iter().any(is_port_moved)
@@ -96,9 +155,9 @@ fn is_endpoint_moved(old: &model::NamedEndpoint, spec: &ServiceSpec) -> bool {
     old.ports.iter().any(|port| new.counterpart(port).is_some_and(|it| it.target != port.target))
 }
 
-/// Returns the route of `spec` that forwards the same requests as `route`.
-fn counterpart_route<'a>(spec: &'a ServiceSpec, route: &RouteSpec) -> Option<&'a RouteSpec> {
-    let found = spec.routes.iter().find(|it| it.host == route.host && it.path == route.path);
+/// Returns the one of `routes` that forwards the same requests as `route`.
+fn counterpart_route<'a>(routes: &'a [RouteSpec], route: &RouteSpec) -> Option<&'a RouteSpec> {
+    let found = routes.iter().find(|it| it.has_same_name(route));
     found.filter(|it| it.redirect.is_none() && route.redirect.is_none())
 }
 
@@ -106,4 +165,30 @@ fn counterpart_route<'a>(spec: &'a ServiceSpec, route: &RouteSpec) -> Option<&'a
 fn counterpart_port<'a>(spec: &'a ServiceSpec, port: &PortSpec) -> Option<&'a PortSpec> {
     let outside = |port: &PortSpec| (port.host_ip, port.published, port.protocol);
     spec.ports.iter().find(|it| it.published.is_some() && outside(it) == outside(port))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Meta, ServiceId};
+
+    use super::*;
+
+    #[test]
+    fn route_does_not_fall_back_to_weaker_settings_of_its_new_port() {
+        let route = |text: String| text.parse::<RouteSpec>().unwrap();
+        let verified = |host, port, name| {
+            route(format!("host={host},target={port},protocol=https,backend-ca=ca,backend-name={name}"))
+        };
+
+        for (other, expected) in [
+            (route("host=b.test,target=444".into()), "a.test"),
+            (route("host=b.test,target=444,protocol=https,backend-insecure=true".into()), "a.test"),
+            (verified("b.test", 444, "b"), "b.test"),
+        ] {
+            let spec = ServiceSpec { routes: vec![verified("a.test", 443, "a"), other], ..ServiceSpec::default() };
+            let service = Service::new(ServiceId::from_random(1), Meta::default(), spec, false);
+            let previous = previous_tls_settings(&service, &verified("a.test", 444, "typo"));
+            assert_eq!(previous.unwrap().host, expected);
+        }
+    }
 }

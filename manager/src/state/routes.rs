@@ -119,11 +119,11 @@ impl State {
     }
 
     /// Returns the services that have a route whose host is exactly `host`.
-    fn services_of_host<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
+    pub(super) fn services_of_host<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
         self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id))
     }
 
-    /// Returns the routes of `host` whose passwords the proxies may need.
+    /// Returns the routes of `host` whose secrets the proxies may need.
     pub(crate) fn rules_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a RouteSpec> {
         let routes = self.services_of_host(host).flat_map(|it| all_routes(it).chain(&it.interim_routes));
         routes.filter(move |route| route.host == host)

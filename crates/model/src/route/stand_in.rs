@@ -21,8 +21,9 @@ pub struct StandIn {
 
 impl StandIn {
     /// Returns the changes to the routes `in_force` that give each request the target and the access rules of `own`,
-    /// and close the paths that `own` does not forward. A host that `own` lacks counts as an alias of its other hosts,
-    /// as it does while an update renames it. Of two rules of one kind, that of `own` applies only if it `is_newest`.
+    /// and close the paths that `own` does not forward. Such a path counts as an alias of the same path on a new host,
+    /// as it does while an update renames it. A host that `own` lacks is also an alias of the others on its port. Of
+    /// two rules of one kind, that of `own` applies only if it `is_newest`.
     pub fn new(in_force: &[RouteSpec], own: &[RouteSpec], is_newest: bool) -> Self {
         let in_force = Table::from_iter(in_force.iter().map(|it| (it.name(), it)));
         let own = Table::from_iter(own.iter().filter(|it| it.redirect.is_none()).map(|it| (it.name(), it)));
@@ -36,22 +37,31 @@ impl StandIn {
         let mut names = BTreeSet::from_iter(in_force.keys().chain(own.keys()).cloned());
         names.extend(combined.take(COMBINATIONS_MAX));
 
-        let declared = |name: &str| {
+        let declared = |name: &str, wider: &RouteSpec| {
             let RouteSpec { host, path, .. } = RouteSpec::named(name);
             if partial.contains(&host) && !is_bounded {
                 return None;
             }
-            if matching_names(&host).iter().any(|it| own_hosts.contains(it.as_str())) {
-                return find_route(&own, name).copied();
-            }
-            let of_aliases = own_hosts.iter().filter_map(|host| find_route(&own, &format!("{host}{path}")).copied());
-            of_aliases.min_by_key(|route| route.is_protected())
+
+            let is_dropped = matching_names(&host).iter().all(|it| !own_hosts.contains(it.as_str()));
+            let is_alias =
+                |it: &&RouteSpec| !in_force.contains_key(&it.name()) || is_dropped && it.target == wider.target;
+            let distance =
+                |it: &&RouteSpec| (loses_protection(it, wider), it.target != wider.target, loses_protection(wider, it));
+
+            let on_hosts = own_hosts.iter().filter_map(|host| find_route(&own, &format!("{host}{path}")).copied());
+            find_route(&own, name).copied().or_else(|| {
+                let aliases = Vec::from_iter(on_hosts.filter(is_alias));
+                let best = aliases.iter().copied().min_by_key(distance)?;
+                // A guess could send visitors to another application.
+                aliases.iter().all(|it| it.target == best.target || distance(it) > distance(&best)).then_some(best)
+            })
         };
 
         let mut changes = Self::default();
         for name in names {
             let Some(wider) = find_route(&in_force, &name).filter(|it| it.redirect.is_none()) else { continue };
-            let declared = declared(&name);
+            let declared = declared(&name, wider);
             changes.is_stricter |= declared.is_none_or(|it| loses_protection(it, wider));
 
             let route = declared.map_or_else(|| wider.closed(&name), |it| fit(wider, it, &name, is_newest));
@@ -105,6 +115,8 @@ mod tests {
             ("a.test", "a.test! a.test/x", "a.test! a.test/x", true),
             ("a.test!", "a.test/api", "a.test- a.test/api!", true),
             ("a.test", "", "a.test-", true),
+            ("a.test a.test/x", "a.test/x b.test", "", false),
+            ("a.test a.test/x b.test", "a.test/x b.test", "a.test-", true),
             ("a.test/api", "a.test a.test/x!", "", false),
             ("a.test", "a.test> b.test c.test!", "", false),
             ("a.test", "b.test b.test/x!", "a.test/x!", true),

@@ -6,6 +6,7 @@ mod budget;
 mod canary;
 mod compose;
 mod depends;
+mod dropped_routes;
 mod eviction;
 mod fallback;
 mod global;

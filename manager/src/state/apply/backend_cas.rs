@@ -213,6 +213,18 @@ mod tests {
     }
 
     #[test]
+    fn dropped_host_gets_the_ca_of_its_new_name() {
+        let mut world = TestCluster::new(1);
+        let ca = new_ca();
+        deploy_with(&mut world, "old", &ca, |web| web.routes = vec!["host=old.test,target=80".parse().unwrap()]);
+        world.finish();
+        assert!(world.state.host_credentials("old.test").public_files.is_empty());
+
+        deploy(&mut world, "new", &ca);
+        assert!(world.state.host_credentials("old.test").public_files.contains_key("ca"));
+    }
+
+    #[test]
     fn new_service_is_tested_until_a_task_has_served() {
         let cas = [new_ca(), new_ca()];
         let mut world = TestCluster::new(1);

@@ -6,7 +6,7 @@ use model::{
 };
 
 use super::{ApplyError, Draft};
-use crate::state::Event;
+use crate::state::{Event, unfit_route};
 
 pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
     ApplyError::Canary { service: spec.name.clone(), reason: reason.into() }
@@ -101,11 +101,12 @@ pub(super) fn rolled_back(service: &Service, failed: Option<&ErrorText>) -> Opti
 
 /// Checks that the stable tasks keep working during the service's canary release, and that their routes fit the canary.
 pub(super) fn check_compatible(service: &Service) -> Result<(), ApplyError> {
-    let Some(reason) = service.stable().and_then(|stable| conflict(&stable.spec, &service.spec)) else { return Ok(()) };
+    let Some(reason) = service.stable().and_then(|stable| conflict(&stable.spec, service)) else { return Ok(()) };
     Err(refusal(&service.spec, format!("{reason}. Deploy this change without a canary")))
 }
 
-fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+fn conflict(stable: &ServiceSpec, service: &Service) -> Option<String> {
+    let new = &service.spec;
     if let Some(reason) = stable.canary_blocker() {
         return Some(reason.into());
     }
@@ -118,11 +119,11 @@ fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
         return Some(format!("the stable tasks still need the published port with target {}", port.target));
     }
 
+    new.canary().filter(|config| !config.is_blue_green() || config.preview.is_some())?;
     let is_served = |old: &RouteSpec| old.redirect.is_some() || new.routes.iter().any(|it| it.has_same_target(old));
-    let route = stable.routes.iter().find(|old| !is_served(old))?;
-    let config = new.canary()?;
-    (!config.is_blue_green() || config.preview.is_some()).then(|| {
-        let RouteSpec { host, path, target, .. } = route;
-        format!("the canary would receive requests for {host}{path} on port {target}, which its routes no longer use")
-    })
+    let what = match stable.routes.iter().find(|old| !is_served(old)) {
+        Some(route) => format!("{} on port {}, which its routes no longer use", route.name(), route.target),
+        None => format!("{}, which its routes no longer serve in the same way", unfit_route(service, new)?.name()),
+    };
+    Some(format!("the canary would receive requests for {what}"))
 }

@@ -1,13 +1,14 @@
-//! Chooses the access rules of routes that wait for a handover or for an authentication service (ADR 111).
+//! Chooses the access rules of routes that wait for a handover or for an authentication service, and the routes of a
+//! candidate that cannot wait (ADR 111).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{loses_protection, matching_names};
-use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId};
+use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId, Task};
 
 use super::reserve::{added_rules, reserve_routes};
 use super::{ApplyError, Draft};
-use crate::state::State;
+use crate::state::{State, unfit_route};
 
 impl Draft<'_> {
     /// Records which revision declared each outgoing route, and where its requests will go.
@@ -68,7 +69,9 @@ impl Draft<'_> {
     /// Computes [`Service::interim_routes`].
     pub(super) fn choose_interim_rules(&mut self, before: &State, id: ServiceId) {
         let Some(service) = self.state.services.get(&id) else { return };
+        let early = early_routes(&self.state, service);
         if service.held_routes.is_empty()
+            && early.is_empty()
             && service.interim_routes.is_empty()
             && service.reserve_traffic != ReserveTraffic::Alone
             && service.auth_service_names().is_empty()
@@ -84,10 +87,12 @@ impl Draft<'_> {
             let mut route = declared.clone();
             let name = route.name();
             if let Some(held) = service.held_routes.get(&name)
-                && let Some(destination) = &held.destination
                 && versions.iter().any(|version| *version != held.spec_version)
             {
-                inherit(&mut route, destination);
+                held.destination.iter().for_each(|destination| inherit(&mut route, destination));
+                if bypasses_rules_of_port(service, &route) {
+                    route = route.closed(&name);
+                }
             }
 
             if auth_name(&route).is_some_and(|auth| !auth_works(&self.state, service, auth))
@@ -103,12 +108,34 @@ impl Draft<'_> {
             in_force.push(route);
         }
 
-        for route in reserve_routes(&self.state, service, &in_force) {
+        for route in early.into_iter().chain(reserve_routes(&self.state, service, &in_force)) {
             interim.retain(|it| !it.has_same_name(&route));
             interim.push(route);
         }
         self.amend_service(id, |it| it.interim_routes = interim);
     }
+}
+
+/// Returns the routes that a candidate adds, or turns into or from a redirect, if they cannot wait for its success: no
+/// other revision serves, and a route that it drops no longer works as before.
+fn early_routes(state: &State, service: &Service) -> Vec<RouteSpec> {
+    if service.stable().is_some() || service.has_old_rules || unfit_route(service, &service.spec).is_none() {
+        return Vec::new();
+    }
+
+    let live = state.tasks_of(service.id).filter(|task| task.is_live());
+    let (own, others): (Vec<&Task>, Vec<&Task>) = live.partition(|task| task.spec_version == service.spec_version);
+    if own.is_empty() || others.iter().any(|task| task.status.is_serving()) {
+        return Vec::new();
+    }
+
+    let in_force = service.guarded_routes();
+    let is_new = |route: &&RouteSpec| {
+        let mut same = in_force.iter().filter(|it| it.has_same_name(route));
+        same.all(|it| it.redirect.is_some() != route.redirect.is_some())
+    };
+    let new = service.spec.routes.iter().filter(is_new).filter(|route| !service.incoming.routes.contains(route));
+    new.filter(|route| state.stays_within(service, &in_force, route)).cloned().collect()
 }
 
 /// Returns whether the service's candidate needs protection that an outgoing route of its serving revision lacks.
@@ -118,6 +145,16 @@ pub(super) fn inherits_protection(service: &Service) -> bool {
         held.and_then(|it| it.destination.as_ref()).is_some_and(|it| loses_protection(it, route))
     };
     service.has_candidate() && service.outgoing.routes.iter().any(gains)
+}
+
+/// Returns whether an outgoing route leads to a port that an update has left only to routes with rules that it lacks.
+fn bypasses_rules_of_port(service: &Service, outgoing: &RouteSpec) -> bool {
+    let on_port = || service.spec.routes.iter().filter(|it| it.redirect.is_none() && it.target == outgoing.target);
+    let is_added = |route: &RouteSpec| !service.serving_spec().routes.contains(route);
+    // The handover can outlast the update.
+    let was_closed = service.interim_routes.iter().any(|it| it.has_same_name(outgoing) && it.is_closed());
+
+    on_port().all(|it| loses_protection(it, outgoing)) && on_port().any(|it| was_closed || is_added(it))
 }
 
 /// Returns `service` and the rest of its stack, as they are in `state`.

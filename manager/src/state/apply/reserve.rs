@@ -53,13 +53,8 @@ pub(super) fn reserve_routes(state: &State, service: &Service, in_force: &[Route
     let reserve = service.reserve.as_deref().filter(|_| service.reserve_traffic == ReserveTraffic::Alone);
     let Some(reserve) = reserve else { return Vec::new() };
 
-    // A path that is closed, or that another service has taken since, does not reach the reserve.
-    let gets_requests = |route: &RouteSpec| {
-        let names = matching_names(&route.name());
-        let mut narrower = names.iter().take_while(|name| in_force.iter().all(|it| it.name() != **name));
-        !narrower.any(|name| service.closed_routes.contains(name) || is_served_by_other(state, service, name))
-    };
-    stand_in(reserve, in_force).routes.into_iter().filter(gets_requests).collect()
+    let routes = stand_in(reserve, in_force).routes;
+    routes.into_iter().filter(|route| state.stays_within(service, in_force, route)).collect()
 }
 
 fn stand_in(reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
@@ -128,11 +123,4 @@ fn replace_rules(route: &mut RouteSpec, new: &RouteSpec) {
     if route.options.forward_auth.is_some() && new.options.forward_auth.is_some() {
         route.options.forward_auth.clone_from(&new.options.forward_auth);
     }
-}
-
-fn is_served_by_other(state: &State, service: &Service, name: &str) -> bool {
-    let named = RouteSpec::named(name);
-    let serves = |other: &Service| other.guarded_routes().iter().any(|it| it.has_same_name(&named));
-    let mut claims = state.routes_of_host(&named.host).filter(|(_, it)| it.path == named.path);
-    claims.any(|(other, _)| other.id != service.id && !other.removing && serves(other))
 }

@@ -94,7 +94,7 @@ impl Draft<'_> {
         }
 
         for service in after.routed_services().filter(|it| it.has_candidate() && !it.has_old_rules) {
-            closed.entry(service.id).or_default().extend(exposed_by_old_routes(service, new));
+            closed.entry(service.id).or_default().extend(exposed_by_old_routes(service, new, claimed));
         }
         for (id, names) in closed {
             if after.services.get(&id).is_some_and(|it| it.closed_routes != names) {
@@ -171,13 +171,20 @@ fn stack_owner(stack: &str) -> String {
     format!("stack/{stack}")
 }
 
-/// Returns the paths that a candidate serves only with new access rules, but whose old routes also reach its tasks.
-fn exposed_by_old_routes(service: &Service, table: &Table<'_>) -> Vec<String> {
-    let declared: Table<'_> = service.spec.routes.iter().map(|it| (it.name(), (service, it.clone()))).collect();
-    let forwarding = |name: &str| find_route(&declared, name).map(|(_, it)| it).filter(|it| it.redirect.is_none());
+/// Returns the paths that a release serves only with new access rules, but whose old routes also reach the tasks of the
+/// service's candidate.
+fn exposed_by_old_routes(service: &Service, table: &Table<'_>, claimed: &Table<'_>) -> Vec<String> {
+    let hosts = BTreeSet::from_iter(service.spec.routes.iter().map(|it| &it.host));
+    // Another service of the stack may get a path of a new host.
+    let new_hosts = hosts.iter().filter(|host| service.active_routes().all(|it| it.host != ***host));
+    let shared = new_hosts.flat_map(|host| routes_of_host(claimed, host));
+    let shared = shared.filter(|(other, it)| owner(other) == owner(service) && it.is_protected()).map(|(_, it)| it);
+
+    let declared = BTreeMap::from_iter(service.spec.routes.iter().chain(shared).map(|it| (it.name(), it)));
+    let forwarding = |name: &str| find_route(&declared, name).copied().filter(|it| it.redirect.is_none());
     let is_added = |route: &RouteSpec| route.is_protected() && !service.serving_spec().routes.contains(route);
 
-    let added = Vec::from_iter(service.spec.routes.iter().filter(|it| is_added(it)));
+    let added = Vec::from_iter(declared.values().filter(|it| is_added(it)));
     if added.is_empty() {
         return Vec::new();
     }
@@ -185,7 +192,6 @@ fn exposed_by_old_routes(service: &Service, table: &Table<'_>) -> Vec<String> {
     let old_routes = Vec::from_iter(service.active_routes().filter(|it| forwarding(&it.name()).is_none()));
     let below_old = old_routes.iter().flat_map(|old| added.iter().map(|new| (&old.host, &new.path)));
     let names = old_routes.iter().map(|old| (&old.host, &old.path)).chain(below_old).take(KEPT_MAX);
-    let hosts = BTreeSet::from_iter(service.spec.routes.iter().map(|it| &it.host));
 
     let is_exposed = |name: &str, path: &str| {
         let Some((holder, old)) = find_route(table, name).filter(|_| forwarding(name).is_none()) else { return false };

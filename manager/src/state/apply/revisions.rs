@@ -94,6 +94,11 @@ impl Draft<'_> {
             self.keep_placed_tasks(&before, &mut after);
         }
 
+        if self.keeps_replaced_candidate(&before, &after) {
+            let replaced = Revision::new(before.spec.clone(), before.spec_version);
+            after.reserve = Some(Box::new(Revision { outcome: RevisionOutcome::Rejected, ..replaced }));
+        }
+
         let is_repeated = |reserve: &mut Box<Revision>| is_new && !reserve.spec.needs_recreate(&after.spec);
         after.reserve.take_if(|reserve| is_repeated(reserve) || after.update.is_none());
         super::reserve::update_rules(&before, &mut after);
@@ -108,6 +113,20 @@ impl Draft<'_> {
         self.state.depends_on_candidate(service, self.now)
             && !serving.has_exclusive_volume()
             && serving.needs_recreate(next)
+    }
+
+    /// Returns whether the candidate that another replaces becomes the reserve. Its tasks may be all that works, and
+    /// only its own routes say which requests they may get.
+    fn keeps_replaced_candidate(&self, before: &Service, after: &Service) -> bool {
+        let serves = |version| self.state.replicas_of(before, version).any(|task| task.status.is_serving());
+        let is_replaced = before.has_candidate() && after.has_candidate() && before.spec_version != after.spec_version;
+        let is_free =
+            |reserve: &Revision| reserve.outcome == RevisionOutcome::Rejected && !serves(reserve.spec_version);
+
+        is_replaced
+            && serves(before.spec_version)
+            && [before.serving_spec(), &after.spec].iter().any(|other| other.routes != before.spec.routes)
+            && after.reserve.as_deref().is_none_or(is_free)
     }
 
     fn with_compose_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
