@@ -184,6 +184,15 @@ fn release_gets_only_the_requests_that_it_has_declared() {
 }
 
 #[test]
+fn crashing_release_spares_one_of_the_kept_volumes() {
+    let run = chaos_tests::kept_volumes::run;
+    assert_eq!(parallel_filter_map(32, |seed| run(seed, 1).err()), [""; 0]);
+
+    let mut violations = (0..8).filter_map(|seed| run(seed, 0).err());
+    assert!(violations.any(|it| it.contains("every volume")), "an update of all replicas was not detected");
+}
+
+#[test]
 fn network_that_nodes_configure_follows_its_tasks() {
     assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
 }

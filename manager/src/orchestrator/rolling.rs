@@ -61,29 +61,34 @@ pub fn reconcile_slots(
     let misfit = exclusive_misfit(state, service, slots, now);
 
     // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
-    let was_stopped = service.serving_spec().mode.slots() == Some(0);
-    let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
+    let was_stopped = service.serving_spec().mode.slots() == Some(0) && update::running(service).is_some();
+    let serving = service.without_candidate();
     let awaits_proof = update::awaits_proof(state, service, now, plan);
     let is_unstable = |slot: &&Slot<'_>| {
         slot.is_available && slot.old.is_empty() && (awaits_proof || update::is_broken(service, slot, now, plan))
     };
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_unstable).map(|slot| slot.key));
+    let openings = if awaits_proof { update::openings(state, service, slots, now, plan) } else { None };
     let reserve = service.as_reserve();
     let mut rollout = Rollout {
         reserve: reserve.as_ref(),
         healing,
         service,
         serving: serving.as_ref(),
+        was_stopped,
         only_slot: only_serving_slot(state, service, slots),
         turns: if misfit.is_some() { Turns::NONE } else { turns },
         may_start: dependencies.is_met(),
+        openings,
         replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
     };
 
     // Ordered replicas that are down come back upwards, as they first started, because each may need the previous one.
     let (mut available, mut unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
     // A broken replica needs a turn more than one that waits for its node.
-    unavailable.sort_by_key(|slot| !update::needs_repair(service, slot));
+    let is_stranded = |slot: &Slot<'_>| matches!(slot.key, SlotKey::Slot(number) if state.is_stranded(service, number));
+    unavailable
+        .sort_by_cached_key(|slot| (!update::needs_repair(service, slot), openings.is_some() && is_stranded(slot)));
     if update::goes_downwards(service) {
         available.reverse();
     }
@@ -104,6 +109,8 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
+    /// Whether `serving` gets only the slots that it has, after an earlier release failed.
+    was_stopped: bool,
     reserve: Option<&'a Service>,
     healing: Healing,
     /// The slot of a serving revision that must not run twice.
@@ -111,12 +118,22 @@ struct Rollout<'a> {
     turns: Turns,
     /// Whether the dependencies of `service` are met.
     may_start: bool,
+    /// What is left of [`update::openings`].
+    openings: Option<usize>,
     replacer: Replacer<'a>,
 }
 
 impl Rollout<'_> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
         let service = self.service;
+        if let Some(left) = &mut self.openings
+            && slot.live().next().is_none()
+            && self.replacer.state.has_data(service, slot.key)
+        {
+            let Some(rest) = left.checked_sub(1) else { return };
+            *left = rest;
+        }
+
         match (self.healing.get(&slot.key), self.reserve) {
             (Some(Owner::Leftover), _) if is_left_to_its_node(slot) => return,
             (Some(Owner::Candidate), _) if self.may_start => return self.replacer.converge(service, slot),
@@ -138,7 +155,8 @@ impl Rollout<'_> {
             };
             last_writer(&serving.spec, slot.tasks.iter().copied()).is_some_and(|task| !is_compatible(task.spec_version))
         };
-        let fallback = self.serving.filter(|serving| !is_written(serving));
+        let has_slot = |serving: &Service| slot.live().any(|task| task.spec_version == serving.spec_version);
+        let fallback = self.serving.filter(|serving| !is_written(serving) && (!self.was_stopped || has_slot(serving)));
         let fallback = fallback.filter(|_| self.only_slot.is_none_or(|only| only == slot.key));
 
         match fallback {

@@ -11,7 +11,7 @@ use model::{
 use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
-use super::task::{is_available, is_complete, is_retried_by_update, may_run};
+use super::task::{is_available, is_complete, is_retried_by_update, may_run, progressed_at};
 use crate::liveness::Timing;
 use crate::state::running::STEADY_AFTER;
 use crate::state::{Command, State};
@@ -140,9 +140,8 @@ pub fn advance(
 
     // Such replicas start together when their nodes return, so they must not all have an unproven candidate.
     let started = if awaits_proof { claimed } else { busy.iter().filter(|slot| !is_staged(slot)).count() };
-    let repair_delay = REPAIR_DELAY.min(service.active_config().progress_deadline / 2);
     let repairs = slots.iter().any(|slot| slot.is_outdated(service) && needs_repair(service, slot))
-        && plan.has_elapsed(update.started_at, repair_delay, now);
+        && plan.has_elapsed(update.started_at, repair_delay(service), now);
 
     Some(match service.active_config().parallelism as usize {
         0 => Turns::UNLIMITED,
@@ -150,6 +149,47 @@ pub fn advance(
             Turns { available: limit.saturating_sub(busy.len()), unavailable: limit.saturating_sub(started), repairs }
         }
     })
+}
+
+fn repair_delay(service: &Service) -> Duration {
+    REPAIR_DELAY.min(service.active_config().progress_deadline / 2)
+}
+
+/// Returns how many empty slots may return to their volumes while the update [awaits proof](awaits_proof), or `None`
+/// if all may. A member without a quorum can fail just like a bad release, so a majority of those with data gets
+/// tasks.
+pub fn openings(
+    state: &State,
+    service: &Service,
+    slots: &[Slot<'_>],
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<usize> {
+    let is_filled = |slot: &Slot<'_>| slot.live().next().is_some();
+    let parallelism = service.active_config().parallelism as usize;
+    let mut new = slots.iter().filter_map(|slot| slot.current);
+    if parallelism == 0 || slots.iter().all(is_filled) || new.any(|it| awaits_peers(state, service, it, now, plan)) {
+        return None;
+    }
+
+    let members = Vec::from_iter(slots.iter().filter(|slot| state.has_data(service, slot.key)));
+    let filled = members.iter().filter(|slot| is_filled(slot)).count();
+    // The slots of an earlier failed release get this one first.
+    let is_taken = |slot: &&Slot<'_>| {
+        slot.live().any(|task| task.spec_version != service.serving_version() && (may_run(task) || !slot.is_available))
+    };
+    let turns = parallelism.saturating_sub(slots.iter().filter(is_taken).count());
+    Some(Repair::majority(members.len()).saturating_sub(filled).max(turns))
+}
+
+/// Returns whether the task keeps running, but does not serve, as when it needs further members of a cluster.
+fn awaits_peers(state: &State, service: &Service, task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
+    let mut containers = task.status.container.iter().chain(task.status.members.values());
+    task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|node| node.state == NodeState::Ready)
+        && (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
+        && !task.status.is_serving()
+        && containers.all(|it| it.phase != ContainerPhase::Restarting)
+        && plan.has_elapsed(progressed_at(task), repair_delay(service).max(probation_period(service, task)), now)
 }
 
 /// Returns the reason why the running update has failed, if it has.

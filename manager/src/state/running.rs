@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
+use model::{
+    ContainerPhase, NodeState, Service, ServiceId, ServiceMode, SlotKey, SlotVolume, Task, TaskState, Timestamp,
+};
 
 use super::State;
 
@@ -18,6 +20,23 @@ impl State {
     /// Returns whether the task serves, and not only between two crashes.
     pub(crate) fn is_steady(&self, task: &Task, now: Timestamp) -> bool {
         task.is_available(task.node.and_then(|node| self.nodes.get(&node))) && !task.status.is_crash_looping(now)
+    }
+
+    /// Returns whether the slot has a volume that it has used before.
+    pub(crate) fn has_data(&self, service: &Service, slot: SlotKey) -> bool {
+        match slot {
+            SlotKey::Slot(number) => SlotVolume::of_slot(service, number).any(|it| self.volumes.bound(&it).is_some()),
+            SlotKey::Node(id) => self
+                .nodes
+                .get(&id)
+                .is_some_and(|node| !model::global_volumes(service, node).is_disjoint(&node.description.volumes)),
+        }
+    }
+
+    /// Returns whether the slot has a volume on a node that is down.
+    pub(crate) fn is_stranded(&self, service: &Service, slot: u32) -> bool {
+        let copies = SlotVolume::of_slot(service, slot).filter_map(|volume| self.volumes.bound(&volume));
+        copies.filter_map(|copy| self.nodes.get(&copy.node)).any(|node| node.state == NodeState::Down)
     }
 
     /// Returns since when none of the serving revision's replicas has worked, if it has had any on a node.

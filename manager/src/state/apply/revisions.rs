@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::confinement::CONFINED_LABEL;
 use model::{
     Availability, ContainerPhase, MountSource, Node, NodeState, Repair, RestartCondition, Revision, RevisionOutcome,
-    STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, SlotVolume, Task, TaskState, UpdateState, UpdateStatus,
+    STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::scale_down::slots_after;
@@ -300,12 +300,7 @@ impl Draft<'_> {
 
         let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
         // A replica that waits for the node of its volume is not broken, and no revision can repair it.
-        let is_away = |volume: SlotVolume<'_>| {
-            let node = self.state.volumes.bound(&volume).and_then(|copy| self.state.nodes.get(&copy.node));
-            node.is_some_and(|node| node.state == NodeState::Down)
-        };
-        let broken =
-            down.into_iter().filter(|slot| known.is_none_or(|it| !SlotVolume::of_slot(it, *slot).any(is_away)));
+        let broken = down.into_iter().filter(|slot| known.is_none_or(|it| !self.state.is_stranded(it, *slot)));
         Repair { down_slots: broken.take(limit).collect(), serving_down_since, outage_since: None, stand_in }
     }
 
