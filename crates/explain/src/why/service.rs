@@ -98,7 +98,13 @@ impl Explainer<'_> {
         if let Some(traffic) = describe_traffic(&service.outgoing) {
             lines.push(format!("The service keeps {traffic} until a successor works."));
         }
-        for name in service.interim_routes.iter().map(model::RouteSpec::name) {
+        for route in &service.interim_routes {
+            let name = route.name();
+            if service.has_candidate() && service.spec.routes.contains(route) {
+                lines.push(format!("Route {name} is served as the unfinished update declares it."));
+                continue;
+            }
+
             let until = match service.reserve_traffic {
                 model::ReserveTraffic::Alone => "another revision",
                 _ => "its successor or forward_auth",
@@ -133,6 +139,8 @@ impl Explainer<'_> {
                     self.ago(since)
                 ));
             }
+            lines.extend(describe_dropped_route(service));
+            lines.extend(self.describe_held_replicas(service));
             if service.is_paused() && serving.spec.has_exclusive_volume() && !service.only_tests_routes() {
                 lines.push(format!(
                     "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."
@@ -170,6 +178,26 @@ impl Explainer<'_> {
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
         lines
     }
+
+    /// Explains why an update leaves the slots of a service with volumes empty.
+    fn describe_held_replicas(&self, service: &Service) -> Option<String> {
+        let live = self.state.tasks_of(service.id).filter(|task| task.is_live());
+        let filled = std::collections::BTreeSet::from_iter(live.map(|task| task.slot)).len();
+        let is_held = !service.is_paused()
+            && service.serving_spec().has_exclusive_volume()
+            && service.spec.mode.slots().is_some_and(|slots| filled < slots as usize);
+
+        is_held.then(|| "Added replicas beyond a majority return to their volumes once the update works.".into())
+    }
+}
+
+/// Explains what becomes of the first route that the service's candidate removes.
+fn describe_dropped_route(service: &Service) -> Option<String> {
+    let kept = || service.spec.routes.iter().chain(&service.outgoing.routes);
+    let mut forwarding = service.active_routes().filter(|route| route.redirect.is_none());
+    let name = forwarding.find(|route| kept().all(|it| !it.has_same_name(route)))?.name();
+
+    Some(format!("The update removes route {name}, which reaches new tasks only as their own routes allow."))
 }
 
 /// Names the first route or port, and counts the others.
@@ -182,4 +210,39 @@ fn describe_traffic(traffic: &model::Traffic) -> Option<String> {
         0 => first,
         more => format!("{first} and {more} more"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Meta, Mount, MountSource, Revision, RouteSpec, ServiceId, ServiceMode, ServiceSpec};
+
+    use super::*;
+    use crate::state::ClusterState;
+
+    /// Explains an update from `serving` to a spec with three replicas and nothing else.
+    fn explain_update(serving: ServiceSpec) -> String {
+        let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: 3 }, ..ServiceSpec::default() };
+        let mut service = Service::new(ServiceId::from_random(1), Meta::default(), spec, false);
+        service.previous = Some(Box::new(Revision::new(serving, 0)));
+        service.is_candidate = true;
+
+        Explainer::new(&ClusterState::default(), Timestamp(2)).describe_changes(&service).concat()
+    }
+
+    #[test]
+    fn update_names_a_route_that_it_removes() {
+        let lines = explain_update(ServiceSpec { routes: vec![RouteSpec::named("a.test/x")], ..Default::default() });
+        assert!(lines.contains("removes route a.test/x") && !lines.contains("Added replicas"), "{lines}");
+    }
+
+    #[test]
+    fn update_explains_empty_slots_with_volumes() {
+        let source =
+            MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
+        let mut serving = ServiceSpec::default();
+        serving.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+
+        let lines = explain_update(serving);
+        assert!(lines.contains("Added replicas") && !lines.contains("removes route"), "{lines}");
+    }
 }
