@@ -123,6 +123,29 @@ fn failed_writer_keeps_its_requests_when_the_next_release_fails_to_start() {
 }
 
 #[test]
+fn routes_that_applied_early_outlast_the_next_release_that_fails() {
+    let (old, new) = ("a.test:80 b.test:0", "a.test:0 b.test:81");
+    for third in [old, new] {
+        let mut world = running(1, with_volume(web("v1", old)));
+        release(&mut world, with_volume(web("v2", new)));
+
+        deploy(&mut world, [unplaceable(with_volume(web("v3", third)))]);
+        assert_eq!(served(&world), format!("v2 {new}"), "{third:?}");
+    }
+}
+
+#[test]
+fn path_that_an_unfinished_release_has_protected_stays_closed_for_its_successor() {
+    for image in ["v2", "v3"] {
+        let mut world = running(1, with_volume(web("v1", "a.test:80")));
+        release(&mut world, with_volume(web("v2", "a.test:80 a.test/x:80!")));
+
+        deploy(&mut world, [with_volume(web(image, "a.test:80"))]);
+        assert_eq!(served(&world), format!("{image} a.test/x- a.test:80"));
+    }
+}
+
+#[test]
 fn outgoing_route_is_closed_while_its_port_has_only_new_protected_routes() {
     for (old, expected) in [("a.test:80", "a.test-"), ("a.test:80 b.test:80!", "a.test:80")] {
         let mut world = running(1, web("v1", old));

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{loses_protection, matching_names};
-use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId, Task};
+use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId, ServiceSpec, Task};
 
 use super::reserve::{added_rules, reserve_routes};
 use super::{ApplyError, Draft};
@@ -108,6 +108,11 @@ impl Draft<'_> {
             in_force.push(route);
         }
 
+        for route in &mut in_force {
+            if let Some(switched) = early.iter().find(|it| it.has_same_name(route)) {
+                route.clone_from(switched);
+            }
+        }
         for route in early.into_iter().chain(reserve_routes(&self.state, service, &in_force)) {
             interim.retain(|it| !it.has_same_name(&route));
             interim.push(route);
@@ -116,26 +121,38 @@ impl Draft<'_> {
     }
 }
 
-/// Returns the routes that a candidate adds, or turns into or from a redirect, if they cannot wait for its success: no
-/// other revision serves, and a route that it drops no longer works as before.
+/// Returns the routes that an unfinished release adds, or turns into or from a redirect, if they cannot wait for its
+/// success: no other revision serves, and a route that it drops no longer works as before.
 fn early_routes(state: &State, service: &Service) -> Vec<RouteSpec> {
-    if service.stable().is_some() || service.has_old_rules || unfit_route(service, &service.spec).is_none() {
+    let Some(spec) = only_release(state, service).filter(|it| unfit_route(service, it).is_some()) else {
         return Vec::new();
-    }
-
-    let live = state.tasks_of(service.id).filter(|task| task.is_live());
-    let (own, others): (Vec<&Task>, Vec<&Task>) = live.partition(|task| task.spec_version == service.spec_version);
-    if own.is_empty() || others.iter().any(|task| task.status.is_serving()) {
-        return Vec::new();
-    }
+    };
 
     let in_force = service.guarded_routes();
     let is_new = |route: &&RouteSpec| {
         let mut same = in_force.iter().filter(|it| it.has_same_name(route));
         same.all(|it| it.redirect.is_some() != route.redirect.is_some())
     };
-    let new = service.spec.routes.iter().filter(is_new).filter(|route| !service.incoming.routes.contains(route));
+    // A reserve does not hold its hosts.
+    let is_own = |route: &&RouteSpec| {
+        service.claimed_routes().any(|it| it.host == route.host)
+            && service.incoming.routes.iter().all(|it| !it.has_same_name(route))
+    };
+    let new = spec.routes.iter().filter(is_new).filter(is_own);
     new.filter(|route| state.stays_within(service, &in_force, route)).cloned().collect()
+}
+
+/// Returns the candidate, or the one that it has replaced, if the tasks of no other revision get requests.
+fn only_release<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+    let serving = service.serving().filter(|_| service.stable().is_none())?;
+    if service.reserve_traffic == ReserveTraffic::Alone {
+        return service.reserve.as_deref().filter(|it| it.spec_version > serving.spec_version).map(|it| &it.spec);
+    }
+
+    let live = state.tasks_of(service.id).filter(|task| task.is_live());
+    let (own, others): (Vec<&Task>, Vec<&Task>) = live.partition(|task| task.spec_version == service.spec_version);
+    let is_alone = !own.is_empty() && others.iter().all(|task| !task.status.is_serving());
+    (is_alone && !service.has_old_rules).then_some(&service.spec)
 }
 
 /// Returns whether the service's candidate needs protection that an outgoing route of its serving revision lacks.

@@ -25,8 +25,8 @@ impl Draft<'_> {
             let successor = new.get(name);
             let heir = find_route(new, name).or_else(|| find_route(claimed, name)).map(|(service, _)| *service);
 
-            // The tasks of a candidate get no more requests once the protection that it has added ends.
-            let is_undone = heir.is_some_and(|it| it.id == holder.id)
+            // The protection that a candidate has added ends without a trace only if the serving revision takes over.
+            let is_undone = heir.is_some_and(|it| it.id == holder.id && (!it.has_candidate() || it.has_old_rules))
                 && holder.active_routes().all(|own| !own.has_same_name(route) || !own.is_protected());
             let loses_rules = route.is_protected() && !is_undone && successor.is_none_or(|(_, it)| !it.is_protected());
             let leaves_maintenance =
