@@ -68,7 +68,7 @@ pub fn reconcile_slots(
         slot.is_available && slot.old.is_empty() && (awaits_proof || update::is_broken(service, slot, now, plan))
     };
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_unstable).map(|slot| slot.key));
-    let openings = if awaits_proof { update::openings(state, service, slots, now, plan) } else { None };
+    let openings = update::openings(state, service, slots, now, plan);
     let reserve = service.as_reserve();
     let mut rollout = Rollout {
         reserve: reserve.as_ref(),
@@ -93,7 +93,13 @@ pub fn reconcile_slots(
         available.reverse();
     }
 
-    for slot in unavailable.into_iter().chain(available) {
+    let mut queue = [unavailable, available].concat();
+    // A failed release has written these volumes already, and its tasks may serve only between their crashes.
+    if awaits_proof {
+        queue.sort_by_key(|slot| slot.live().all(|task| task.spec_version <= service.serving_version()));
+    }
+
+    for slot in queue {
         if rollout.replacer.plan.is_full() {
             return;
         }

@@ -155,9 +155,8 @@ fn repair_delay(service: &Service) -> Duration {
     REPAIR_DELAY.min(service.active_config().progress_deadline / 2)
 }
 
-/// Returns how many empty slots may return to their volumes while the update [awaits proof](awaits_proof), or `None`
-/// if all may. A member without a quorum can fail just like a bad release, so a majority of those with data gets
-/// tasks.
+/// Returns how many empty slots may return to their volumes during an update, or `None` if all may. A member without a
+/// quorum can fail just like a bad release, so a majority of those with data gets tasks.
 pub fn openings(
     state: &State,
     service: &Service,
@@ -167,8 +166,27 @@ pub fn openings(
 ) -> Option<usize> {
     let is_filled = |slot: &Slot<'_>| slot.live().next().is_some();
     let parallelism = service.active_config().parallelism as usize;
-    let mut new = slots.iter().filter_map(|slot| slot.current);
-    if parallelism == 0 || slots.iter().all(is_filled) || new.any(|it| awaits_peers(state, service, it, now, plan)) {
+    if !guards_volumes(service) || parallelism == 0 || slots.iter().all(is_filled) {
+        return None;
+    }
+
+    // One task that works is not enough, because a release may crash only on existing data.
+    let is_given_up = |slot: &Slot<'_>| has_failed(service, slot) && tolerated_task(service, slot).is_none();
+    let is_heard = |task: &Task| {
+        may_run(task) && task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Ready)
+    };
+    let current = slots.iter().filter(|slot| !is_given_up(slot)).filter_map(|slot| slot.current);
+    let new = Vec::from_iter(current.filter(|task| is_heard(task)));
+    let works =
+        |task: &&Task| is_available(state, task) && has_served(task, proof_period(state, service, task), now, plan);
+    if !new.is_empty() && new.iter().all(works) {
+        return None;
+    }
+
+    // The slots above the last empty one may have new volumes, on which waiting proves nothing.
+    let last_empty = slots.iter().rfind(|slot| !is_filled(slot)).map(|slot| slot.key);
+    let waiting = Vec::from_iter(new.iter().filter(|task| awaits_peers(service, task, now, plan)));
+    if waiting.iter().any(|task| waiting.len() == new.len() || Some(task.slot_key()) < last_empty) {
         return None;
     }
 
@@ -183,10 +201,9 @@ pub fn openings(
 }
 
 /// Returns whether the task keeps running, but does not serve, as when it needs further members of a cluster.
-fn awaits_peers(state: &State, service: &Service, task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
+fn awaits_peers(service: &Service, task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
     let mut containers = task.status.container.iter().chain(task.status.members.values());
-    task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|node| node.state == NodeState::Ready)
-        && (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
+    (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
         && !task.status.is_serving()
         && containers.all(|it| it.phase != ContainerPhase::Restarting)
         && plan.has_elapsed(progressed_at(task), repair_delay(service).max(probation_period(service, task)), now)
@@ -258,8 +275,12 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp, plan: &
 /// Returns whether the update must not move past its first replicas yet. A start on a volume cannot be undone, so a
 /// release that crashes must not reach all copies of the data.
 pub fn awaits_proof(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
-    let is_guarded = running(service).is_some() && is_irreversible(service) && !is_forced(service);
-    is_guarded && !has_worked(state, service, now, plan)
+    guards_volumes(service) && !has_worked(state, service, now, plan)
+}
+
+/// Returns whether a running update keeps its candidate away from some volumes until it has worked.
+pub fn guards_volumes(service: &Service) -> bool {
+    running(service).is_some() && is_irreversible(service) && !is_forced(service)
 }
 
 /// Returns whether the replicas that the candidate takes go back only with a rollback.

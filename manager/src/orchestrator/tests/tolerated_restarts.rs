@@ -427,3 +427,36 @@ fn member_that_crashes_does_not_keep_a_quorum_from_one_that_waits() {
     world.reconcile();
     assert_eq!(new_tasks(&world).len(), 3);
 }
+
+#[test]
+fn replicas_on_new_volumes_do_not_prove_a_release_for_the_old_ones() {
+    for health in [Health::None, Health::Starting] {
+        let mut world = regrow(0, false, |world| {
+            world.update("web", |spec| spec.update_config_mut().unwrap().tolerate_restarts = true);
+        });
+        world.update("web", |spec| spec.mode = replicas(5));
+        world.converge();
+
+        for task in new_tasks(&world) {
+            let phase = if task.slot <= 3 { ContainerPhase::Restarting } else { ContainerPhase::Running };
+            world.report(&task, TaskState::Running, |status| status.container = Some(container(phase, health)));
+        }
+        world.now = world.now.plus(Duration::from_secs(40));
+        world.reconcile();
+        assert_eq!(new_tasks(&world).len(), 4, "{health:?}");
+    }
+}
+
+#[test]
+fn second_release_begins_with_the_volumes_that_the_first_has_written() {
+    let mut world = regrow(0, false, |_| ());
+    restart_after(&mut world, 3);
+    assert!(world.live("web").iter().all(|task| task.status.is_serving()));
+
+    world.update("web", |spec| spec.container.image = "next".into());
+    world.converge();
+    assert!(images(&world).iter().any(|image| image == "orca/demo"));
+
+    world.finish();
+    assert_eq!(images(&world), ["next"; 3]);
+}
