@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use model::{Backend, PortSpec, ProbeKind, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
-use crate::state::{MovedTargets, State, fit_dropped_routes, unfit_route};
+use crate::state::{MovedTargets, State, fit_dropped_routes, route_needing_fit};
 
 /// Points the endpoint at one revision, if those of an unfinished update or rollback have different targets.
 pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
@@ -20,7 +20,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     let is_later = |version| version > service.serving_version();
     let has_dropped = || {
         let failed = service.earlier_revisions().filter(|it| is_later(it.spec_version)).map(|it| &it.spec);
-        failed.chain([&service.spec]).any(|later| unfit_route(service, later).is_some())
+        failed.chain([&service.spec]).any(|later| route_needing_fit(service, later).is_some())
     };
     if !is_rolling || has_canary || !has_moved() && !has_new_tls() && !has_dropped() {
         return;
@@ -58,7 +58,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     }
     if !stays || is_later(version) {
         let mut fitted = fit_dropped_routes(service, &endpoint.routes, &declared);
-        fitted.retain(|route| state.stays_within(service, &endpoint.routes, route));
+        fitted.retain(|route| state.takes_no_foreign_requests(service, &endpoint.routes, route));
         endpoint.routes.retain(|route| fitted.iter().all(|it| !it.has_same_name(route)));
         endpoint.routes.extend(fitted);
     }

@@ -10,7 +10,12 @@ use super::State;
 impl State {
     /// Returns whether a `route` can join those `in_force` without taking requests from a closed path or from another
     /// service.
-    pub(crate) fn stays_within(&self, service: &Service, in_force: &[RouteSpec], route: &RouteSpec) -> bool {
+    pub(crate) fn takes_no_foreign_requests(
+        &self,
+        service: &Service,
+        in_force: &[RouteSpec],
+        route: &RouteSpec,
+    ) -> bool {
         let names = matching_names(&route.name());
         let mut narrower = names.iter().take_while(|name| in_force.iter().all(|it| it.name() != **name));
         !narrower.any(|name| service.closed_routes.contains(name) || self.is_served_by_other(service, name))
@@ -55,7 +60,7 @@ pub(crate) fn fit_dropped_routes(service: &Service, in_force: &[RouteSpec], own:
 }
 
 /// Returns an active route that the `later` revision drops, and whose requests must not reach its tasks as they are.
-pub(crate) fn unfit_route(service: &Service, later: &ServiceSpec) -> Option<RouteSpec> {
+pub(crate) fn route_needing_fit(service: &Service, later: &ServiceSpec) -> Option<RouteSpec> {
     if service.serving_spec().routes == later.routes {
         return None;
     }

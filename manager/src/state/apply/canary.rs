@@ -6,7 +6,7 @@ use model::{
 };
 
 use super::{ApplyError, Draft};
-use crate::state::{Event, unfit_route};
+use crate::state::{Event, route_needing_fit};
 
 pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
     ApplyError::Canary { service: spec.name.clone(), reason: reason.into() }
@@ -123,7 +123,9 @@ fn conflict(stable: &ServiceSpec, service: &Service) -> Option<String> {
     let is_served = |old: &RouteSpec| old.redirect.is_some() || new.routes.iter().any(|it| it.has_same_target(old));
     let what = match stable.routes.iter().find(|old| !is_served(old)) {
         Some(route) => format!("{} on port {}, which its routes no longer use", route.name(), route.target),
-        None => format!("{}, which its routes no longer serve in the same way", unfit_route(service, new)?.name()),
+        None => {
+            format!("{}, which its routes no longer serve in the same way", route_needing_fit(service, new)?.name())
+        }
     };
     Some(format!("the canary would receive requests for {what}"))
 }

@@ -8,7 +8,7 @@ use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId, ServiceSpe
 
 use super::reserve::{added_rules, reserve_routes};
 use super::{ApplyError, Draft};
-use crate::state::{State, unfit_route};
+use crate::state::{State, route_needing_fit};
 
 impl Draft<'_> {
     /// Records which revision declared each outgoing route, and where its requests will go.
@@ -124,7 +124,7 @@ impl Draft<'_> {
 /// Returns the routes that an unfinished release adds, or turns into or from a redirect, if they cannot wait for its
 /// success: no other revision serves, and a route that it drops no longer works as before.
 fn early_routes(state: &State, service: &Service) -> Vec<RouteSpec> {
-    let Some(spec) = only_release(state, service).filter(|it| unfit_route(service, it).is_some()) else {
+    let Some(spec) = only_release(state, service).filter(|it| route_needing_fit(service, it).is_some()) else {
         return Vec::new();
     };
 
@@ -139,7 +139,7 @@ fn early_routes(state: &State, service: &Service) -> Vec<RouteSpec> {
             && service.incoming.routes.iter().all(|it| !it.has_same_name(route))
     };
     let new = spec.routes.iter().filter(is_new).filter(is_own);
-    new.filter(|route| state.stays_within(service, &in_force, route)).cloned().collect()
+    new.filter(|route| state.takes_no_foreign_requests(service, &in_force, route)).cloned().collect()
 }
 
 /// Returns the candidate, or the one that it has replaced, if the tasks of no other revision get requests.

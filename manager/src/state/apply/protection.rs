@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::Draft;
 use crate::state::routes::all_routes;
-use crate::state::{Event, State, VacantRoute, codec, unfit_route};
+use crate::state::{Event, State, VacantRoute, codec, route_needing_fit};
 
 /// The most vacant routes and restricted paths of a stack.
 pub(super) const KEPT_MAX: usize = 256;
@@ -249,7 +249,7 @@ impl Draft<'_> {
         let Some(service) = self.state.services.get(&id) else { return };
         let is_guarded = adds_protection(service)
             || super::interim_rules::inherits_protection(service)
-            || unfit_route(service, &service.spec).is_some();
+            || route_needing_fit(service, &service.spec).is_some();
         let version = if is_guarded {
             service.spec_version
         } else if service.guarded_version == service.serving_version() {

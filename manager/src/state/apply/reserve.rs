@@ -54,7 +54,7 @@ pub(super) fn reserve_routes(state: &State, service: &Service, in_force: &[Route
     let Some(reserve) = reserve else { return Vec::new() };
 
     let routes = stand_in(reserve, in_force).routes;
-    routes.into_iter().filter(|route| state.stays_within(service, in_force, route)).collect()
+    routes.into_iter().filter(|route| state.takes_no_foreign_requests(service, in_force, route)).collect()
 }
 
 fn stand_in(reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
