@@ -113,7 +113,8 @@ pub struct Service {
     /// The spec before the last update that replaced the service's tasks.
     pub previous: Option<Box<Revision>>,
     /// A third revision, for an outage in which no other works: the last release that completed, after one that did
-    /// not has become the serving revision, or else a release that was recently rolled back automatically.
+    /// not has become the serving revision, or else a release that was rolled back automatically, or replaced before it
+    /// had succeeded.
     pub reserve: Option<Box<Revision>>,
     pub reserve_traffic: crate::ReserveTraffic,
     /// The spec before the latest update, if it is not that of `previous`. See [`Self::former_spec`].

@@ -83,15 +83,20 @@ impl Service {
         [&self.spec].into_iter().chain(self.earlier_revisions().map(|revision| &revision.spec))
     }
 
-    /// Returns the reserve if it may get slots. Only a rollback lets revisions alternate on a volume.
+    /// Returns the reserve if it may get new tasks.
     pub fn usable_reserve(&self) -> Option<&Revision> {
         self.reserve.as_deref().filter(|reserve| {
-            let Revision { spec, spec_version, .. } = reserve;
-            let has_volume = self.serving_spec().has_exclusive_volume() || spec.has_exclusive_volume();
-            let is_unsafe = has_volume && self.has_candidate();
+            ![self.spec_version, self.serving_version()].contains(&reserve.spec_version)
+                && reserve.spec.container.restart.condition != crate::RestartCondition::No
+        })
+    }
 
-            let is_other = ![self.spec_version, self.serving_version()].contains(spec_version);
-            is_other && !is_unsafe && spec.container.restart.condition != crate::RestartCondition::No
+    /// Returns the reserve if it may take slots from other revisions. Only a rollback lets revisions alternate on a
+    /// volume. Until then, the reserve has only the slots whose volumes it has written last.
+    pub fn reserve_with_turns(&self) -> Option<&Revision> {
+        self.usable_reserve().filter(|reserve| {
+            let has_volume = self.serving_spec().has_exclusive_volume() || reserve.spec.has_exclusive_volume();
+            !has_volume || !self.has_candidate()
         })
     }
 
@@ -140,7 +145,7 @@ impl Service {
     /// Returns the failed releases that take turns, with their spec versions.
     pub fn failed_releases(&self) -> impl Iterator<Item = (u64, &ServiceSpec)> {
         let candidate = self.takes_turns().then_some((self.spec_version, &self.spec));
-        let rejected = self.usable_reserve().filter(|it| it.outcome == RevisionOutcome::Rejected);
+        let rejected = self.reserve_with_turns().filter(|it| it.outcome == RevisionOutcome::Rejected);
         candidate.into_iter().chain(rejected.map(|it| (it.spec_version, &it.spec)))
     }
 

@@ -31,7 +31,7 @@ pub enum Owner {
     /// See [`Service::reserve`].
     Reserve,
     Candidate,
-    /// A revision that is gone. Its task stays while its node restarts it.
+    /// A revision that is gone, or gets no turns. Its task stays while its node restarts it.
     Leftover,
 }
 
@@ -229,7 +229,7 @@ impl<'a> Replicas<'a> {
     fn need_turns(&self) -> bool {
         let service = self.service;
         let has_leftovers = self.others.iter().any(|task| task.spec_version != service.spec_version);
-        (service.takes_turns() || service.usable_reserve().is_some() || has_leftovers) && !self.other_serves()
+        (service.takes_turns() || service.reserve_with_turns().is_some() || has_leftovers) && !self.other_serves()
     }
 
     /// Returns whether the candidate has worked, another revision serves, or the serving revision has failed too.
@@ -265,7 +265,8 @@ impl<'a> Replicas<'a> {
 
 /// Returns the revisions that take turns, in their order.
 fn takers(service: &Service) -> Vec<Owner> {
-    let others = [service.usable_reserve().map(|_| Owner::Reserve), service.takes_turns().then_some(Owner::Candidate)];
+    let others =
+        [service.reserve_with_turns().map(|_| Owner::Reserve), service.takes_turns().then_some(Owner::Candidate)];
     [Owner::Serving].into_iter().chain(others.into_iter().flatten()).collect()
 }
 
@@ -295,7 +296,7 @@ fn owner_of_version(service: &Service, version: u64) -> Owner {
     match version {
         _ if version == service.serving_version() => Owner::Serving,
         _ if version == service.spec_version => Owner::Candidate,
-        _ if service.usable_reserve().is_some_and(|reserve| reserve.spec_version == version) => Owner::Reserve,
+        _ if service.reserve_with_turns().is_some_and(|reserve| reserve.spec_version == version) => Owner::Reserve,
         _ => Owner::Leftover,
     }
 }

@@ -1,8 +1,8 @@
 //! Reconciles Swarm-style services: chooses the revision that each slot should run (ADR 83).
 //!
 //! A running update gives slots to the candidate, a few at a time. Every other slot that needs a new task gets one of
-//! the serving revision, so pausing an update never stops healing. [`super::healing`] makes the exceptions while that
-//! revision works nowhere.
+//! the serving revision, or of the later one that has written its volume, so pausing an update never stops healing.
+//! [`super::healing`] makes the exceptions while the serving revision works nowhere.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -129,7 +129,7 @@ struct Rollout<'a> {
     replacer: Replacer<'a>,
 }
 
-impl Rollout<'_> {
+impl<'a> Rollout<'a> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
         let service = self.service;
         if let Some(left) = &mut self.openings
@@ -150,22 +150,7 @@ impl Rollout<'_> {
         }
 
         let is_working = slot.is_available && !slot.is_evicted;
-        // The serving revision may be unable to read, or may damage, what a later one has written.
-        let is_written = |serving: &Service| {
-            let is_compatible = |version| {
-                if version == service.spec_version {
-                    service.only_tests_routes()
-                } else {
-                    version <= serving.spec_version
-                }
-            };
-            last_writer(&serving.spec, slot.tasks.iter().copied()).is_some_and(|task| !is_compatible(task.spec_version))
-        };
-        let has_slot = |serving: &Service| slot.live().any(|task| task.spec_version == serving.spec_version);
-        let fallback = self.serving.filter(|serving| !is_written(serving) && (!self.was_stopped || has_slot(serving)));
-        let fallback = fallback.filter(|_| self.only_slot.is_none_or(|only| only == slot.key));
-
-        match fallback {
+        match self.fallback(slot) {
             Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
                 Some(task) => self.replacer.heal_incumbent(serving, task),
                 None if self.fits_only(serving, slot) => self.replacer.fall_back(serving, slot),
@@ -179,6 +164,25 @@ impl Rollout<'_> {
             }
             None => self.replacer.converge(service, slot),
         }
+    }
+
+    /// Returns the earlier revision that has the slot unless an update gives it to the candidate. A revision may be
+    /// unable to read, or may damage, what a later one has written.
+    fn fallback(&self, slot: &Slot<'_>) -> Option<&'a Service> {
+        let (service, serving) = (self.service, self.serving?);
+        let is_compatible = |version: &u64| match *version == service.spec_version {
+            true => service.only_tests_routes(),
+            false => *version <= serving.spec_version,
+        };
+
+        let writer = last_writer(&serving.spec, slot.tasks.iter().copied()).map(|task| task.spec_version);
+        if let Some(later) = writer.filter(|version| !is_compatible(version)) {
+            return self.reserve.filter(|reserve| reserve.spec_version == later);
+        }
+
+        let has_slot = slot.live().any(|task| task.spec_version == serving.spec_version);
+        let may_run = (has_slot || !self.was_stopped) && self.only_slot.is_none_or(|only| only == slot.key);
+        may_run.then_some(serving)
     }
 
     /// Brings the slot to a `revision` other than the newest.

@@ -151,11 +151,12 @@ impl Explainer<'_> {
         if let Some(reserve) = service.usable_reserve() {
             let image = &reserve.spec.container.image;
             let which = match reserve.outcome {
-                model::RevisionOutcome::Rejected => "The revision that was rolled back",
+                model::RevisionOutcome::Rejected => "A release that did not complete",
                 _ => "The last revision that completed its update",
             };
             let replicas = self.state.tasks_of(service.id).filter(|it| it.spec_version == reserve.spec_version);
             let what = match replicas.filter(|task| task.is_live()).count() {
+                0 if service.reserve_with_turns().is_none() => "heals the volumes that it has written last".to_owned(),
                 0 => "gets turns if no other works".to_owned(),
                 count => format!("has {count} of the replicas"),
             };

@@ -177,6 +177,66 @@ fn slot_whose_volume_the_candidate_has_written_goes_back_only_by_a_rollback() {
     assert_eq!(images(&world), ["orca/demo"]);
 }
 
+/// Deploys a release whose task is prepared, and then cannot start.
+fn deploy_unstartable(world: &mut TestCluster, image: &str) {
+    world.update("web", |spec| {
+        spec.container.image = image.into();
+        spec.force_update += 1;
+    });
+    let version = world.service("web").spec_version;
+
+    for _ in 0..10 {
+        world.reconcile();
+        let starts = |task: &Task| task.spec_version == version && task.desired == TaskState::Running;
+        if let Some(task) = world.live("web").into_iter().find(starts) {
+            world.report(&task, TaskState::Failed, |_| ());
+            return world.converge();
+        }
+        world.run_agents();
+    }
+    panic!("the release was never started");
+}
+
+#[test]
+fn volume_returns_to_the_paused_release_that_wrote_it_last() {
+    for (count, singleton) in [(1, false), (1, true), (3, false)] {
+        let mut world = running(1, ServiceSpec { singleton, ..with_volume(web(count, UpdateOrder::StopFirst)) });
+        world.state.cluster_mut().spec.task_history = 0;
+        world.update("web", |spec| {
+            spec.container.image = "new".into();
+            spec.update_config_mut().unwrap().monitor = Duration::from_secs(5);
+        });
+        world.converge();
+        super::tolerated_restarts::restart_after(&mut world, 1);
+        wait_briefly(&mut world);
+
+        let by_slot = |world: &TestCluster| {
+            let tasks = serving(world).into_iter().map(|task| (task.slot, task.spec.container.image.clone()));
+            std::collections::BTreeMap::from_iter(tasks)
+        };
+        let before = by_slot(&world);
+        assert_eq!(before[&count], "new");
+
+        for image in ["v3", "v4"] {
+            deploy_unstartable(&mut world, image);
+            wait_briefly(&mut world);
+            assert_eq!(status(&world, "web").state, UpdateState::Paused);
+            assert_eq!(by_slot(&world), before, "{count} {singleton} {image}");
+        }
+
+        for task in serving(&world) {
+            world.exit(&task, TaskState::Shutdown, 0);
+        }
+        wait_briefly(&mut world);
+        assert_eq!(by_slot(&world), before, "{count} {singleton}");
+
+        world.update("web", |spec| spec.container.image = "good".into());
+        world.finish();
+        assert_eq!(images(&world), vec!["good"; count as usize]);
+        assert_eq!(world.service("web").reserve, None);
+    }
+}
+
 #[test]
 fn candidate_that_fits_nowhere_stops_nothing_and_fails_at_its_deadline() {
     for singleton in [false, true] {

@@ -99,7 +99,10 @@ impl Draft<'_> {
             after.reserve = Some(Box::new(Revision { outcome: RevisionOutcome::Rejected, ..replaced }));
         }
 
-        let is_repeated = |reserve: &mut Box<Revision>| is_new && !reserve.spec.needs_recreate(&after.spec);
+        // A candidate can do the work of a reserve with the same containers, unless that is to keep a volume.
+        let keeps_volumes = after.serving().is_some_and(|serving| serving.spec.has_exclusive_volume());
+        let is_repeated =
+            |reserve: &mut Box<Revision>| is_new && !keeps_volumes && !reserve.spec.needs_recreate(&after.spec);
         after.reserve.take_if(|reserve| is_repeated(reserve) || after.update.is_none());
         super::reserve::update_rules(&before, &mut after);
         after.former = (after.previous_spec() != Some(&before.spec)).then(|| Box::new(before.spec));
@@ -115,18 +118,21 @@ impl Draft<'_> {
             && serving.needs_recreate(next)
     }
 
-    /// Returns whether the candidate that another replaces becomes the reserve. Its tasks may be all that works, and
-    /// only its own routes say which requests they may get.
+    /// Returns whether the candidate that another replaces becomes the reserve. Its tasks may be all that works.
+    /// Only its own routes say which requests they may get, and no earlier revision may heal their volumes.
     fn keeps_replaced_candidate(&self, before: &Service, after: &Service) -> bool {
         let serves = |version| self.state.replicas_of(before, version).any(|task| task.status.is_serving());
         let is_replaced = before.has_candidate() && after.has_candidate() && before.spec_version != after.spec_version;
         let is_free =
             |reserve: &Revision| reserve.outcome == RevisionOutcome::Rejected && !serves(reserve.spec_version);
 
-        is_replaced
-            && serves(before.spec_version)
-            && [before.serving_spec(), &after.spec].iter().any(|other| other.routes != before.spec.routes)
-            && after.reserve.as_deref().is_none_or(is_free)
+        let has_own_routes = [before.serving_spec(), &after.spec].iter().any(|it| it.routes != before.spec.routes);
+        let has_worked = before.proven_version == before.spec_version
+            || self.state.replicas_of(before, before.spec_version).any(|task| self.state.is_steady(task, self.now));
+        let is_needed =
+            has_own_routes && serves(before.spec_version) || before.serving_spec().has_exclusive_volume() && has_worked;
+
+        is_replaced && is_needed && after.reserve.as_deref().is_none_or(is_free)
     }
 
     fn with_compose_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
