@@ -193,6 +193,16 @@ fn crashing_release_spares_one_of_the_kept_volumes() {
 }
 
 #[test]
+fn release_from_zero_that_needs_all_replicas_gets_them() {
+    assert_eq!(parallel_filter_map(16, |seed| chaos_tests::kept_volumes::run_with_quorum(seed).err()), [""; 0]);
+}
+
+#[test]
+fn paused_release_regains_its_volumes_from_one_that_cannot_start() {
+    assert_eq!(parallel_filter_map(9, |seed| chaos_tests::kept_volumes::run_with_paused_writer(seed).err()), [""; 0]);
+}
+
+#[test]
 fn network_that_nodes_configure_follows_its_tasks() {
     assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
 }

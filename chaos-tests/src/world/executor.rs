@@ -82,7 +82,9 @@ impl World {
             return self.emit_later(node, id, 1, 30, TaskEvent::Main(MainEvent::Opened));
         }
 
-        if self.inject_failure(3) || self.nodes[node].fails_starts || !self.mount_volumes(node, id) {
+        let image = self.nodes[node].containers.get(&id).map(|record| &record.spec.image);
+        let cannot_start = self.nodes[node].fails_starts || image.is_some() && image == self.unstartable_image.as_ref();
+        if self.inject_failure(3) || cannot_start || !self.mount_volumes(node, id) {
             let error = "the container cannot start".into();
             self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
             return;
@@ -215,7 +217,10 @@ impl World {
         // Faults spare liveness probes, so that a working container with probes is never unhealthy.
         let is_liveness = kind == Some(model::ProbeKind::Liveness);
         let image = self.nodes[node].containers.get(&id).map(|record| &record.spec.image);
-        let is_broken = self.fails_health_checks || image.is_some() && image == self.broken_image.as_ref();
+        let peers = || self.nodes.iter().flat_map(|it| it.running()).filter(|(_, it)| Some(&it.spec.image) == image);
+        let is_broken = self.fails_health_checks
+            || image.is_some() && image == self.broken_image.as_ref()
+            || peers().take(self.quorum).count() < self.quorum;
         let passes = works && (is_liveness || runs && !is_broken && !self.inject_failure(10));
         if passes && !is_liveness {
             self.check_invariants(&Observation::HealthCheckPassed { node, container: id });

@@ -77,6 +77,10 @@ pub struct World {
     fails_health_checks: bool,
     /// An image whose health checks and readiness probes fail, as after a change to a service that it needs.
     pub(crate) broken_image: Option<String>,
+    /// No container of this image can start.
+    pub(crate) unstartable_image: Option<String>,
+    /// A container fails its health checks unless this many run its image.
+    pub(crate) quorum: usize,
     /// The image of the process that last wrote to a volume of each name.
     last_writers: BTreeMap<String, String>,
     pub(crate) session_count: u64,
@@ -107,6 +111,8 @@ impl World {
             chaos: true,
             fails_health_checks: false,
             broken_image: None,
+            unstartable_image: None,
+            quorum: 0,
             last_writers: BTreeMap::new(),
             session_count: 0,
             entries: 0,

@@ -57,7 +57,6 @@ pub fn reconcile(
             let has_next_batch = (1..=next.len()).contains(&(service.active_config().parallelism as usize));
             !has_next_batch
                 || update::awaits_proof(state, service, now, &mut Plan { limits, ..Plan::default() })
-                || update::guards_volumes(service) && slots.iter().any(|slot| slot.live().next().is_none())
                 || !status.repair.down_slots.is_empty()
                 || service.spec.min_available.is_some()
                 || slots.iter().any(|slot| update::has_failed(service, slot))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{NodeState, Service, SlotKey, Task, TaskId};
+use model::{NodeState, Service, SlotKey, SlotVolume, Task, TaskId};
 
 use super::slots::Slot;
 use super::task::{is_complete, may_run, must_evict};
@@ -21,7 +21,11 @@ pub fn admitted(state: &State, service: &Service, slots: &[Slot<'_>]) -> usize {
 
     // Members that return to their data, as after a restore, may need a quorum before any of them serves.
     let is_down = !slots.iter().any(|slot| slot.is_available);
-    let exists = |slot: &Slot<'_>| slot.live().next().is_some() || is_down && state.has_data(service, slot.key);
+    let has_data = |slot: &Slot<'_>| match slot.key {
+        SlotKey::Slot(number) => SlotVolume::of_slot(service, number).any(|it| state.volumes.bound(&it).is_some()),
+        SlotKey::Node(_) => false,
+    };
+    let exists = |slot: &Slot<'_>| slot.live().next().is_some() || is_down && has_data(slot);
     let Some((index, last)) = slots.iter().enumerate().rfind(|(_, slot)| exists(slot)) else { return 1 };
 
     let has_arrived = last.is_available || last.live().any(|task| is_complete(service, task));

@@ -14,7 +14,7 @@ use super::dependencies::{self, DependencyStatus};
 use super::healing::{self, Healing, Owner};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{last_writer, may_run, new_task, shut_down};
+use super::task::{has_started_writer, last_writer, may_run, new_task, shut_down};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, ordered, progress, separation};
 use crate::scheduler;
@@ -60,35 +60,29 @@ pub fn reconcile_slots(
     let Some(healing) = healing::choose(state, service, slots, now, plan) else { return };
     let misfit = exclusive_misfit(state, service, slots, now);
 
-    // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
-    let was_stopped = service.serving_spec().mode.slots() == Some(0) && update::running(service).is_some();
     let serving = service.without_candidate();
     let awaits_proof = update::awaits_proof(state, service, now, plan);
     let is_unstable = |slot: &&Slot<'_>| {
         slot.is_available && slot.old.is_empty() && (awaits_proof || update::is_broken(service, slot, now, plan))
     };
     let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_unstable).map(|slot| slot.key));
-    let openings = update::openings(state, service, slots, now, plan);
     let reserve = service.as_reserve();
     let mut rollout = Rollout {
         reserve: reserve.as_ref(),
         healing,
         service,
         serving: serving.as_ref(),
-        was_stopped,
+        was_stopped: was_stopped(service, slots),
         only_slot: only_serving_slot(state, service, slots),
         turns: if misfit.is_some() { Turns::NONE } else { turns },
         may_start: dependencies.is_met(),
-        openings,
         replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
     };
 
     // Ordered replicas that are down come back upwards, as they first started, because each may need the previous one.
     let (mut available, mut unavailable): (Vec<_>, Vec<_>) = slots.iter().partition(|slot| slot.is_available);
     // A broken replica needs a turn more than one that waits for its node.
-    let is_stranded = |slot: &Slot<'_>| matches!(slot.key, SlotKey::Slot(number) if state.is_stranded(service, number));
-    unavailable
-        .sort_by_cached_key(|slot| (!update::needs_repair(service, slot), openings.is_some() && is_stranded(slot)));
+    unavailable.sort_by_key(|slot| !update::needs_repair(service, slot));
     if update::goes_downwards(service) {
         available.reverse();
     }
@@ -115,7 +109,7 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
-    /// Whether `serving` gets only the slots that it has, after an earlier release failed.
+    /// See [`was_stopped`].
     was_stopped: bool,
     reserve: Option<&'a Service>,
     healing: Healing,
@@ -124,22 +118,12 @@ struct Rollout<'a> {
     turns: Turns,
     /// Whether the dependencies of `service` are met.
     may_start: bool,
-    /// What is left of [`update::openings`].
-    openings: Option<usize>,
     replacer: Replacer<'a>,
 }
 
 impl<'a> Rollout<'a> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
         let service = self.service;
-        if let Some(left) = &mut self.openings
-            && slot.live().next().is_none()
-            && self.replacer.state.has_data(service, slot.key)
-        {
-            let Some(rest) = left.checked_sub(1) else { return };
-            *left = rest;
-        }
-
         match (self.healing.get(&slot.key), self.reserve) {
             (Some(Owner::Leftover), _) if is_left_to_its_node(slot) => return,
             (Some(Owner::Candidate), _) if self.may_start => return self.replacer.converge(service, slot),
@@ -176,13 +160,14 @@ impl<'a> Rollout<'a> {
         };
 
         let writer = last_writer(&serving.spec, slot.tasks.iter().copied()).map(|task| task.spec_version);
-        if let Some(later) = writer.filter(|version| !is_compatible(version)) {
-            return self.reserve.filter(|reserve| reserve.spec_version == later);
-        }
+        let revision = match writer.filter(|version| !is_compatible(version)) {
+            Some(later) => self.reserve.filter(|reserve| reserve.spec_version == later)?,
+            None if self.only_slot.is_some_and(|only| only != slot.key) => return None,
+            None => serving,
+        };
 
-        let has_slot = slot.live().any(|task| task.spec_version == serving.spec_version);
-        let may_run = (has_slot || !self.was_stopped) && self.only_slot.is_none_or(|only| only == slot.key);
-        may_run.then_some(serving)
+        let has_slot = slot.live().any(|task| task.spec_version == revision.spec_version);
+        (has_slot || !self.was_stopped).then_some(revision)
     }
 
     /// Brings the slot to a `revision` other than the newest.
@@ -254,6 +239,18 @@ impl<'a> Rollout<'a> {
         let is_lost = |task: &Task| task.desired == TaskState::Running && task.status.state == TaskState::Orphaned;
         (is_unplaced || is_starting && !may_run(old) || is_lost(current) && is_lost(old)).then_some(old)
     }
+}
+
+/// Returns whether earlier revisions get only the slots that they have, because the service was scaled to zero to keep
+/// the versions apart. That ends if the candidate fails before it has written a volume.
+fn was_stopped(service: &Service, slots: &[Slot<'_>]) -> bool {
+    let serving = service.serving_spec();
+    let has_written = || {
+        let mut own = slots.iter().flat_map(|slot| &slot.tasks).filter(|it| it.spec_version == service.spec_version);
+        serving.has_exclusive_volume() && !service.only_tests_routes() && own.any(|task| has_started_writer(task))
+    };
+
+    serving.mode.slots() == Some(0) && (update::running(service).is_some() || has_written())
 }
 
 /// Returns the candidate's waiting task if the slot has been healed with a newer one. It must be created again, because

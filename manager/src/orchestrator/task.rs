@@ -164,7 +164,7 @@ pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Ta
 }
 
 /// Returns whether the main container has run, or a member that can write to a volume.
-fn has_started_writer(task: &Task) -> bool {
+pub fn has_started_writer(task: &Task) -> bool {
     use model::ContainerPhase::{Exited, Restarting};
 
     let is_writable = |mount: &model::Mount| {

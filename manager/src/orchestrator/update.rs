@@ -11,7 +11,7 @@ use model::{
 use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
-use super::task::{is_available, is_complete, is_retried_by_update, may_run, progressed_at};
+use super::task::{is_available, is_complete, is_retried_by_update, may_run};
 use crate::liveness::Timing;
 use crate::state::running::STEADY_AFTER;
 use crate::state::{Command, State};
@@ -140,8 +140,9 @@ pub fn advance(
 
     // Such replicas start together when their nodes return, so they must not all have an unproven candidate.
     let started = if awaits_proof { claimed } else { busy.iter().filter(|slot| !is_staged(slot)).count() };
+    let repair_delay = REPAIR_DELAY.min(service.active_config().progress_deadline / 2);
     let repairs = slots.iter().any(|slot| slot.is_outdated(service) && needs_repair(service, slot))
-        && plan.has_elapsed(update.started_at, repair_delay(service), now);
+        && plan.has_elapsed(update.started_at, repair_delay, now);
 
     Some(match service.active_config().parallelism as usize {
         0 => Turns::UNLIMITED,
@@ -149,64 +150,6 @@ pub fn advance(
             Turns { available: limit.saturating_sub(busy.len()), unavailable: limit.saturating_sub(started), repairs }
         }
     })
-}
-
-fn repair_delay(service: &Service) -> Duration {
-    REPAIR_DELAY.min(service.active_config().progress_deadline / 2)
-}
-
-/// Returns how many empty slots may return to their volumes during an update, or `None` if all may. A member without a
-/// quorum can fail just like a bad release, so a majority of those with data gets tasks.
-pub fn openings(
-    state: &State,
-    service: &Service,
-    slots: &[Slot<'_>],
-    now: Timestamp,
-    plan: &mut Plan,
-) -> Option<usize> {
-    let is_filled = |slot: &Slot<'_>| slot.live().next().is_some();
-    let parallelism = service.active_config().parallelism as usize;
-    if !guards_volumes(service) || parallelism == 0 || slots.iter().all(is_filled) {
-        return None;
-    }
-
-    // One task that works is not enough, because a release may crash only on existing data.
-    let is_given_up = |slot: &Slot<'_>| has_failed(service, slot) && tolerated_task(service, slot).is_none();
-    let is_heard = |task: &Task| {
-        may_run(task) && task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|it| it.state == NodeState::Ready)
-    };
-    let current = slots.iter().filter(|slot| !is_given_up(slot)).filter_map(|slot| slot.current);
-    let new = Vec::from_iter(current.filter(|task| is_heard(task)));
-    let works =
-        |task: &&Task| is_available(state, task) && has_served(task, proof_period(state, service, task), now, plan);
-    if !new.is_empty() && new.iter().all(works) {
-        return None;
-    }
-
-    // The slots above the last empty one may have new volumes, on which waiting proves nothing.
-    let last_empty = slots.iter().rfind(|slot| !is_filled(slot)).map(|slot| slot.key);
-    let waiting = Vec::from_iter(new.iter().filter(|task| awaits_peers(service, task, now, plan)));
-    if waiting.iter().any(|task| waiting.len() == new.len() || Some(task.slot_key()) < last_empty) {
-        return None;
-    }
-
-    let members = Vec::from_iter(slots.iter().filter(|slot| state.has_data(service, slot.key)));
-    let filled = members.iter().filter(|slot| is_filled(slot)).count();
-    // The slots of an earlier failed release get this one first.
-    let is_taken = |slot: &&Slot<'_>| {
-        slot.live().any(|task| task.spec_version != service.serving_version() && (may_run(task) || !slot.is_available))
-    };
-    let turns = parallelism.saturating_sub(slots.iter().filter(is_taken).count());
-    Some(Repair::majority(members.len()).saturating_sub(filled).max(turns))
-}
-
-/// Returns whether the task keeps running, but does not serve, as when it needs further members of a cluster.
-fn awaits_peers(service: &Service, task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
-    let mut containers = task.status.container.iter().chain(task.status.members.values());
-    (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
-        && !task.status.is_serving()
-        && containers.all(|it| it.phase != ContainerPhase::Restarting)
-        && plan.has_elapsed(progressed_at(task), repair_delay(service).max(probation_period(service, task)), now)
 }
 
 /// Returns the reason why the running update has failed, if it has.
@@ -275,12 +218,8 @@ fn lost_attempt<'a>(state: &'a State, service: &Service, now: Timestamp, plan: &
 /// Returns whether the update must not move past its first replicas yet. A start on a volume cannot be undone, so a
 /// release that crashes must not reach all copies of the data.
 pub fn awaits_proof(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
-    guards_volumes(service) && !has_worked(state, service, now, plan)
-}
-
-/// Returns whether a running update keeps its candidate away from some volumes until it has worked.
-pub fn guards_volumes(service: &Service) -> bool {
-    running(service).is_some() && is_irreversible(service) && !is_forced(service)
+    let is_guarded = running(service).is_some() && is_irreversible(service) && !is_forced(service);
+    is_guarded && !has_worked(state, service, now, plan)
 }
 
 /// Returns whether the replicas that the candidate takes go back only with a rollback.

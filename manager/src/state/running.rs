@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, NodeState, Service, ServiceId, ServiceMode, SlotKey, SlotVolume, Task, TaskState, Timestamp,
+    ContainerPhase, NodeState, Service, ServiceId, ServiceMode, SlotVolume, Task, TaskState, Timestamp,
 };
 
 use super::State;
@@ -20,17 +20,6 @@ impl State {
     /// Returns whether the task serves, and not only between two crashes.
     pub(crate) fn is_steady(&self, task: &Task, now: Timestamp) -> bool {
         task.is_available(task.node.and_then(|node| self.nodes.get(&node))) && !task.status.is_crash_looping(now)
-    }
-
-    /// Returns whether the slot has a volume that it has used before.
-    pub(crate) fn has_data(&self, service: &Service, slot: SlotKey) -> bool {
-        match slot {
-            SlotKey::Slot(number) => SlotVolume::of_slot(service, number).any(|it| self.volumes.bound(&it).is_some()),
-            SlotKey::Node(id) => self
-                .nodes
-                .get(&id)
-                .is_some_and(|node| !model::global_volumes(service, node).is_disjoint(&node.description.volumes)),
-        }
     }
 
     /// Returns whether the slot has a volume on a node that is down.

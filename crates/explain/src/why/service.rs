@@ -140,7 +140,6 @@ impl Explainer<'_> {
                 ));
             }
             lines.extend(describe_dropped_route(service));
-            lines.extend(self.describe_held_replicas(service));
             if service.is_paused() && serving.spec.has_exclusive_volume() && !service.only_tests_routes() {
                 lines.push(format!(
                     "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."
@@ -179,17 +178,6 @@ impl Explainer<'_> {
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
         lines
     }
-
-    /// Explains why an update leaves the slots of a service with volumes empty.
-    fn describe_held_replicas(&self, service: &Service) -> Option<String> {
-        let live = self.state.tasks_of(service.id).filter(|task| task.is_live());
-        let filled = std::collections::BTreeSet::from_iter(live.map(|task| task.slot)).len();
-        let is_held = !service.is_paused()
-            && service.serving_spec().has_exclusive_volume()
-            && service.spec.mode.slots().is_some_and(|slots| filled < slots as usize);
-
-        is_held.then(|| "Added replicas beyond a majority return to their volumes once the update works.".into())
-    }
 }
 
 /// Explains what becomes of the first route that the service's candidate removes.
@@ -215,7 +203,7 @@ fn describe_traffic(traffic: &model::Traffic) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use model::{Meta, Mount, MountSource, Revision, RouteSpec, ServiceId, ServiceMode, ServiceSpec};
+    use model::{Meta, Revision, RouteSpec, ServiceId, ServiceMode, ServiceSpec};
 
     use super::*;
     use crate::state::ClusterState;
@@ -233,17 +221,6 @@ mod tests {
     #[test]
     fn update_names_a_route_that_it_removes() {
         let lines = explain_update(ServiceSpec { routes: vec![RouteSpec::named("a.test/x")], ..Default::default() });
-        assert!(lines.contains("removes route a.test/x") && !lines.contains("Added replicas"), "{lines}");
-    }
-
-    #[test]
-    fn update_explains_empty_slots_with_volumes() {
-        let source =
-            MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
-        let mut serving = ServiceSpec::default();
-        serving.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
-
-        let lines = explain_update(serving);
-        assert!(lines.contains("Added replicas") && !lines.contains("removes route"), "{lines}");
+        assert!(lines.contains("removes route a.test/x"), "{lines}");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::{ContainerPhase, Health, NodeState, ServiceMode, ServiceSpec, Task, TaskState, UpdateOrder, UpdateState};
 
 use super::placement::{running, web};
-use super::revisions::{ORDERS, images, status, with_volume};
+use super::revisions::{ORDERS, images, status, wait_briefly, with_volume};
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, container, replicas, sidecar};
 
@@ -28,7 +28,7 @@ fn new_tasks(world: &TestCluster) -> Vec<Task> {
     world.live("web").into_iter().filter(|task| task.spec.container.image == "new").collect()
 }
 
-fn restart_after(world: &mut TestCluster, seconds: u64) {
+pub(super) fn restart_after(world: &mut TestCluster, seconds: u64) {
     world.now = world.now.plus(Duration::from_secs(seconds));
     world.converge();
 
@@ -307,12 +307,11 @@ fn node_that_missed_a_release_returns_with_the_serving_revision() {
 }
 
 /// Scales three replicas with a volume each down to `kept`. Then a release asks for three again.
-fn regrow(kept: u32, ordered: bool, before: impl FnOnce(&mut TestCluster)) -> TestCluster {
+fn regrow(kept: u32, ordered: bool) -> TestCluster {
     let mut world = running(3, ServiceSpec { ordered, ..with_volume(web(3, UpdateOrder::StopFirst)) });
     world.update("web", |spec| spec.mode = replicas(kept));
     world.finish();
 
-    before(&mut world);
     world.update("web", |spec| {
         spec.mode = replicas(3);
         spec.container.image = "new".into();
@@ -323,11 +322,11 @@ fn regrow(kept: u32, ordered: bool, before: impl FnOnce(&mut TestCluster)) -> Te
 }
 
 #[test]
-fn only_a_majority_returns_to_its_volumes_until_the_release_has_worked() {
+fn added_replicas_start_together_and_the_running_one_waits_for_their_proof() {
     for (kept, ordered) in [(0, false), (0, true), (1, false), (1, true)] {
-        let mut world = regrow(kept, ordered, |_| ());
-        let added = 2 - kept as usize;
-        assert_eq!((new_tasks(&world).len(), world.live("web").len()), (added, 2), "{kept} {ordered}");
+        let mut world = regrow(kept, ordered);
+        let added = 3 - kept as usize;
+        assert_eq!((new_tasks(&world).len(), world.live("web").len()), (added, 3), "{kept} {ordered}");
 
         let mut crashed = world.clone();
         restart_after(&mut crashed, 3);
@@ -341,115 +340,52 @@ fn only_a_majority_returns_to_its_volumes_until_the_release_has_worked() {
 }
 
 #[test]
-fn last_replica_joins_a_majority_that_keeps_running_without_serving() {
-    use ContainerPhase::{Restarting, Running};
-
-    for (phase, restart_count, monitor, is_cut_off, expected) in [
-        (Running, 0, 5, false, 3),
-        (Running, 1, 5, false, 3),
-        (Restarting, 1, 5, false, 2),
-        (Running, 0, 120, false, 2),
-        (Running, 0, 5, true, 2),
-    ] {
-        let mut world = regrow(0, true, |world| {
-            world.update("web", |spec| spec.update_config_mut().unwrap().tolerate_restarts = true);
-        });
-        world.update("web", |spec| spec.update_config_mut().unwrap().monitor = Duration::from_secs(monitor));
-        for task in new_tasks(&world) {
-            world.report(&task, TaskState::Running, |status| {
-                status.container = Some(model::ContainerStatus { restart_count, ..container(phase, Health::Starting) });
-            });
-            if is_cut_off {
-                world.apply([Command::SetNodeState { node: task.node.unwrap(), state: NodeState::Down }]);
-            }
-        }
-
-        for (seconds, expected) in [(29, 2), (2, expected)] {
-            world.now = world.now.plus(Duration::from_secs(seconds));
-            world.reconcile();
-            assert_eq!(new_tasks(&world).len(), expected, "{phase:?} {restart_count} {monitor} {is_cut_off}");
-        }
-    }
-}
-
-#[test]
-fn replica_whose_node_is_down_is_not_part_of_the_majority_that_returns() {
-    for down in 1..=3 {
-        let world = regrow(0, false, |world| {
-            world.apply([Command::SetNodeState { node: crate::test_fixture::node(down), state: NodeState::Down }]);
-        });
-        assert_eq!(new_tasks(&world).iter().filter(|task| task.status.is_serving()).count(), 2, "{down}");
-    }
-}
-
-#[test]
-fn release_that_adds_new_volumes_still_spares_an_old_one() {
-    let mut world = regrow(0, false, |_| ());
-    world.update("web", |spec| spec.mode = replicas(5));
-    world.converge();
-    assert_eq!(
-        Vec::from_iter(std::collections::BTreeSet::from_iter(new_tasks(&world).iter().map(|it| it.slot))),
-        [1, 2, 4, 5]
-    );
-}
-
-#[test]
-fn second_release_also_spares_the_last_volume() {
-    for has_paused in [false, true] {
-        let mut world = regrow(0, false, |_| ());
-        if has_paused {
-            restart_after(&mut world, 3);
-        }
-        for task in world.live("web") {
-            world.run(&task, Health::Starting);
-        }
-
-        world.update("web", |spec| spec.container.image = "next".into());
-        world.converge();
-        let next = world.live("web").into_iter().filter(|task| task.spec.container.image == "next");
-        assert_eq!(next.count(), 2, "{has_paused}");
-
+fn release_from_zero_that_has_written_a_volume_shares_no_replicas_with_the_previous_one() {
+    let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
+    for image in ["new", "next"] {
+        world.update("web", |spec| spec.mode = replicas(0));
         world.finish();
-        assert_eq!(images(&world), ["next"; 3], "{has_paused}");
-    }
-}
-
-#[test]
-fn member_that_crashes_does_not_keep_a_quorum_from_one_that_waits() {
-    let mut world = regrow(0, false, |world| {
-        world.update("web", |spec| spec.update_config_mut().unwrap().tolerate_restarts = true);
-    });
-    for (task, phase) in new_tasks(&world).iter().zip([ContainerPhase::Restarting, ContainerPhase::Running]) {
-        world.report(task, TaskState::Running, |status| status.container = Some(container(phase, Health::Starting)));
-    }
-
-    world.now = world.now.plus(Duration::from_secs(31));
-    world.reconcile();
-    assert_eq!(new_tasks(&world).len(), 3);
-}
-
-#[test]
-fn replicas_on_new_volumes_do_not_prove_a_release_for_the_old_ones() {
-    for health in [Health::None, Health::Starting] {
-        let mut world = regrow(0, false, |world| {
-            world.update("web", |spec| spec.update_config_mut().unwrap().tolerate_restarts = true);
+        world.update("web", |spec| {
+            spec.mode = replicas(3);
+            spec.container.image = image.into();
         });
-        world.update("web", |spec| spec.mode = replicas(5));
-        world.converge();
-
-        for task in new_tasks(&world) {
-            let phase = if task.slot <= 3 { ContainerPhase::Restarting } else { ContainerPhase::Running };
-            world.report(&task, TaskState::Running, |status| status.container = Some(container(phase, health)));
-        }
-        world.now = world.now.plus(Duration::from_secs(40));
         world.reconcile();
-        assert_eq!(new_tasks(&world).len(), 4, "{health:?}");
+
+        // One member gives up before the nodes of the others have their image.
+        let first = &world.live("web")[0];
+        world.run(first, Health::None);
+        world.report(first, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count += 1);
+        world.reconcile();
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+
+        wait_briefly(&mut world);
+        wait_briefly(&mut world);
+        assert_eq!(images(&world), [image; 3]);
     }
+}
+
+#[test]
+fn release_from_zero_that_cannot_start_leaves_the_volumes_to_the_previous_one() {
+    let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
+    world.update("web", |spec| spec.mode = replicas(0));
+    world.finish();
+    world.update("web", |spec| {
+        spec.mode = replicas(3);
+        spec.container.image = "new".into();
+    });
+    world.reconcile();
+
+    for task in new_tasks(&world) {
+        world.report(&task, TaskState::Rejected, |_| ());
+        world.reconcile();
+    }
+    wait_briefly(&mut world);
+    assert_eq!(images(&world), ["orca/demo"; 3]);
 }
 
 #[test]
 fn second_release_begins_with_the_volumes_that_the_first_has_written() {
-    let mut world = regrow(0, false, |_| ());
+    let mut world = regrow(1, false);
     restart_after(&mut world, 3);
     assert!(world.live("web").iter().all(|task| task.status.is_serving()));
 
