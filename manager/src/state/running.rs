@@ -1,10 +1,9 @@
 //! Queries for whether a task runs, and whether it may be interrupted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::{
-    ContainerPhase, NodeState, Service, ServiceId, ServiceMode, SlotVolume, Task, TaskState, Timestamp,
-};
+use model::{ContainerPhase, NodeState, Service, ServiceId, ServiceMode, SlotVolume, Task, TaskState, Timestamp};
 
 use super::State;
 
@@ -48,6 +47,29 @@ impl State {
 
         has_outlasted && service.proven_version == service.spec_version
             || self.replicas_of(service, service.spec_version).any(|task| self.is_steady(task, now))
+    }
+
+    /// Returns whether the candidate has worked for a while, or did so at its last report. Its node may be down.
+    pub(crate) fn has_candidate_worked(&self, service: &Service, now: Timestamp) -> bool {
+        let works = |task: &Task| task.status.is_serving() && !task.status.is_crash_looping(now);
+        service.proven_version == service.spec_version || self.replicas_of(service, service.spec_version).any(works)
+    }
+
+    /// Returns whether the candidate has taken every slot from the serving revision, and has worked with its routes.
+    pub(crate) fn has_candidate_taken_over(&self, service: &Service, now: Timestamp) -> bool {
+        let replicas = |version| self.replicas_of(service, version);
+        let (old, new) = (service.serving_version(), service.spec_version);
+        // At 0 replicas, only the task history shows how far it got.
+        let slots = |version| {
+            BTreeSet::from_iter(self.tasks_of(service.id).filter(|it| it.spec_version == version).map(Task::slot_key))
+        };
+        let has_all =
+            replicas(old).next().is_none() && (replicas(new).next().is_some() || slots(old).is_subset(&slots(new)));
+
+        service.has_candidate()
+            && has_all
+            && self.has_candidate_worked(service, now)
+            && replicas(new).all(|task| task.status.failed_handshakes.is_empty())
     }
 
     /// Returns the start time of an update that begins `now`. It is later than the creation time of every task of the

@@ -110,8 +110,8 @@ fn failed_writer_keeps_its_requests_when_the_next_release_fails_to_start() {
     for (second, third, expected) in [
         ("a.test:81", "a.test:81", "a.test:81"),
         ("a.test:81", "a.test:80", "a.test:81"),
-        ("b.test:81 c.test:80!", "a.test:80", "a.test:81"),
-        ("a.test/x:80", "a.test:80", "a.test- a.test/x:80"),
+        ("b.test:81 c.test:80!", "a.test:80", "b.test:81 c.test:80!"),
+        ("a.test/x:80", "a.test:80", "a.test/x:80"),
     ] {
         let mut world = running(1, with_volume(web("v1", "a.test:80")));
         release(&mut world, with_volume(web("v2", second)));

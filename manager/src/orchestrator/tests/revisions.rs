@@ -178,11 +178,8 @@ fn slot_whose_volume_the_candidate_has_written_goes_back_only_by_a_rollback() {
 }
 
 /// Deploys a release whose task is prepared, and then cannot start.
-fn deploy_unstartable(world: &mut TestCluster, image: &str) {
-    world.update("web", |spec| {
-        spec.container.image = image.into();
-        spec.force_update += 1;
-    });
+fn deploy_unstartable(world: &mut TestCluster, change: impl FnOnce(&mut ServiceSpec)) {
+    world.update("web", change);
     let version = world.service("web").spec_version;
 
     for _ in 0..10 {
@@ -195,6 +192,54 @@ fn deploy_unstartable(world: &mut TestCluster, image: &str) {
         world.run_agents();
     }
     panic!("the release was never started");
+}
+
+/// Returns a service whose only replica has a release that has crashed once, and has served since.
+fn paused_writer(route: RouteSpec) -> TestCluster {
+    let routes = vec![RouteSpec { target: 80, ..RouteSpec::named("a.test") }];
+    let mut world = running(1, ServiceSpec { routes, ..with_volume(web(1, UpdateOrder::StopFirst)) });
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.routes.push(RouteSpec { target: 80, ..route });
+        spec.update_config_mut().unwrap().monitor = Duration::from_secs(5);
+    });
+    world.converge();
+
+    super::tolerated_restarts::restart_after(&mut world, 1);
+    wait_briefly(&mut world);
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+    world
+}
+
+#[test]
+fn paused_release_with_all_volumes_becomes_the_serving_revision_when_it_is_replaced() {
+    for (action, restarts) in
+        [FailureAction::Pause, FailureAction::Rollback].into_iter().flat_map(|it| [(it, 0), (it, 2)])
+    {
+        let mut world = paused_writer(RouteSpec::named("b.test"));
+        (0..restarts).for_each(|_| super::tolerated_restarts::restart_after(&mut world, 1));
+        let routes = world.service("web").spec.routes.clone();
+        deploy_unstartable(&mut world, |spec| {
+            spec.container.image = "v3".into();
+            spec.routes.truncate(1);
+            spec.update_config_mut().unwrap().failure_action = action;
+        });
+        wait_briefly(&mut world);
+
+        let service = world.service("web");
+        assert_eq!(images(&world), ["new"], "{action:?}");
+        assert_eq!(service.served_routes(), routes, "{action:?}");
+        assert!(service.specs().all(|spec| spec.container.image != "orca/demo"), "{action:?}");
+    }
+}
+
+#[test]
+fn paused_release_whose_node_is_down_becomes_the_serving_revision_too() {
+    let mut world = paused_writer(RouteSpec::named("b.test"));
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+
+    world.update("web", |spec| spec.container.image = "v3".into());
+    assert_eq!(world.service("web").serving_spec().container.image, "new");
 }
 
 #[test]
@@ -218,7 +263,7 @@ fn volume_returns_to_the_paused_release_that_wrote_it_last() {
         assert_eq!(before[&count], "new");
 
         for image in ["v3", "v4"] {
-            deploy_unstartable(&mut world, image);
+            deploy_unstartable(&mut world, |spec| spec.container.image = image.into());
             wait_briefly(&mut world);
             assert_eq!(status(&world, "web").state, UpdateState::Paused);
             assert_eq!(by_slot(&world), before, "{count} {singleton} {image}");

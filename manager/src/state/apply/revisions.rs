@@ -48,8 +48,10 @@ impl Draft<'_> {
             before.reserve = None;
         }
         if is_new && self.is_better_fallback(&before, &spec) {
-            before.reserve.take_if(|reserve| reserve.outcome == RevisionOutcome::Rejected);
-            before.reserve = before.reserve.take().or_else(|| before.previous.clone());
+            // No earlier revision may take turns on what the candidate has written.
+            let completed = before.reserve.take().filter(|reserve| reserve.outcome != RevisionOutcome::Rejected);
+            let has_volume = before.serving_spec().has_exclusive_volume();
+            before.reserve = completed.or_else(|| before.previous.clone()).filter(|_| !has_volume);
             before.is_candidate = false;
             before.started_version = before.spec_version;
             update.iter_mut().for_each(|update| update.repair.serving_down_since = None);
@@ -110,12 +112,14 @@ impl Draft<'_> {
     }
 
     /// Returns whether the candidate that `next` replaces becomes the serving revision, because only it works. With
-    /// volumes, each slot keeps the revision that has written them instead.
+    /// volumes, it must have all replicas. Otherwise each slot keeps the revision that has written its volume.
     fn is_better_fallback(&self, service: &Service, next: &ServiceSpec) -> bool {
         let serving = service.serving_spec();
-        self.state.depends_on_candidate(service, self.now)
-            && !serving.has_exclusive_volume()
-            && serving.needs_recreate(next)
+        let is_better = match serving.has_exclusive_volume() {
+            true => self.state.has_candidate_taken_over(service, self.now),
+            false => self.state.depends_on_candidate(service, self.now),
+        };
+        is_better && serving.needs_recreate(next)
     }
 
     /// Returns whether the candidate that another replaces becomes the reserve. Its tasks may be all that works.
@@ -127,8 +131,7 @@ impl Draft<'_> {
             |reserve: &Revision| reserve.outcome == RevisionOutcome::Rejected && !serves(reserve.spec_version);
 
         let has_own_routes = [before.serving_spec(), &after.spec].iter().any(|it| it.routes != before.spec.routes);
-        let has_worked = before.proven_version == before.spec_version
-            || self.state.replicas_of(before, before.spec_version).any(|task| self.state.is_steady(task, self.now));
+        let has_worked = self.state.has_candidate_worked(before, self.now);
         let is_needed =
             has_own_routes && serves(before.spec_version) || before.serving_spec().has_exclusive_volume() && has_worked;
 
