@@ -58,7 +58,25 @@ pub(super) fn reserve_routes(state: &State, service: &Service, in_force: &[Route
 }
 
 fn stand_in(reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
-    StandIn::new(in_force, &reserve.spec.routes, reserve.outcome == RevisionOutcome::Rejected)
+    let mut changes = StandIn::new(in_force, &reserve.spec.routes, reserve.outcome == RevisionOutcome::Rejected);
+
+    // The reserve trusts these on all its routes, also if the one that lists them is not in force.
+    let trusted = identity_headers(&reserve.spec.routes);
+    if !trusted.is_empty() {
+        changes.is_stricter |= !trusted.is_subset(&identity_headers(in_force));
+        let is_kept =
+            |it: &&RouteSpec| it.redirect.is_none() && !changes.routes.iter().any(|new| new.has_same_name(it));
+        let kept = Vec::from_iter(in_force.iter().filter(is_kept).cloned());
+
+        changes.routes.extend(kept);
+        changes.routes.iter_mut().for_each(|it| it.options.forward_auth_headers.extend(trusted.iter().cloned()));
+    }
+    changes
+}
+
+/// Returns the headers that the proxies remove from all requests for a service with these `routes`.
+fn identity_headers(routes: &[RouteSpec]) -> BTreeSet<String> {
+    routes.iter().flat_map(|route| &route.options.forward_auth_headers).cloned().collect()
 }
 
 /// Gives a rejected reserve the access rules that a submission changes, because its own would otherwise replace them.
@@ -122,5 +140,25 @@ fn replace_rules(route: &mut RouteSpec, new: &RouteSpec) {
     }
     if route.options.forward_auth.is_some() && new.options.forward_auth.is_some() {
         route.options.forward_auth.clone_from(&new.options.forward_auth);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::ServiceSpec;
+
+    use super::*;
+
+    #[test]
+    fn clients_cannot_send_the_identity_headers_of_a_route_that_is_not_in_force() {
+        let open = [RouteSpec::named("a.test")];
+        let mut admin = RouteSpec::named("admin.test");
+        admin.options.forward_auth_headers.insert("remote-user".into());
+        let reserve = Revision::new(ServiceSpec { routes: vec![open[0].clone(), admin], ..Default::default() }, 2);
+
+        let changes = stand_in(&reserve, &open);
+        assert!(changes.is_stricter);
+        assert_eq!(Vec::from_iter(changes.routes.iter().map(RouteSpec::name)), ["a.test"]);
+        assert_eq!(Vec::from_iter(identity_headers(&changes.routes)), ["remote-user"]);
     }
 }
