@@ -89,3 +89,23 @@ fn volumes_are_writable_only_without_replicas() {
     world.update("web", |spec| spec.mode = replicas(0));
     run(&mut world, writer()).unwrap();
 }
+
+#[test]
+fn previous_revision_writes_to_the_volume_of_a_paused_release_only_after_a_rollback() {
+    let mut world = cluster();
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.update_config_mut().unwrap().monitor = std::time::Duration::from_secs(5);
+    });
+    world.converge();
+    super::tolerated_restarts::restart_after(&mut world, 1);
+    world.update("web", |spec| spec.mode = replicas(0));
+    world.converge();
+
+    let writer = || OneOff { volumes: VolumeAccess::ReadWrite, ..OneOff::default() };
+    assert!(run(&mut world, writer()).unwrap_err().to_string().contains("update is paused"));
+
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    run(&mut world, writer()).unwrap();
+}
