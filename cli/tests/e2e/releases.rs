@@ -248,3 +248,32 @@ fn stack_and_service_commands_leave_a_project_alone() {
     node.ok(&["stack", "rm", "absent", "app", "shop"]);
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]).trim(), "app-db-1");
 }
+
+#[test]
+fn release_whose_command_cannot_be_executed_leaves_the_volume_to_the_previous_one() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    let deploy = |command: &str, init: bool, script: &str| {
+        let file = serde_json::json!({
+            "services": {"db": {
+                "image": "busybox", "init": init, "command": command, "volumes": ["data:/data"],
+                "stop_grace_period": "0s", "configs": [{"source": "run", "target": "/run.sh", "mode": 0o755}],
+            }},
+            "configs": {"run": {"content": script}},
+            "volumes": {"data": {}},
+        });
+        let path = node.file("shop.yml", &file.to_string());
+        node.orca(&["stack", "deploy", "--detach=false", "-c", path.to_str().unwrap(), "shop"])
+    };
+    assert!(deploy("sleep 9999", false, "none").status.success());
+
+    for (command, init, script, reason) in [
+        ("missing", true, "none", "executable file not found"),
+        ("/run.sh", true, "#!/bin/sh\r\n", "its interpreter"),
+        ("/run.sh", false, "true\n", "exec format error"),
+    ] {
+        let failed = deploy(command, init, script);
+        assert!(String::from_utf8_lossy(&failed.stderr).contains(reason), "{failed:?}");
+        node.wait_for("the previous release runs", || node.ok(&["ps", "--format={{.Command}}"]).contains("sleep"));
+    }
+}

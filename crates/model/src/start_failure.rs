@@ -3,6 +3,10 @@
 //! Docker derives both codes from the text of the error, whichever step failed. A missing file therefore gives 127 even
 //! if it is not the command. Scripts depend on these codes, so the same rules apply here.
 
+/// An OCI annotation for the built-in runtime. Its value is the container's command, which an init process may wrap.
+/// If that cannot be executed, the start fails. With runc, such a container starts and exits.
+pub const REQUIRED_COMMAND_ANNOTATION: &str = "io.orca.runtime.required-command";
+
 const NOT_FOUND: [&str; 2] = ["executable file not found", "no such file or directory"];
 const NOT_EXECUTABLE: [&str; 2] = ["permission denied", "is a directory"];
 

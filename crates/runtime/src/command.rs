@@ -1,7 +1,10 @@
 //! Looks up and executes a command inside the container. Distinguishes "not found" from "not executable", as Docker
 //! does.
 
-use std::ffi::CString;
+use std::convert::Infallible;
+use std::ffi::{CString, OsString};
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +16,8 @@ use crate::error::{Error, Result};
 use crate::fork;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// How much of a script the kernel reads to find its interpreter.
+const SCRIPT_HEAD_BYTES: usize = 256;
 
 /// The arguments of execve(2).
 pub struct Command {
@@ -29,7 +34,7 @@ impl Command {
             return Err(not_found(Path::new(""), "no command specified: process.args in config.json is empty"));
         };
 
-        let path = if name.contains('/') { check_executable(name.into())? } else { search(name, env)? };
+        let path = locate(name, env)?;
         let variables = environment(env).into_iter().map(|(name, value)| format!("{name}={value}"));
         Ok(Self {
             path: c_string(path.into_os_string().into_vec())?,
@@ -43,12 +48,42 @@ impl Command {
     /// As with runc, a command that the kernel rejects counts as started: the reason goes to its standard error, and it
     /// exits with 1.
     pub fn execute(&self) -> ! {
-        let Err(errno) = nix::unistd::execve(&self.path, &self.args, &self.env);
-
-        let line = format!("exec {}: {}\n", self.path.to_string_lossy(), errno.desc().to_lowercase());
+        let line = format!("exec {}: {}\n", self.path.to_string_lossy(), self.replace_process());
         let _ = rustix::io::write(std::io::stderr(), line.as_bytes());
         fork::exit(1)
     }
+
+    /// Replaces the process with the command, or returns why the kernel has rejected it.
+    pub fn try_execute(&self) -> Result<Infallible> {
+        let reason = self.replace_process();
+        Err(Error::CommandNotExecutable { name: self.path.to_string_lossy().into_owned().into(), reason })
+    }
+
+    fn replace_process(&self) -> String {
+        let Err(errno) = nix::unistd::execve(&self.path, &self.args, &self.env);
+        errno.desc().to_lowercase()
+    }
+}
+
+/// Checks that the executable `name` exists, and for a script also its interpreter (execve(2), "Interpreter scripts").
+pub fn check_with_interpreter(name: &str, env: &[String]) -> Result<()> {
+    let path = locate(name, env)?;
+    // A program need not be readable.
+    let mut head = [0; SCRIPT_HEAD_BYTES];
+    let length = File::open(&path).and_then(|mut file| file.read(&mut head)).unwrap_or(0);
+
+    let Some(line) = head[..length].strip_prefix(b"#!") else { return Ok(()) };
+    let line = line.split(|byte| b"\n\0".contains(byte)).next().unwrap_or_default();
+    let Some(word) = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty()) else { return Ok(()) };
+
+    let interpreter = PathBuf::from(OsString::from_vec(word.to_vec()));
+    let reason = format!("its interpreter {interpreter:?} cannot be executed");
+    check_executable(interpreter).map(drop).map_err(|_| Error::CommandNotExecutable { name: path, reason })
+}
+
+/// Returns the path of the executable `name`, searching the `PATH` in `env` if necessary.
+fn locate(name: &str, env: &[String]) -> Result<PathBuf> {
+    if name.contains('/') { check_executable(name.into()) } else { search(name, env) }
 }
 
 /// As in Go's `exec.LookPath`, a file that is not executable does not count as found.
@@ -116,6 +151,20 @@ fn environment(entries: &[String]) -> Vec<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn script_needs_its_interpreter() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("run");
+        for (text, runs) in [("#! /bin/sh -e\n", true), ("true\n", true), ("#!/bin/sh\r\n", false), ("#!/none", false)]
+        {
+            std::fs::write(&path, text).unwrap();
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+            assert_eq!(check_with_interpreter(path.to_str().unwrap(), &[]).is_ok(), runs, "{text:?}");
+        }
+    }
 
     #[test]
     fn environment_preserves_order_and_adds_home() {

@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::os::fd::AsRawFd;
 
+use model::start_failure::REQUIRED_COMMAND_ANNOTATION;
 use nix::sys::signal::{SigHandler, Signal};
 use oci_spec::runtime::{ContainerState, Spec};
 
 use crate::channel::Channel;
-use crate::command::Command;
+use crate::command::{self, Command};
 use crate::config::Config;
 use crate::confine::confine;
 use crate::error::{Error, Result};
@@ -93,6 +94,10 @@ fn run_init(config: &Config<'_>, options: &CreateOptions<'_>, parent: &Parent) -
     // SAFETY: this function owns no descriptor any more and uses only those in `keep`. Its caller never returns.
     let pending_filter = unsafe { confine(process, &options.process, &keep) }?;
     let command = Command::find(process, &env)?;
+    let required = config.spec.annotations().as_ref().and_then(|all| all.get(REQUIRED_COMMAND_ANNOTATION));
+    if let Some(name) = required {
+        command::check_with_interpreter(name, &env)?;
+    }
 
     exit_on_termination();
     parent.channel.notify()?; // 3
@@ -101,7 +106,7 @@ fn run_init(config: &Config<'_>, options: &CreateOptions<'_>, parent: &Parent) -
     // seccomp and exec
     pending_filter.load()?;
     run_hooks(Stage::StartContainer, config, options, pid)?;
-    command.execute()
+    if required.is_some() { command.try_execute() } else { command.execute() }
 }
 
 /// Lets signals stop a created container. PID 1 receives only those that it handles. execve(2) removes the handlers.
