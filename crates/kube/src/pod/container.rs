@@ -106,7 +106,12 @@ fn request(action: &Field, container: &Field) -> Value {
 
     let mut headers = BTreeMap::<_, Vec<_>>::new();
     for header in action.get("httpHeaders").items() {
-        headers.entry(header.get("name").required()).or_default().extend(header.get("value").text());
+        let name = header.get("name").required();
+        let (values, value) = (headers.entry(name).or_default(), header.get("value").text());
+        // A request has one host, and the kubelet sends the first (istio/istio#46172).
+        if values.is_empty() || !name.eq_ignore_ascii_case("host") {
+            values.extend(value);
+        }
     }
     set(&mut request, "headers", Value::from_iter(headers.iter().map(|(name, values)| (*name, values.join(", ")))));
     request

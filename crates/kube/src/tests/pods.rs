@@ -93,6 +93,15 @@ fn containers_start_in_the_order_of_the_pod() {
 }
 
 #[test]
+fn a_probe_joins_repeated_headers_except_the_host() {
+    let container = "readinessProbe: {httpGet: {port: 80, httpHeaders: [\
+        {name: Host, value: a}, {name: Host, value: b}, {name: Accept, value: c}, {name: Accept, value: d}]}}";
+    let web = service(&web("hostname: web", container), "web");
+
+    assert_eq!(web["x-orca-probes"]["readiness"]["http"]["headers"], json!({"Host": "a", "Accept": "c, d"}));
+}
+
+#[test]
 fn a_container_overrides_the_security_context_and_names_its_ports() {
     let container = "securityContext: {runAsUser: 0, runAsNonRoot: false, allowPrivilegeEscalation: false}, \
         ports: [{name: http, containerPort: 81}], readinessProbe: {httpGet: {port: http}, initialDelaySeconds: 0}";
