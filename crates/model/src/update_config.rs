@@ -112,6 +112,8 @@ pub struct Repair {
     pub outage_since: Option<Timestamp>,
     /// The spec version that has last worked in place of the serving revision, while that is down.
     pub stand_in: Option<u64>,
+    /// Whether the service had no replicas when the update began, and the serving revision has not worked since.
+    pub from_zero: bool,
 }
 
 impl Repair {

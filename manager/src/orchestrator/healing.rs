@@ -259,7 +259,8 @@ impl<'a> Replicas<'a> {
 
         let steady = self.stand_ins.iter().filter(|task| plan.has_elapsed(task.meta.updated_at, STEADY_AFTER, now));
         let stand_in = serving_down_since.and(steady.map(|task| task.spec_version).max().or(repair.stand_in));
-        Repair { serving_down_since, outage_since, stand_in, ..repair.clone() }
+        let from_zero = repair.from_zero && !serving_works;
+        Repair { serving_down_since, outage_since, stand_in, from_zero, ..repair.clone() }
     }
 }
 

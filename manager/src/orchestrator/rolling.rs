@@ -14,7 +14,7 @@ use super::dependencies::{self, DependencyStatus};
 use super::healing::{self, Healing, Owner};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{has_started_writer, last_writer, may_run, new_task, shut_down};
+use super::task::{has_failed_before, has_started_writer, last_writer, may_run, new_task, shut_down};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, ordered, progress, separation};
 use crate::scheduler;
@@ -24,6 +24,8 @@ use crate::state::{IdSource, State};
 const PLACEMENT_GRACE: Duration = Duration::from_secs(2);
 /// How long the update of an idle service waits for the serving revision to start.
 const WAKE_GRACE: Duration = Duration::from_secs(60);
+/// How long the other replicas of a release from zero get to start after one has failed to.
+const START_GRACE: Duration = Duration::from_secs(60);
 
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
@@ -72,7 +74,7 @@ pub fn reconcile_slots(
         healing,
         service,
         serving: serving.as_ref(),
-        was_stopped: was_stopped(service, slots),
+        was_stopped: was_stopped(state, service, now, plan),
         only_slot: only_serving_slot(state, service, slots),
         turns: if misfit.is_some() { Turns::NONE } else { turns },
         may_start: dependencies.is_met(),
@@ -243,14 +245,19 @@ impl<'a> Rollout<'a> {
 
 /// Returns whether earlier revisions get only the slots that they have, because the service was scaled to zero to keep
 /// the versions apart. That ends if the candidate fails before it has written a volume.
-fn was_stopped(service: &Service, slots: &[Slot<'_>]) -> bool {
-    let serving = service.serving_spec();
-    let has_written = || {
-        let mut own = slots.iter().flat_map(|slot| &slot.tasks).filter(|it| it.spec_version == service.spec_version);
-        serving.has_exclusive_volume() && !service.only_tests_routes() && own.any(|task| has_started_writer(task))
-    };
+fn was_stopped(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
+    let (Some(serving), Some(update)) = (service.serving(), &service.update) else { return false };
+    let has_data = serving.spec.has_exclusive_volume() && !service.only_tests_routes();
+    // Scaling during an update also changes the serving revision's count.
+    let is_from_zero =
+        serving.spec.mode.slots() == Some(0) || has_data && update.repair.from_zero && !service.wakes_on_request();
 
-    serving.mode.slots() == Some(0) && (update::running(service).is_some() || has_written())
+    let mut own = state.tasks_of(service.id).filter(|task| task.spec_version == service.spec_version);
+    let writes = |task: &Task| {
+        let is_starting = task.is_live() && may_run(task) && !has_failed_before(task);
+        has_started_writer(task) || is_starting && !plan.has_elapsed(task.meta.created_at, START_GRACE, now)
+    };
+    is_from_zero && (update::running(service).is_some() || has_data && own.any(writes))
 }
 
 /// Returns the candidate's waiting task if the slot has been healed with a newer one. It must be created again, because

@@ -29,6 +29,7 @@ messages! {
 
     Repair as "repair" {
         down_slots: List<Same>, serving_down_since: Optional<Time>, outage_since: Optional<Time>, stand_in,
+        from_zero,
     }
 
     Endpoint as "endpoint" { vips: List<Message>, ports: List<Message> }

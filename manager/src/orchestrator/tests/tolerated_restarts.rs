@@ -365,6 +365,44 @@ fn release_from_zero_that_has_written_a_volume_shares_no_replicas_with_the_previ
 }
 
 #[test]
+fn release_without_replicas_gets_all_that_are_added_later() {
+    let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
+    world.update("web", |spec| {
+        spec.mode = replicas(0);
+        spec.container.image = "new".into();
+    });
+    world.finish();
+
+    world.update("web", |spec| spec.mode = replicas(3));
+    world.reconcile();
+    assert_eq!(new_tasks(&world).len(), 3);
+}
+
+#[test]
+fn release_from_zero_keeps_a_replica_that_fails_before_the_others_have_started() {
+    let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
+    world.update("web", |spec| spec.mode = replicas(0));
+    world.finish();
+    world.update("web", |spec| {
+        spec.mode = replicas(3);
+        spec.container.image = "new".into();
+    });
+    world.reconcile();
+
+    world.report(&new_tasks(&world)[0], TaskState::Rejected, |_| ());
+    world.reconcile();
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+
+    for count in [3, 0, 3] {
+        if world.live("web").len() != count as usize {
+            world.update("web", |spec| spec.mode = replicas(count));
+        }
+        wait_briefly(&mut world);
+        assert_eq!(images(&world), vec!["new"; count as usize]);
+    }
+}
+
+#[test]
 fn release_from_zero_that_cannot_start_leaves_the_volumes_to_the_previous_one() {
     let mut world = running(3, with_volume(web(3, UpdateOrder::StopFirst)));
     world.update("web", |spec| spec.mode = replicas(0));

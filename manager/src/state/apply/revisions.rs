@@ -305,12 +305,16 @@ impl Draft<'_> {
 
         let known = self.state.services.get(&service);
         let serving_down_since = known.and_then(|it| self.state.serving_down_since(it, self.now));
-        let stand_in = serving_down_since.and(known).and_then(|it| it.update.as_ref()?.repair.stand_in);
+        let earlier = known.and_then(|it| it.update.as_ref()).map(|update| &update.repair);
+        let stand_in = serving_down_since.and(earlier).and_then(|it| it.stand_in);
+
+        let continues = known.is_some_and(Service::has_candidate) && earlier.is_some_and(|it| it.from_zero);
+        let from_zero = continues || replicas().next().is_none();
 
         let limit = Repair::majority(working.len() + down.len()).min(Repair::MAX_SLOTS);
         // A replica that waits for the node of its volume is not broken, and no revision can repair it.
         let broken = down.into_iter().filter(|slot| known.is_none_or(|it| !self.state.is_stranded(it, *slot)));
-        Repair { down_slots: broken.take(limit).collect(), serving_down_since, outage_since: None, stand_in }
+        Repair { down_slots: broken.take(limit).collect(), serving_down_since, outage_since: None, stand_in, from_zero }
     }
 
     pub(super) fn drop_reserve(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {

@@ -140,7 +140,7 @@ prop_compose! {
         canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
         let outage_since = canary.is_some().then_some(started_at);
-        let repair = model::Repair { down_slots: [1, 3].into(), serving_down_since: reason.is_some().then_some(completed_at), outage_since, stand_in: outage_since.and(Some(3)) };
+        let repair = model::Repair { down_slots: [1, 3].into(), serving_down_since: reason.is_some().then_some(completed_at), outage_since, stand_in: outage_since.and(Some(3)), from_zero: outage_since.is_some() };
         UpdateStatus { state, started_at, completed_at, message, reason, canary, repair }
     }
 }
