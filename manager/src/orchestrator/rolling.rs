@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp};
+use model::{Mount, Service, SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -75,6 +75,7 @@ pub fn reconcile_slots(
         service,
         serving: serving.as_ref(),
         was_stopped: was_stopped(state, service, now, plan),
+        shared_writer: shared_writer(state, service),
         only_slot: only_serving_slot(state, service, slots),
         turns: if misfit.is_some() { Turns::NONE } else { turns },
         may_start: dependencies.is_met(),
@@ -113,6 +114,8 @@ struct Rollout<'a> {
     serving: Option<&'a Service>,
     /// See [`was_stopped`].
     was_stopped: bool,
+    /// See [`shared_writer`].
+    shared_writer: Option<&'a Task>,
     reserve: Option<&'a Service>,
     healing: Healing,
     /// The slot of a serving revision that must not run twice.
@@ -161,7 +164,9 @@ impl<'a> Rollout<'a> {
             false => *version <= serving.spec_version,
         };
 
-        let writer = last_writer(&serving.spec, slot.tasks.iter().copied()).map(|task| task.spec_version);
+        let own = last_writer(&serving.spec, slot.tasks.iter().copied());
+        let shared = self.shared_writer.filter(|other| own.is_none_or(|own| own.node == other.node));
+        let writer = shared.or(own).map(|task| task.spec_version);
         let revision = match writer.filter(|version| !is_compatible(version)) {
             Some(later) => self.reserve.filter(|reserve| reserve.spec_version == later)?,
             None if self.only_slot.is_some_and(|only| only != slot.key) => return None,
@@ -258,6 +263,21 @@ fn was_stopped(state: &State, service: &Service, now: Timestamp, plan: &mut Plan
         has_started_writer(task) || is_starting && !plan.has_elapsed(task.meta.created_at, START_GRACE, now)
     };
     is_from_zero && (update::running(service).is_some() || has_data && own.any(writes))
+}
+
+/// Returns the last writer of a volume that all replicas on a node share, once the serving revision has left it. A new
+/// slot may get that node.
+fn shared_writer<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {
+    let serving = service.serving().filter(|serving| serving.spec.has_exclusive_volume())?;
+    let is_shared = serving.spec.mounts().filter_map(Mount::exclusive_volume).any(|name| !model::depends_on_slot(name));
+    if !is_shared || service.spec.mode.is_global() || state.replicas_of(service, serving.spec_version).next().is_some()
+    {
+        return None;
+    }
+
+    // After a rollback, the history still has tasks of later revisions.
+    let writers = state.tasks_of(service.id).filter(|task| has_started_writer(task));
+    writers.max_by_key(|task| (task.meta.created_at, task.id)).filter(|task| task.spec_version > serving.spec_version)
 }
 
 /// Returns the candidate's waiting task if the slot has been healed with a newer one. It must be created again, because

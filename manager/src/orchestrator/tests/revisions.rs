@@ -177,6 +177,17 @@ fn slot_whose_volume_the_candidate_has_written_goes_back_only_by_a_rollback() {
     assert_eq!(images(&world), ["orca/demo"]);
 }
 
+#[test]
+fn added_replicas_do_not_bring_the_serving_revision_back_to_a_shared_volume() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    deploy_crashing(&mut world);
+
+    world.update("web", |spec| spec.mode = crate::test_fixture::replicas(3));
+    wait_briefly(&mut world);
+    assert_eq!(world.live("web").len(), 3);
+    assert!(world.live("web").iter().all(|task| task.spec.container.image != "orca/demo"));
+}
+
 /// Deploys a release whose task is prepared, and then cannot start.
 fn deploy_unstartable(world: &mut TestCluster, change: impl FnOnce(&mut ServiceSpec)) {
     world.update("web", change);
@@ -192,6 +203,18 @@ fn deploy_unstartable(world: &mut TestCluster, change: impl FnOnce(&mut ServiceS
         world.run_agents();
     }
     panic!("the release was never started");
+}
+
+#[test]
+fn restored_revision_regains_its_volume_from_a_release_that_cannot_start() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    deploy_crashing(&mut world);
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.finish();
+
+    deploy_unstartable(&mut world, |spec| spec.container.image = "v3".into());
+    assert_eq!(images(&world), ["orca/demo"]);
 }
 
 /// Returns a service whose only replica has a release that has crashed once, and has served since.

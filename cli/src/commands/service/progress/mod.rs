@@ -167,7 +167,8 @@ async fn converge(
 
         for service in view.services.iter().filter(|service| tracker.scales_serving_revision(service)) {
             let reason = service.update.as_ref().map_or("", |update| &update.message);
-            options::warn(&format!("service {} was scaled with its previous revision: {reason}", service.spec.name));
+            let name = &service.spec.name;
+            options::warn(&format!("service {name} was scaled, and its previous revision is the fallback: {reason}"));
         }
     }
 
