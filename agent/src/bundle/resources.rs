@@ -105,8 +105,7 @@ fn quota(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<(Option<i64>, u
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         let capacity = if online == 0 { u64::MAX } else { online.saturating_mul(1_000_000_000) };
         // A service has one limit for nodes of all sizes.
-        let is_swarm_task = spec.restart.ends_unhealthy;
-        if nano_cpus > capacity && !is_swarm_task {
+        if nano_cpus > capacity && !spec.is_swarm_task() {
             let value = format_cpus(nano_cpus);
             let reason = format!("the node has {online} CPU(s)");
             return Err(Error::Spec { key: Setting::Cpus, value, reason });

@@ -156,9 +156,8 @@ impl Executor {
         let mut args = if spec.expand { bundle::args(&resolved, run)? } else { record.args.clone() };
 
         // A release that has started on a volume keeps it, so such a task must not start if its command cannot.
-        let is_swarm_task = spec.restart.ends_unhealthy;
         let has_volume = spec.mounts.iter().any(|mount| mount.writable_volume().is_some());
-        if let Some(command) = args.first().filter(|_| is_swarm_task && has_volume) {
+        if let Some(command) = args.first().filter(|_| spec.is_swarm_task() && has_volume) {
             let annotation = model::start_failure::REQUIRED_COMMAND_ANNOTATION;
             resolved.to_mut().annotations.insert(annotation.into(), command.clone());
         }

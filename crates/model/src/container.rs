@@ -176,6 +176,11 @@ impl ContainerSpec {
         }
     }
 
+    /// Returns whether the container belongs to a task of a swarm service. Only those end when they are unhealthy.
+    pub fn is_swarm_task(&self) -> bool {
+        self.restart.ends_unhealthy
+    }
+
     /// Returns the time between the stop signal and `SIGKILL`.
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace_period.unwrap_or(Duration::from_secs(10))

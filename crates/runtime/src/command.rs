@@ -4,10 +4,13 @@
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};
 use std::fs::File;
-use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use elf::endian::AnyEndian;
+use elf::file::FileHeader;
+use elf::segment::SegmentTable;
 use nix::errno::Errno;
 use oci_spec::runtime::Process;
 use rustix::fs::FileType;
@@ -18,6 +21,8 @@ use crate::fork;
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How much of a script the kernel reads to find its interpreter.
 const SCRIPT_HEAD_BYTES: usize = 256;
+/// How much of a program is read to find its segments. Linkers put their table right after the file header.
+const ELF_HEAD_BYTES: usize = 4096;
 
 /// The arguments of execve(2).
 pub struct Command {
@@ -65,20 +70,43 @@ impl Command {
     }
 }
 
-/// Checks that the executable `name` exists, and for a script also its interpreter (execve(2), "Interpreter scripts").
+/// Checks that the executable `name` exists, and also the interpreter of a script or a dynamically linked program.
 pub fn check_with_interpreter(name: &str, env: &[String]) -> Result<()> {
     let path = locate(name, env)?;
     // A program need not be readable.
-    let mut head = [0; SCRIPT_HEAD_BYTES];
-    let length = File::open(&path).and_then(|mut file| file.read(&mut head)).unwrap_or(0);
+    let Ok(file) = File::open(&path) else { return Ok(()) };
+    let Some(interpreter) = script_interpreter(&file).or_else(|| elf_interpreter(&file)) else { return Ok(()) };
 
-    let Some(line) = head[..length].strip_prefix(b"#!") else { return Ok(()) };
-    let line = line.split(|byte| b"\n\0".contains(byte)).next().unwrap_or_default();
-    let Some(word) = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty()) else { return Ok(()) };
-
-    let interpreter = PathBuf::from(OsString::from_vec(word.to_vec()));
+    let interpreter = PathBuf::from(OsString::from_vec(interpreter));
     let reason = format!("its interpreter {interpreter:?} cannot be executed");
     check_executable(interpreter).map(drop).map_err(|_| Error::CommandNotExecutable { name: path, reason })
+}
+
+/// Returns the path after `#!` (execve(2), "Interpreter scripts").
+fn script_interpreter(file: &File) -> Option<Vec<u8>> {
+    let head = read_at(file, 0, SCRIPT_HEAD_BYTES)?;
+    let line = head.strip_prefix(b"#!")?.split(|byte| b"\n\0".contains(byte)).next()?;
+    line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty()).map(<[u8]>::to_vec)
+}
+
+/// Returns the path of the dynamic loader (elf(5), `PT_INTERP`). An image for musl lacks that of glibc.
+fn elf_interpreter(file: &File) -> Option<Vec<u8>> {
+    let head = read_at(file, 0, ELF_HEAD_BYTES)?;
+    let (ident, rest) = head.split_at_checked(elf::abi::EI_NIDENT)?;
+    let header = FileHeader::<AnyEndian>::parse_tail(elf::file::parse_ident(ident).ok()?, rest).ok()?;
+
+    let table = head.get(usize::try_from(header.e_phoff).ok()?..)?;
+    let mut segments = SegmentTable::new(header.endianness, header.class, table).iter().take(header.e_phnum.into());
+    let segment = segments.find(|segment| segment.p_type == elf::abi::PT_INTERP)?;
+    let path = read_at(file, segment.p_offset, libc::PATH_MAX as usize)?;
+    path.split(|byte| *byte == 0).next().map(<[u8]>::to_vec)
+}
+
+fn read_at(file: &File, offset: u64, limit: usize) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; limit];
+    let length = file.read_at(&mut bytes, offset).ok()?;
+    bytes.truncate(length);
+    Some(bytes)
 }
 
 /// Returns the path of the executable `name`, searching the `PATH` in `env` if necessary.
@@ -164,6 +192,23 @@ mod tests {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
             assert_eq!(check_with_interpreter(path.to_str().unwrap(), &[]).is_ok(), runs, "{text:?}");
         }
+    }
+
+    #[test]
+    fn program_needs_its_loader() {
+        check_with_interpreter("/bin/sh", &[]).unwrap();
+
+        let loader = elf_interpreter(&File::open("/bin/sh").unwrap()).unwrap();
+        let mut program = std::fs::read("/bin/sh").unwrap();
+        let at = program.windows(loader.len()).position(|bytes| bytes == loader).unwrap();
+        program[at + 1] = b'?';
+
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("sh");
+        std::fs::copy("/bin/sh", &path).unwrap();
+        std::fs::write(&path, &program).unwrap();
+        let error = check_with_interpreter(path.to_str().unwrap(), &[]).unwrap_err();
+        assert!(error.to_string().contains("its interpreter"), "{error}");
     }
 
     #[test]
