@@ -112,8 +112,12 @@ impl Explainer<'_> {
             add(&format!("its node has the condition {name} ({message})"));
         }
 
-        if node.is_some_and(|node| node.state == NodeState::Down) {
+        if let Some(down) = node.filter(|node| node.state == NodeState::Down) {
             add("its node is down");
+            let is_same_host = |it: &model::Node| it.state == NodeState::Ready && it.name() == down.name();
+            if task.is_live() && self.state.nodes().any(is_same_host) {
+                add(&format!("if that machine has joined again, run `orca node rm --keep-volumes {}`", down.id));
+            }
             for name in task.volumes.keys().filter(|_| task.is_live()) {
                 let standby = task.node.and_then(|node| self.state.standbys().find(|it| it.covers(name, node)));
                 let has_backup = self.state.repositories().any(|it| it.volume == *name && it.last_good().is_some());
