@@ -176,7 +176,7 @@ fn crashing_release_spares_the_last_replica_when_its_slot_goes_away() {
 #[test]
 fn release_gets_only_the_requests_that_it_has_declared() {
     let run = chaos_tests::dropped_routes::run;
-    assert_eq!(parallel_filter_map(seeds(60), |seed| run(seed, None).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(seeds(240), |seed| run(seed, None).err()), [""; 0]);
 
     let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::KeepsDroppedRoutes);
     let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
@@ -200,6 +200,11 @@ fn release_from_zero_that_needs_all_replicas_gets_them() {
 #[test]
 fn paused_release_regains_its_volumes_from_one_that_cannot_start() {
     assert_eq!(parallel_filter_map(9, |seed| chaos_tests::kept_volumes::run_with_paused_writer(seed).err()), [""; 0]);
+}
+
+#[test]
+fn release_with_a_stuck_init_step_keeps_only_the_volumes_that_it_has_written() {
+    assert_eq!(parallel_filter_map(32, |seed| chaos_tests::kept_volumes::run_with_stuck_step(seed).err()), [""; 0]);
 }
 
 #[test]

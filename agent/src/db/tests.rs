@@ -84,6 +84,7 @@ pub(crate) fn record() -> ContainerRecord {
             error: Some("out of memory".into()),
             health: Health::Unhealthy,
             has_started_up: false,
+            has_reached_volumes: false,
             post_start_passed: 0,
             pre_stop_finished: 0,
             stopped_unhealthy: false,
@@ -147,6 +148,7 @@ async fn records_survive_reopening() {
         record.lifecycle.restarted_at = vec![Timestamp(10), Timestamp(11)];
         record.lifecycle.rerun = true;
         record.lifecycle.has_started_up = true;
+        record.lifecycle.has_reached_volumes = true;
         (record.lifecycle.stopped_unhealthy, record.lifecycle.post_start_failed, record.lifecycle.user_signaled) =
             (true, true, true);
 

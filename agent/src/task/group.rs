@@ -21,6 +21,8 @@ pub struct Round {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberSummary {
     pub statuses: MemberStatuses,
+    /// Whether a member that can write to a volume has run.
+    pub has_writer_run: bool,
     /// Whether all members exist and have been prepared.
     pub are_prepared: bool,
     /// Whether all sidecars may receive traffic.
@@ -121,6 +123,11 @@ impl StateMachine {
     /// Returns the last summary of the members of a main container.
     pub fn members(&self) -> Option<&MemberSummary> {
         self.main.as_ref()?.members.as_ref()
+    }
+
+    /// Returns whether the container, or a member of its group that can write to a volume, may have run.
+    pub fn has_reached_volumes(&self) -> bool {
+        self.has_reached_volumes
     }
 
     /// Returns whether [`Action::Start`] must only create the group's network, and then send [`MainEvent::Opened`].
@@ -236,6 +243,8 @@ impl StateMachine {
         }
 
         self.main.as_mut()?.admitted_run = self.generation;
+        // A power cut may lose the record of the start itself.
+        self.has_reached_volumes = true;
         // The process is yet to start, so it also serves a restart that was requested during the wait.
         self.rerun = false;
         self.restarts_done = self.restarts_requested;
@@ -246,7 +255,10 @@ impl StateMachine {
     pub(super) fn on_main_event(&mut self, event: MainEvent, now: Now) {
         let Some(main) = &mut self.main else { return };
         match event {
-            MainEvent::Observed(members) => main.members = Some(*members),
+            MainEvent::Observed(members) => {
+                self.has_reached_volumes |= members.has_writer_run;
+                main.members = Some(*members);
+            }
             MainEvent::Opened => {
                 main.waiting_run = self.generation;
                 if main.round.number == 0 {

@@ -34,6 +34,8 @@ pub struct StateMachine {
     pub(super) state: ContainerState,
     /// Set for the main container of a group.
     pub(super) main: Option<Box<MainState>>,
+    /// Whether the container, or a member of its group that can write to a volume, may have run.
+    pub(super) has_reached_volumes: bool,
     /// The furthest state that the task has reached. Terminal states are final.
     pub(super) task_state: TaskState,
     /// Whether a user has stopped the container.
@@ -129,6 +131,7 @@ impl StateMachine {
         let PersistedState {
             desired_state,
             round,
+            has_reached_volumes,
             prepared,
             rejected,
             pending,
@@ -165,6 +168,7 @@ impl StateMachine {
             desired_state,
             state,
             main: round.map(MainState::resume),
+            has_reached_volumes,
             task_state,
             stopped,
             rerun,
@@ -216,6 +220,7 @@ impl StateMachine {
         PersistedState {
             desired_state: self.desired_state,
             round: self.main.as_ref().map(|main| main.round),
+            has_reached_volumes: self.has_reached_volumes,
             prepared: !matches!(self.state, ContainerState::New | ContainerState::Preparing | ContainerState::Rejected),
             rejected: self.state == ContainerState::Rejected,
             pending: matches!(self.state, ContainerState::Waiting { .. } | ContainerState::Starting),
@@ -439,6 +444,7 @@ impl StateMachine {
         }
 
         self.generation = generation;
+        self.has_reached_volumes = true;
         self.state = ContainerState::Running { pid, started_at };
         self.run_started_at = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
         self.error = None;

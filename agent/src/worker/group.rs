@@ -187,6 +187,7 @@ impl<'a> Group<'a> {
             let health = member.machine.task_health();
             (member.spec.name.clone(), ContainerStatus { health, ..machine_status(member.id, member.machine) })
         };
+        let mut writers = self.members.iter().filter(|member| member.spec.may_write_volume());
         let unprepared = self.needed().find(|(index, _)| !self.member(*index).is_some_and(Member::is_prepared));
         let unready = self.needed().find(|(index, spec)| spec.is_sidecar() && !self.is_sidecar_up(*index, true));
         let working = self.members.iter().find(|it| it.spec.is_completing() && it.has_begun() && !it.has_ended());
@@ -200,6 +201,7 @@ impl<'a> Group<'a> {
 
         MemberSummary {
             statuses: self.members.iter().map(status).collect(),
+            has_writer_run: writers.any(|member| machine_status(member.id, member.machine).has_ever_run()),
             are_prepared: unprepared.is_none(),
             are_ready: unready.is_none(),
             has_later_sidecar: !self.spec.stops_together
@@ -364,6 +366,7 @@ pub fn group_status(main: &StateMachine, mut status: TaskStatus, reported: &Task
     };
 
     status.members.clone_from(&members.statuses);
+    status.has_spared_volumes = !main.has_reached_volumes();
     if let Some(member) = members.awaited.as_ref().filter(|_| main.passive_reason().is_none()) {
         status.message = format!("waiting for {member}");
     }

@@ -396,3 +396,34 @@ fn failed_task_can_be_stopped_while_its_completing_sidecar_works() {
     assert_eq!(group.send("main", Event::SetDesiredState(DesiredState::Shutdown)), "stop logs");
     assert_eq!(group.exit("logs", 0), "stop proxy");
 }
+
+#[test]
+fn failed_step_spares_the_volumes_until_the_main_container_has_run() {
+    let mut group = Harness::new(RestartCondition::Always);
+    group.exit("step", 1);
+    group.restart_daemon(false);
+    assert!(group.status.has_spared_volumes);
+
+    let mut group = Harness::serving(RestartCondition::Always);
+    assert!(!group.status.has_spared_volumes);
+    group.restart_daemon(true);
+    assert!(!group.status.has_spared_volumes);
+}
+
+#[test]
+fn member_that_has_written_a_volume_is_remembered() {
+    let mut group = Harness::new(RestartCondition::Always);
+    let source = model::MountSource::Volume {
+        name: Some("data".into()),
+        no_copy: false,
+        subpath: None,
+        spec: Default::default(),
+    };
+    group.spec.before[1].container.mounts.push(model::Mount { target: "/data".into(), read_only: false, source });
+    group.exit("step", 1);
+    assert!(!group.status.has_spared_volumes);
+
+    group.machines.retain(|(name, _)| *name != "step");
+    group.restart_daemon(false);
+    assert!(!group.status.has_spared_volumes);
+}

@@ -279,6 +279,10 @@ pub struct TaskStatus {
     /// The targets of the [TLS checks](crate::TlsChecks) that the current run fails.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failed_handshakes: BTreeSet<crate::TlsTarget>,
+    /// Whether a group has run neither its main container nor a member that can write to a volume. `container` does not
+    /// show this, because a failed init step counts as its exit.
+    #[serde(skip)]
+    pub has_spared_volumes: bool,
 }
 
 /// The observed state of a container.
@@ -337,6 +341,14 @@ impl std::fmt::Display for ContainerPhase {
             Self::Removing => "removing",
             Self::Dead => "dead",
         })
+    }
+}
+
+impl ContainerStatus {
+    /// Returns whether the container has ever had a process. A failed restart leaves no start time, but a container
+    /// that has never run has not exited either.
+    pub fn has_ever_run(&self) -> bool {
+        self.started_at.is_set() || matches!(self.phase, ContainerPhase::Exited | ContainerPhase::Restarting)
     }
 }
 

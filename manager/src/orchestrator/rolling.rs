@@ -24,7 +24,7 @@ use crate::state::{IdSource, State};
 const PLACEMENT_GRACE: Duration = Duration::from_secs(2);
 /// How long the update of an idle service waits for the serving revision to start.
 const WAKE_GRACE: Duration = Duration::from_secs(60);
-/// How long the other replicas of a release from zero get to start after one has failed to.
+/// How long the other tasks of a failed release get to start on their volumes.
 const START_GRACE: Duration = Duration::from_secs(60);
 
 /// Reconciles the replicas of one service.
@@ -129,6 +129,11 @@ struct Rollout<'a> {
 impl<'a> Rollout<'a> {
     fn reconcile(&mut self, slot: &Slot<'_>) {
         let service = self.service;
+        if let Some(task) = self.stuck_task(slot) {
+            // Only its last report shows whether it has reached the volume after all.
+            return self.replacer.plan.commands.extend(task.is_live().then(|| shut_down(task)));
+        }
+
         match (self.healing.get(&slot.key), self.reserve) {
             (Some(Owner::Leftover), _) if is_left_to_its_node(slot) => return,
             (Some(Owner::Candidate), _) if self.may_start => return self.replacer.converge(service, slot),
@@ -153,6 +158,21 @@ impl<'a> Rollout<'a> {
             }
             None => self.replacer.converge(service, slot),
         }
+    }
+
+    /// Returns the task of a failed release that does not get as far as the slot's volume, as with an init step that
+    /// fails or hangs. It keeps an earlier revision out for as long as it may run.
+    fn stuck_task<'t>(&mut self, slot: &Slot<'t>) -> Option<&'t Task> {
+        let Replacer { state, now, .. } = self.replacer;
+        let serving = self.serving.filter(|it| it.spec.has_exclusive_volume() && self.service.is_paused())?;
+
+        let mut later = slot.tasks.iter().copied().filter(|it| it.spec_version > serving.spec_version && may_run(it));
+        let task = later.find(|task| !has_started_writer(task) && !is_starting(task, now, self.replacer.plan))?;
+
+        let others = slot.tasks.iter().copied().filter(|other| other.id != task.id).collect();
+        let revision = self.fallback(&Slot::new(state, self.service, slot.key, others))?;
+        let has_begun = task.is_live() || task.status.state >= TaskState::Starting;
+        (has_begun && revision.spec_version < task.spec_version).then_some(task)
     }
 
     /// Returns the earlier revision that has the slot unless an update gives it to the candidate. A revision may be
@@ -258,11 +278,14 @@ fn was_stopped(state: &State, service: &Service, now: Timestamp, plan: &mut Plan
         serving.spec.mode.slots() == Some(0) || has_data && update.repair.from_zero && !service.wakes_on_request();
 
     let mut own = state.tasks_of(service.id).filter(|task| task.spec_version == service.spec_version);
-    let writes = |task: &Task| {
-        let is_starting = task.is_live() && may_run(task) && !has_failed_before(task);
-        has_started_writer(task) || is_starting && !plan.has_elapsed(task.meta.created_at, START_GRACE, now)
-    };
+    let writes = |task: &Task| has_started_writer(task) || is_starting(task, now, plan);
     is_from_zero && (update::running(service).is_some() || has_data && own.any(writes))
+}
+
+/// Returns whether the task is in its first attempt to start, and still has time.
+fn is_starting(task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
+    let is_first_attempt = task.is_live() && may_run(task) && !has_failed_before(task);
+    is_first_attempt && !plan.has_elapsed(task.meta.created_at, START_GRACE, now)
 }
 
 /// Returns the last writer of a volume that all replicas on a node share, once the serving revision has left it. A new

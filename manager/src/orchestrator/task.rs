@@ -11,7 +11,7 @@ use model::{
 use super::restart::{attempts_after, replacement_delay};
 use super::{Plan, capacity, evacuation, time_after};
 use crate::state::running::restarts_forever;
-pub use crate::state::running::{is_running_migration, may_run, restart_count};
+pub use crate::state::running::{has_started_writer, is_running_migration, may_run, restart_count};
 use crate::state::{Command, IdSource, IntentAction, State};
 
 /// The number of retries of a scheduled job's task if its restart policy has no limit, so that a failing run ends.
@@ -158,23 +158,9 @@ pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Ta
     let known = tasks.clone().filter(was_started).max_by_key(age);
 
     // Once that task had stopped, the next one may have started just before its node was lost.
-    let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned;
+    let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned && !task.status.has_spared_volumes;
     let had_stopped = known.is_none_or(|task| is_terminated(task) && !is_lost(&task));
     tasks.filter(is_lost).filter(|_| had_stopped).chain(known).max_by_key(age)
-}
-
-/// Returns whether the main container has run, or a member that can write to a volume.
-pub fn has_started_writer(task: &Task) -> bool {
-    use model::ContainerPhase::{Exited, Restarting};
-
-    let is_writable = |mount: &model::Mount| {
-        mount.writable_volume().is_some() || matches!(mount.source, model::MountSource::VolumesOf { .. })
-    };
-    let members = task.member_statuses().filter(|(member, _)| member.container.mounts.iter().any(is_writable));
-    let mut writers = members.map(|(_, status)| status).chain(&task.status.container);
-
-    // A failed restart leaves no start time, but a container that has never run has not exited either.
-    writers.any(|it| it.started_at.is_set() || matches!(it.phase, Exited | Restarting))
 }
 
 /// Returns whether the task is not running and never will.

@@ -34,6 +34,7 @@ messages! {
         volumes: Map<Same, Text>,
         has_anonymous_volume,
         failed_handshakes: List<Message>,
+        has_spared_volumes,
     }
 
     ContainerStatus as "container_status" {

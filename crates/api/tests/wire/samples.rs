@@ -264,6 +264,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             members: Default::default(),
             has_anonymous_volume: false,
             failed_handshakes: Default::default(),
+            has_spared_volumes: false,
         },
     }
 }

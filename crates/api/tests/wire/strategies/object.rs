@@ -310,13 +310,14 @@ prop_compose! {
         error in maybe(super::error_text()),
         container in maybe(container_status()),
         volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
-        has_anonymous_volume in any::<bool>(),
+        (has_anonymous_volume, has_spared_volumes) in any::<(bool, bool)>(),
     ) -> TaskStatus {
         let members = container.iter().map(|status| (message.clone(), status.clone())).collect();
         let target = |name: &String| model::TlsTarget { port: 443, name: Some(name.clone()), ca: None };
         let failed_handshakes = volumes.keys().map(target).collect();
         TaskStatus {
             state, revision, at, message, error, container, members, volumes, has_anonymous_volume, failed_handshakes,
+            has_spared_volumes,
         }
     }
 }

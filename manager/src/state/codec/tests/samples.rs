@@ -129,6 +129,7 @@ fn status() -> TaskStatus {
         members: Default::default(),
         has_anonymous_volume: false,
         failed_handshakes: Default::default(),
+        has_spared_volumes: false,
     }
 }
 
