@@ -7,9 +7,12 @@ use crate::control::{ProxyFailure, RouteBackend, ServiceRoutes, TlsNode};
 impl ServiceRoutes {
     /// Describes the routes of `service`, given each of its tasks with the task's node.
     pub fn new<'a>(service: &Service, tasks: impl Iterator<Item = (&'a Task, Option<&'a Node>)>) -> Self {
+        let is_blue_green = service.stable().is_some() && service.spec.canary().is_some_and(|it| it.is_blue_green());
         let backend = |(task, node): (&Task, Option<&Node>)| {
+            let awaits_promotion = is_blue_green && task.is_canary();
             let ready = task.status.is_serving()
                 && !task.intent.stopped
+                && !awaits_promotion
                 && !service.withholds_requests(task.spec_version)
                 && node.is_some_and(|it| it.state != NodeState::Down);
             RouteBackend { task: task.name.clone(), node: node.map(Node::name).unwrap_or_default(), ready }

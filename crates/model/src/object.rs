@@ -123,7 +123,7 @@ pub struct Service {
     pub is_candidate: bool,
     /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
     pub started_version: u64,
-    /// The latest `spec_version` of a candidate that has had a replica that served for a while, or 0.
+    /// The latest `spec_version` of a candidate or first deployment with a replica that served for a while, or 0.
     pub proven_version: u64,
     /// The status of the current or most recent rolling update.
     pub update: Option<UpdateStatus>,

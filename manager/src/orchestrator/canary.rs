@@ -80,8 +80,9 @@ impl Release<'_> {
         }
 
         let failure = self.slots.iter().find_map(|slot| self.task_failure(slot, plan));
-        let early_failure = || verdict::early_failure(&self.config, &self.status.evidence).map(ErrorText::public);
-        if let Some(reason) = failure.or_else(early_failure) {
+        let early_failure =
+            verdict::early_failure(&self.config, &self.status.evidence).filter(|_| self.has_alternative());
+        if let Some(reason) = failure.or(early_failure.map(ErrorText::public)) {
             return Some((CanaryPhase::Failed, reason));
         }
 
@@ -90,11 +91,24 @@ impl Release<'_> {
             CanaryPhase::Starting => Some((CanaryPhase::Observing, ErrorText::default())),
             CanaryPhase::Observing if self.status.is_growing => Some((CanaryPhase::Observing, ErrorText::default())),
             CanaryPhase::Observing => self.conclude(plan),
-            CanaryPhase::Inconclusive if verdict::has_enough_requests(&self.config, &self.status.evidence) => {
+            CanaryPhase::Inconclusive
+                if self.is_alone() || verdict::has_enough_requests(&self.config, &self.status.evidence) =>
+            {
                 Some(self.judge()).filter(|(phase, _)| *phase != CanaryPhase::Inconclusive)
             }
             _ => None,
         }
+    }
+
+    /// Returns whether the stable version is down, so that the canary cannot be compared with it.
+    fn is_alone(&self) -> bool {
+        let mut stable = self.state.replicas_of(self.service, self.service.serving_version()).peekable();
+        stable.peek().is_some() && !stable.any(|task| self.state.is_steady(task, self.now))
+    }
+
+    /// Returns whether another revision could serve after a rollback.
+    fn has_alternative(&self) -> bool {
+        !self.is_alone() || self.service.usable_reserve().is_some()
     }
 
     /// Returns the result of the observation once its time is over.
@@ -114,15 +128,20 @@ impl Release<'_> {
     /// Returns the phase that follows from the requests of the current step.
     fn judge(&self) -> (CanaryPhase, ErrorText) {
         let passed = if self.config.promote == Promotion::Auto { CanaryPhase::Promoted } else { CanaryPhase::Waiting };
-        match verdict::judge(&self.config, &self.status.evidence) {
+        let judge = if self.is_alone() { verdict::judge_alone } else { verdict::judge };
+        match judge(&self.config, &self.status.evidence) {
             Verdict::Pass if !self.config.is_last_step(self.status.step) => {
                 (CanaryPhase::Observing, ErrorText::default())
             }
             Verdict::Pass => (passed, "no increase in error rate or latency beyond the limits".into()),
-            Verdict::Fail(reason) => (CanaryPhase::Failed, ErrorText::public(reason)),
-            Verdict::Inconclusive(reason) => (
+            Verdict::Fail(reason) if self.has_alternative() => (CanaryPhase::Failed, ErrorText::public(reason)),
+            Verdict::Inconclusive(reason) if !self.is_alone() => (
                 CanaryPhase::Inconclusive,
                 ErrorText::public(format!("too little traffic to judge the canary: {reason}")),
+            ),
+            Verdict::Fail(reason) | Verdict::Inconclusive(reason) => (
+                CanaryPhase::Inconclusive,
+                ErrorText::public(format!("the stable version works nowhere, and {reason}")),
             ),
         }
     }

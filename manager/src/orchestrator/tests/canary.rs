@@ -383,3 +383,93 @@ fn correction_of_a_failed_first_deployment_needs_no_canary() {
     world.finish();
     assert_eq!(balanced(&world), ["v2", "v2"]);
 }
+
+/// Lets `seconds` pass, in which the tasks of the `broken` images keep crashing.
+fn run_without(world: &mut TestCluster, broken: &[&str], seconds: u64) {
+    for _ in 0..=seconds / 5 {
+        world.run_agents();
+        let is_broken = |task: &Task| broken.contains(&task.spec.container.image.as_str()) && task.status.is_serving();
+        for task in world.live("web").into_iter().filter(is_broken) {
+            world.report(&task, TaskState::Running, |status| {
+                let container = status.container.as_mut().unwrap();
+                (container.phase, container.restart_count) = (model::ContainerPhase::Restarting, 2);
+            });
+        }
+        world.reconcile();
+        world.now = world.now.plus(Duration::from_secs(5));
+    }
+}
+
+fn serve_alone(world: &mut TestCluster, requests: u64, errors: u64) {
+    let stats = CanaryStats { stable: RequestCounts::default(), ..stats(world, requests, errors) };
+    world.apply([Command::RecordCanary(Box::new(stats))]);
+}
+
+#[test]
+fn canary_is_judged_alone_while_the_stable_version_works_nowhere() {
+    for (errors, phase) in [(0, CanaryPhase::Promoted), (30, CanaryPhase::Inconclusive)] {
+        let (mut world, _) = start(web("v2"));
+        run_without(&mut world, &["v1"], 400);
+        assert_eq!(status(&world).1, CanaryPhase::Inconclusive);
+
+        serve_alone(&mut world, 100, errors);
+        run_without(&mut world, &["v1"], 30);
+        assert_eq!(status(&world).1, phase);
+    }
+}
+
+#[test]
+fn canary_that_has_broken_the_stable_version_returns_after_a_crash() {
+    let (mut world, _) = start(web("v2"));
+    run_without(&mut world, &["v1"], 20);
+    run_without(&mut world, &["v1", "v2"], 0);
+    assert_eq!(status(&world).1, CanaryPhase::Failed);
+
+    run_without(&mut world, &["v1"], 180);
+    assert!(balanced(&world).contains(&"v2".to_owned()));
+}
+
+#[test]
+fn canary_that_has_broken_the_stable_version_returns_after_a_failed_successor() {
+    let (mut world, _) = start(web("v2"));
+    run_without(&mut world, &["v1"], 20);
+    world.up(stack([web("v3")])).unwrap();
+
+    run_without(&mut world, &["v1", "v3"], 180);
+    assert!(balanced(&world).contains(&"v2".to_owned()));
+}
+
+#[test]
+fn canary_that_its_traffic_has_rejected_never_returns() {
+    let (mut world, _) = start(web("v2"));
+    serve(&mut world, 100, 100);
+    assert_eq!((status(&world).1, world.service("web").reserve.is_some()), (CanaryPhase::Failed, false));
+}
+
+#[test]
+fn canary_that_has_broken_the_stable_version_returns_after_a_successor_with_errors() {
+    let (mut world, _) = start(web("v2"));
+    run_without(&mut world, &["v1"], 20);
+    world.up(stack([web("v3")])).unwrap();
+    run_without(&mut world, &["v1"], 20);
+    serve_alone(&mut world, 100, 100);
+
+    run_without(&mut world, &["v1"], 180);
+    assert!(balanced(&world).contains(&"v2".to_owned()));
+}
+
+#[test]
+fn first_deployment_that_has_served_and_died_still_gets_a_canary() {
+    for (has_served, has_canary) in [(20, true), (0, false)] {
+        let mut world = TestCluster::new(3);
+        world.up(stack([web("v1")])).unwrap();
+        world.reconcile();
+        if has_served > 0 {
+            run_without(&mut world, &[], has_served);
+        }
+        run_without(&mut world, &["v1"], 20);
+
+        world.up(stack([web("v2")])).unwrap();
+        assert_eq!(world.service("web").stable().is_some(), has_canary);
+    }
+}

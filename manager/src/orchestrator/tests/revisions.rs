@@ -274,6 +274,26 @@ fn lost_task_counts_as_a_writer_only_while_its_volume_may_return() {
 }
 
 #[test]
+fn release_that_has_served_briefly_before_a_scale_down_regains_its_volume() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.update_config_mut().unwrap().monitor = Duration::from_secs(90);
+    });
+    world.converge();
+    world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+    world.reconcile();
+    world.run_agents();
+
+    deploy_unstartable(&mut world, |spec| {
+        spec.container.image = "v3".into();
+        spec.mode = ServiceMode::Replicated { replicas: 1 };
+    });
+    wait_briefly(&mut world);
+    assert_eq!(images(&world), ["new"]);
+}
+
+#[test]
 fn restored_revision_regains_its_volume_from_a_release_that_cannot_start() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     deploy_crashing(&mut world);

@@ -2,7 +2,8 @@
 
 use model::proxy::CanaryStats;
 use model::{
-    CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Revision, RouteSpec, Service, ServiceId, ServiceSpec,
+    CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Health, Revision, RouteSpec, Service, ServiceId, ServiceSpec,
+    Task, TaskState,
 };
 
 use super::{ApplyError, Draft};
@@ -23,10 +24,11 @@ impl Draft<'_> {
             return after;
         }
 
-        // If the first deployment does not serve, there is nothing to compare the canary with.
+        // If the first deployment has never served, there is nothing to compare the canary with.
         let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live());
         let may_serve = replicas.any(|task| task.status.is_serving())
             || before.previous.is_some()
+            || before.proven_version != 0
             || before.wakes_on_request() && before.has_started();
         let has_replicas = may_serve && before.wants_containers() && after.spec.mode.slots() != Some(0);
         let has_stable = after.is_candidate && (before.stable().is_some() || has_replicas);
@@ -50,6 +52,25 @@ impl Draft<'_> {
             after.previous = Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));
         }
         after
+    }
+
+    fn canaries(&self, service: &Service) -> impl Iterator<Item = &Task> {
+        let tasks = self.state.tasks_of(service.id);
+        tasks.filter(|task| task.is_canary() && task.is_live() && task.spec_version == service.spec_version)
+    }
+
+    /// Returns whether a canary task has exited, restarted or become unhealthy.
+    pub(super) fn has_canary_crashed(&self, service: &Service) -> bool {
+        self.canaries(service).any(|task| {
+            let has_ended = task.status.state.is_terminal() && task.status.state != TaskState::Orphaned;
+            has_ended || task.status.containers().any(|it| it.restart_count > 0 || it.health == Health::Unhealthy)
+        })
+    }
+
+    /// Returns whether the canary works, and the stable version does not.
+    pub(super) fn depends_on_canary(&self, service: &Service) -> bool {
+        self.state.serving_down_since(service, self.now).is_some()
+            && self.canaries(service).any(|task| self.state.is_steady(task, self.now))
     }
 
     pub(super) fn promote_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {

@@ -132,8 +132,9 @@ impl Draft<'_> {
 
         let has_own_routes = [before.serving_spec(), &after.spec].iter().any(|it| it.routes != before.spec.routes);
         let has_worked = self.state.has_candidate_worked(before, self.now);
-        let is_needed =
-            has_own_routes && serves(before.spec_version) || before.serving_spec().has_exclusive_volume() && has_worked;
+        let is_needed = has_own_routes && serves(before.spec_version)
+            || before.serving_spec().has_exclusive_volume() && has_worked
+            || self.depends_on_canary(before);
 
         is_replaced && is_needed && after.reserve.as_deref().is_none_or(is_free)
     }
@@ -323,16 +324,17 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Records that a candidate has worked, before the change to its `task` erases the evidence.
+    /// Records that a candidate or a first deployment has worked, before a change to its `task` erases the evidence.
     pub(super) fn record_proof(&mut self, task: &Task) {
-        let is_candidate = |it: &Service| it.has_candidate() && it.spec_version == task.spec_version;
-        let has_served = |it: &Task| it.status.is_serving() && self.now.since(it.meta.updated_at) >= STEADY_AFTER;
+        let is_first = |it: &Service| it.previous.is_none() && it.spec.is_swarm() && it.is_routed();
+        let is_new = |it: &Service| (it.has_candidate() || is_first(it)) && it.spec_version == task.spec_version;
+        // A task that the managers stop, as in a scale-down, gets no more time to prove itself.
+        let is_cut_short = |it: &Task| it.is_live() && !task.is_live() && !it.status.is_crash_looping(self.now);
+        let has_served = |it: &Task| {
+            it.status.is_serving() && (self.now.since(it.meta.updated_at) >= STEADY_AFTER || is_cut_short(it))
+        };
 
-        if self
-            .state
-            .services
-            .get(&task.service)
-            .is_some_and(|it| is_candidate(it) && it.proven_version != it.spec_version)
+        if self.state.services.get(&task.service).is_some_and(|it| is_new(it) && it.proven_version != it.spec_version)
             && self.state.tasks.get(&task.id).is_some_and(|before| !before.is_canary() && has_served(before))
         {
             self.amend_service(task.service, |it| it.proven_version = task.spec_version);

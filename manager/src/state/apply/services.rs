@@ -170,9 +170,9 @@ impl Draft<'_> {
         // Dropping a candidate returns to the serving revision. An older revision must prove itself again.
         let is_older = !before.has_candidate() && spec_version != before.spec_version;
         // The rejected release may have changed a database so that nothing else works. A person's verdict is final, and
-        // so is a canary's, which health checks cannot repeat.
-        let may_be_needed =
-            failed.is_some() && before.has_candidate() && canary.is_none() && !before.spec.mode.is_job();
+        // so is that of a canary's traffic, which health checks cannot repeat.
+        let is_final = failed.is_none() || canary.is_some() && !self.has_canary_crashed(&before);
+        let may_be_needed = !is_final && before.has_candidate() && !before.spec.mode.is_job();
         // That verdict does not concern an earlier reserve, which may be all that works.
         let is_down = self.state.serving_down_since(&before, self.now).is_some();
         let reserve = before.reserve.clone().filter(|_| may_be_needed || is_down);
