@@ -106,7 +106,7 @@ pub fn simulate_lockout(run: RunConfig) -> Result<Summary, Failure> {
             let (propagation, recursive) = Default::default();
             let source = MountSource::Bind { path: "/srv".into(), create: true, propagation, recursive, relabel: None };
             web.container.mounts.push(Mount { target: "/srv".into(), read_only: false, source });
-            web.routes[0].options.forward_auth = Some(ForwardAuth { service: "sso".into(), path: "/check".into() });
+            web.routes[0].options.forward_auth = Some(ForwardAuth { service: "sso".into(), query: String::new() });
         }
         deploy(world, next);
         world.run_until(world.now() + Duration::from_secs(40));

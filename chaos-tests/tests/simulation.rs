@@ -184,6 +184,16 @@ fn release_gets_only_the_requests_that_it_has_declared() {
 }
 
 #[test]
+fn auth_checks_reach_only_the_port_that_answers_them() {
+    let run = chaos_tests::auth_port::run;
+    assert_eq!(parallel_filter_map(seeds(100), |seed| run(seed, None).err()), [""; 0]);
+
+    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::AsksFirstRoute);
+    let mut violations = (0..20).filter_map(|seed| run(seed, Some(mutant)).err());
+    assert!(violations.any(|violation| violation.contains("reach tasks with")), "the mutant was not detected");
+}
+
+#[test]
 fn crashing_release_spares_one_of_the_kept_volumes() {
     let run = chaos_tests::kept_volumes::run;
     assert_eq!(parallel_filter_map(32, |seed| run(seed, 1).err()), [""; 0]);

@@ -35,6 +35,8 @@ pub enum Bug {
     SpreadsFailure,
     /// The routes that a candidate drops stay as they are. Only [`crate::dropped_routes`] detects this.
     KeepsDroppedRoutes,
+    /// The checks of `forward_auth` reach the first route. Only [`crate::auth_port`] detects this.
+    AsksFirstRoute,
 }
 
 impl Bug {
@@ -70,7 +72,11 @@ impl Bug {
                     super::stop_first(state.tasks.in_order(), TaskState::Shutdown, commands);
                 }
             }
-            Self::OverlapsWriters | Self::RoutesToUnready | Self::RestartsUnready | Self::KeepsDroppedRoutes => {}
+            Self::OverlapsWriters
+            | Self::RoutesToUnready
+            | Self::RestartsUnready
+            | Self::KeepsDroppedRoutes
+            | Self::AsksFirstRoute => {}
             Self::ReplacesUnready => {
                 let unready = state.tasks.in_order().filter(|task| has_health(task, Health::Unready));
                 super::stop_first(unready, TaskState::Shutdown, commands);
@@ -101,6 +107,12 @@ impl Bug {
                     endpoint.routes.retain(|it| !it.has_same_name(route));
                     endpoint.routes.push(route.clone());
                 }
+            }
+        }
+        if self == Self::AsksFirstRoute {
+            for endpoint in assigned.endpoints.values_mut() {
+                let path = endpoint.routes.iter_mut().find_map(|route| route.options.answers_forward_auth.take());
+                endpoint.routes.iter_mut().take(1).for_each(|route| route.options.answers_forward_auth = path.clone());
             }
         }
         if self != Self::RoutesToUnready {

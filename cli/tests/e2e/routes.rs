@@ -26,7 +26,8 @@ const WITH_OPTIONS: &str = "services:
     x-orca-routes:
       - host: shop.localhost
         target: 80
-        forward_auth: ${AUTH}/
+        forward_auth: ${AUTH}
+        answers_forward_auth: /
         response_headers: {X-Frame-Options: DENY}
         maintenance_page: page
 secrets:

@@ -160,7 +160,7 @@ impl RouteTable {
             if let Some(name) = missing_auth_service {
                 found.insert(format!(
                     "route {url} denies every request: its forward_auth service {name} must exist, have a route with \
-                     a target, and belong to the same stack or be shared with it"
+                     answers_forward_auth, and belong to the same stack or be shared with it"
                 ));
             }
         }

@@ -99,7 +99,7 @@ pub struct Service {
     /// The routes that are served with other access rules than declared, until a handover has ended or an
     /// authentication service works, or while the reserve is alone. Also the routes of a candidate that apply early.
     pub interim_routes: Vec<crate::RouteSpec>,
-    /// The routes that a retiring or authenticating service had before it lost the last one with a target.
+    /// The routes that a service had before it lost the last one that its successor or a `forward_auth` still needs.
     pub former_routes: Vec<crate::RouteSpec>,
     /// The endpoints that a release has changed or dropped. The stack's old revisions need them until it has converged.
     pub former_endpoints: Vec<crate::NamedEndpoint>,

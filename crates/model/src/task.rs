@@ -221,6 +221,8 @@ pub struct TaskSpec {
     pub ports: Vec<PortSpec>,
     /// The TCP ports on which the container must listen before it serves.
     pub required_ports: BTreeSet<u16>,
+    /// Where the task answers `forward_auth`, for when its revision is no longer stored.
+    pub auth_check: Option<crate::AuthCheck>,
     /// The versions of `backend_ca` secrets that proxies trust until the task has ended, even if its revision is no
     /// longer stored. Empty if the container has its own endpoint.
     pub backend_cas: BTreeSet<crate::SecretId>,
@@ -236,6 +238,7 @@ impl From<&ServiceSpec> for TaskSpec {
             has_own_endpoint,
             ports: service.container_ports().unwrap_or_default().to_vec(),
             required_ports: service.required_ports(),
+            auth_check: service.auth_check(),
             backend_cas: service.backend_ca_ids().filter(|_| !has_own_endpoint).collect(),
         }
     }

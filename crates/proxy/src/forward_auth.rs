@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, header, request};
 use hyper::body::{Body, Bytes, Incoming};
 use model::ForwardAuth;
 
+use crate::balancer::PREVIEW;
 use crate::exchange::{Content, Exchange};
 use crate::headers;
 use crate::hold::forward_or_hold;
@@ -51,9 +52,21 @@ pub async fn ask(
     }
 
     let authority = checked_authority(authority, route)?;
-    let find = |table: &Table| table.auth_route(route).ok_or(Rejection::AuthUnavailable);
-    let service = find(&exchange.client.local.shared.table.read())?;
-    let mut request = Outbound::new(&mut subrequest(head, auth)?, None, authority, &service, &exchange.client)?;
+    let service = exchange.client.local.shared.table.read().auth_route(route).ok_or(Rejection::AuthUnavailable)?;
+    let path = service.spec.options.answers_forward_auth.as_ref().ok_or(Rejection::AuthUnavailable)?;
+    // A request that waits for a task must not take this path to a release that has another.
+    let find = |table: &Table| {
+        let current = table.auth_route(route).filter(|it| it.spec.options.answers_forward_auth.as_ref() == Some(path));
+        current.ok_or(Rejection::AuthUnavailable)
+    };
+
+    let mut check = subrequest(head, &auth.request_target(path))?;
+    let mut request = Outbound::new(&mut check, None, authority, &service, &exchange.client)?;
+    // The header is meant for this proxy, which leaves it to the service. Authelia reads it.
+    if let Some(credentials) = head.headers.get(header::PROXY_AUTHORIZATION) {
+        request.headers.insert(header::PROXY_AUTHORIZATION, credentials.clone());
+    }
+
     let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?.to_string();
     for (name, value) in [("x-forwarded-method", head.method.as_str()), ("x-forwarded-uri", target.as_str())] {
         request.headers.insert(name, HeaderValue::from_str(value).map_err(|_| Rejection::InvalidPath)?);
@@ -90,12 +103,14 @@ fn checked_authority(authority: &HeaderValue, route: &Route) -> Result<HeaderVal
     HeaderValue::from_bytes(&Vec::from_iter(name.bytes().chain(port))).map_err(|_| Rejection::InvalidHost)
 }
 
-/// Returns the header of a GET request with the client's fields, except for those that the service would misread.
-fn subrequest(head: &request::Parts, auth: &ForwardAuth) -> Result<request::Parts, Rejection> {
-    let request = Request::get(auth.path.as_str()).version(head.version).body(());
+/// Returns the header of a GET request with the client's fields, except for those that the service would misread. The
+/// client does not choose the version that judges it either.
+fn subrequest(head: &request::Parts, target: &str) -> Result<request::Parts, Rejection> {
+    let request = Request::get(target).version(head.version).body(());
     let (mut parts, ()) = request.map_err(|_| Rejection::AuthUnavailable)?.into_parts();
 
     parts.headers = head.headers.clone();
+    parts.headers.remove(PREVIEW);
     headers::remove_matching(&mut parts.headers, |name| {
         matches!(name, "range" | "trailer" | "upgrade")
             || ["content-", "if-", "x-original-"].into_iter().any(|prefix| name.starts_with(prefix))

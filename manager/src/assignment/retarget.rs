@@ -145,6 +145,7 @@ fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
         |route: &RouteSpec| counterpart_route(&new.routes, route).is_some_and(|it| !it.has_same_target(route));
     let is_port_moved = |port: &PortSpec| counterpart_port(new, port).is_some_and(|it| it.target != port.target);
     old.routes != new.routes && old.routes.iter().any(is_route_moved)
+        || old.auth_check().is_some_and(|check| Some(check) != new.auth_check())
         || old.ports != new.ports && old.ports.iter().any(is_port_moved)
         || old.endpoints.iter().any(|endpoint| is_endpoint_moved(endpoint, new))
         || !MovedTargets::between(old, new).is_empty()

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::proxy::{AcmeChallenge, HostCredentials};
-use model::{EndedRoute, Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
+use model::{
+    AuthCheck, EndedRoute, Node, NodeId, RouteSpec, RouteState, RouteTls, Service, ServiceEndpoint, Task, TaskState,
+};
 
-use crate::state::{State, standby_routes, uses_routing_mesh};
+use crate::state::{State, auth_routes, standby_routes, uses_routing_mesh};
 
 /// The host of standby routes. It is not a valid name, so no service can claim it.
 const STANDBY_HOST: &str = "(standby)";
@@ -26,11 +28,7 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
     }));
 
     for route in standby_routes(service) {
-        if routes.iter().all(|other| other.target != route.target) {
-            let path = format!("/{}/{}", service.id, route.target);
-            let named = RouteSpec { host: STANDBY_HOST.into(), path, tls: RouteTls::Off, ..RouteSpec::default() };
-            routes.push(named.for_nobody(route));
-        }
+        keep_reachable(service, route, &mut routes);
     }
 
     for route in closed {
@@ -42,6 +40,54 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
         }
     }
     routes
+}
+
+/// Adds a closed route, unless one of the `routes` already leads to the target of `route`.
+fn keep_reachable(service: &Service, route: &RouteSpec, routes: &mut Vec<RouteSpec>) {
+    if !routes.iter().any(|other| other.leads_to(route.target)) {
+        let path = format!("/{}/{}", service.id, route.target);
+        let named = RouteSpec { host: STANDBY_HOST.into(), path, tls: RouteTls::Off, ..RouteSpec::default() };
+        routes.push(named.for_nobody(route));
+    }
+}
+
+/// Leaves `answers_forward_auth` on the one route that the proxies may ask. Call this once the routes and backends are
+/// final.
+///
+/// Every task that gets requests must have declared the port and path. Elsewhere it might serve metrics or a login
+/// page, which would approve everyone.
+pub(super) fn choose_auth_route(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
+    endpoint.routes.iter_mut().for_each(|route| route.options.answers_forward_auth = None);
+    let Some(known) = auth_routes(service).next().filter(|_| !service.removing) else { return };
+
+    let backends = endpoint.backends.iter().filter(|backend| backend.accepts_requests());
+    let mut of_tasks = backends.filter_map(|backend| Some(auth_check(service, state.tasks.get(&backend.task)?)));
+    let first = of_tasks.next().unwrap_or_else(|| known.auth_check());
+    let Some(check) = first.filter(|first| of_tasks.all(|other| other.as_ref() == Some(first))) else { return };
+
+    let mut declared = auth_routes(service).chain(service.specs().flat_map(|spec| &spec.routes));
+    let declared = declared.find(|route| route.auth_check().as_ref() == Some(&check));
+    let asked = &RouteSpec { target: check.port, ..declared.unwrap_or(known).clone() };
+
+    keep_reachable(service, asked, &mut endpoint.routes);
+    let on_port = endpoint.routes.iter_mut().filter(|route| route.leads_to(asked.target));
+    if let Some(route) = on_port.min_by_key(|route| !route.has_same_name(asked)) {
+        route.options.answers_forward_auth = Some(check.path);
+    }
+}
+
+/// Returns where `task` answers the checks of `forward_auth`.
+fn auth_check(service: &Service, task: &Task) -> Option<AuthCheck> {
+    let earlier = || service.earlier_revisions().find(|it| it.spec_version == task.spec_version).map(|it| &it.spec);
+    let stored = (task.spec_version == service.spec_version).then_some(&service.spec).or_else(earlier);
+    let Some(spec) = stored else { return task.spec.auth_check.clone() };
+
+    // A change that replaces no task is only in the stored revision. A route that has moved to another service is not.
+    let has_moved = |check: &AuthCheck| {
+        auth_routes(service).any(|it| it.auth_check().as_ref() == Some(check))
+            && spec.routes.iter().all(|it| !it.leads_to(check.port))
+    };
+    spec.auth_check().or_else(|| task.spec.auth_check.clone().filter(has_moved))
 }
 
 /// Computes [`model::Assignments::ended_routes`]. A standalone manager closes the paths of its projects itself.
@@ -229,16 +275,14 @@ mod tests {
     #[test]
     fn route_gains_and_loses_its_auth_service_without_changing() {
         let mut world = TestCluster::new(2);
-        let route = "host=a.test,target=80,forward-auth=sso/check".parse().unwrap();
+        let route = "host=a.test,target=80,forward-auth=sso".parse().unwrap();
         let web = ServiceSpec { routes: vec![route], ..service("web") };
         world.up(stack([web, service("sso")])).unwrap();
         let id = world.service("web").id;
 
-        for count in [1, 0] {
-            let routes = vec![RouteSpec { target: 80, ..RouteSpec::named("sso.test") }; count];
-            let assigned = after(&mut world, |world| world.update("sso", |spec| spec.routes = routes));
-            assert_eq!(assigned.endpoints[&id].route_state.auth_services.len(), 1);
-        }
+        let routes = vec!["host=sso.test,target=80,answers-forward-auth=/check".parse().unwrap()];
+        let assigned = after(&mut world, |world| world.update("sso", |spec| spec.routes = routes));
+        assert_eq!(assigned.endpoints[&id].route_state.auth_services.len(), 1);
 
         let sso = world.service("sso");
         let remove = Command::WithdrawService { service: sso.id, expected_version: sso.meta.version };

@@ -62,6 +62,8 @@ pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
 pub(crate) use routes::standby_routes;
 pub use routes::{RestrictedPath, VacantRoute};
+pub(crate) use routes::{auth_routes, standby_routes};
+pub(crate) use secrets::SecretsFor;
 pub(crate) use stand_ins::{fit_dropped_routes, route_needing_fit};
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};

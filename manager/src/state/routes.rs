@@ -20,6 +20,11 @@ pub(crate) fn standby_routes(service: &Service) -> impl Iterator<Item = &RouteSp
     incoming.chain(&service.former_routes).filter(|route| route.redirect.is_none())
 }
 
+/// Returns the routes in force or on standby that answer the checks of `forward_auth`.
+pub(crate) fn auth_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
+    service.active_routes().chain(standby_routes(service)).filter(|route| route.options.answers_forward_auth.is_some())
+}
+
 /// The maintenance of a route that no service has. In a rename, Docker's CLI removes the old service first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VacantRoute {
@@ -77,8 +82,7 @@ impl State {
     ///
     /// The rule applies whenever the name is resolved, because the service may appear or change after the deployment.
     pub fn auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
-        self.permitted_auth_service(user, name)
-            .filter(|found| found.active_routes().chain(standby_routes(found)).any(|route| route.redirect.is_none()))
+        self.permitted_auth_service(user, name).filter(|found| auth_routes(found).next().is_some())
     }
 
     /// Returns whether a served route of `user` authenticates with `service`.
@@ -87,7 +91,8 @@ impl State {
         !user.removing && user.auth_service_names().iter().any(selects)
     }
 
-    fn permitted_auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
+    /// Like [`Self::auth_service`], whether or not that service answers.
+    pub(crate) fn permitted_auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
         let stack = user.spec.owning_stack();
         let sibling = stack.and_then(|stack| self.service_of_stack(stack, name));
         let found = sibling.or_else(|| self.service_named(name))?;

@@ -10,7 +10,7 @@ use model::{
     has_shared_label,
 };
 
-use self::routes::{missing_auth_service, overridden_wildcard, replaced_ca, restored_ca};
+use self::routes::{dropped_auth_route, missing_auth_service, overridden_wildcard, replaced_ca, restored_ca};
 use crate::scheduler::anti_affinity::Neighbours;
 use crate::scheduler::standby::check_holder;
 use crate::state::State;
@@ -21,6 +21,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     for change in before.services.diff(&after.services) {
         if let DiffItem::Update { old: (_, old), new: (_, new) } = change {
             warnings.extend(routes::of_service(after, old, new));
+            warnings.extend(dropped_auth_route(before, after, old, new));
         }
 
         match change {

@@ -124,13 +124,34 @@ pub(super) fn overridden_wildcard(state: &State, service: &Service) -> Option<St
 pub(super) fn missing_auth_service(state: &State, old: &Service, new: &Service) -> Option<String> {
     let was_protected = |route: &&RouteSpec| old.active_routes().any(|it| it.has_same_name(route) && it.is_protected());
     let mut declared = new.spec.routes.iter().filter(was_protected).filter_map(|it| it.options.forward_auth.as_ref());
-    let name = &declared.find(|auth| state.auth_service(new, &auth.service).is_none())?.service;
+    // The same release may add the route that answers.
+    let is_declared = |name| state.permitted_auth_service(new, name).is_some_and(|it| it.spec.auth_check().is_some());
+    let name =
+        &declared.find(|auth| state.auth_service(new, &auth.service).is_none() && !is_declared(&auth.service))?.service;
 
     Some(format!(
-        "service {} cannot use forward_auth service {name}, which is missing, has no route or is not shared; its \
-         routes keep their current authentication until you deploy that service",
+        "service {} cannot use forward_auth service {name}, which is missing, is not shared or has no route with \
+         answers_forward_auth; its routes keep their current authentication until you deploy that service",
         new.spec.name
     ))
+}
+
+/// Warns if a service that routes still ask is removed, or rolled back to a version without `answers_forward_auth`.
+pub(super) fn dropped_auth_route(before: &State, after: &State, old: &Service, new: &Service) -> Option<String> {
+    let answers = |service: &Service| !service.removing && !service.retiring && service.spec.auth_check().is_some();
+    let still_asks = |user: &Service| {
+        let mut declared = user.spec.routes.iter().filter_map(|route| route.options.forward_auth.as_ref());
+        let selects = |name: &str| before.permitted_auth_service(user, name).is_some_and(|it| it.id == new.id);
+        !user.removing && !user.retiring && declared.any(|auth| selects(&auth.service))
+    };
+
+    (answers(old) && !answers(new) && after.routed_services().any(still_asks)).then(|| {
+        format!(
+            "service {} stops answering forward_auth, so the routes that still ask it may deny every request; \
+             `orca route ls` lists them",
+            new.spec.name
+        )
+    })
 }
 
 /// Warns if the rollback of a service brings back a certificate that its `backend_ca` had lost.

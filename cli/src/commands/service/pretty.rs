@@ -177,6 +177,7 @@ fn route(route: &model::RouteSpec) -> Vec<String> {
         ("BackendName", options.backend_name.clone()),
         ("BackendInsecure", flag(options.backend_insecure)),
         ("MaintenancePage", options.maintenance_page.clone()),
+        ("AnswersForwardAuth", options.answers_forward_auth.clone()),
         ("ForwardAuth", options.forward_auth.as_ref().map(ToString::to_string)),
     ];
 

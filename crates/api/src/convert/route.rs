@@ -25,12 +25,15 @@ messages! {
         backend_ca,
         backend_name,
         backend_insecure,
+        answers_forward_auth,
         maintenance_page,
     }
 
     RequestRate as "rate_limit" { requests, period: Nanos }
 
-    ForwardAuth as "forward_auth" { service, path }
+    ForwardAuth as "forward_auth" { service, query }
+
+    AuthCheck as "auth_check" { port: Narrow, path }
 
     HeldRoute as "held_route" { spec_version, destination: Optional<Message> }
 

@@ -20,6 +20,7 @@ messages! {
         has_own_endpoint,
         ports: List<Message>,
         required_ports: List<Narrow>,
+        auth_check: Optional<Message>,
         backend_cas: List<Text>,
     }
 

@@ -60,7 +60,7 @@ test("maintenance starts and ends, and the routes page shows why a route is clos
   unique,
 }) => {
   const name = unique("closed");
-  await cluster.createService(name, ["--replicas=0", `--route=host=${name}.test,target=80,forward-auth=absent/check`]);
+  await cluster.createService(name, ["--replicas=0", `--route=host=${name}.test,target=80,forward-auth=absent`]);
   await page.goto(`/services/${name}`);
   await confirm(await open(page, "Start maintenance"), "Start maintenance");
 

@@ -33,6 +33,7 @@ pub struct Route {
     pub rate_burst: Option<u32>,
     pub forward_auth: Option<String>,
     pub forward_auth_headers: BTreeSet<String>,
+    pub answers_forward_auth: Option<String>,
     pub request_buffer: Option<u64>,
     #[serde(rename = "BackendCASecret")]
     pub backend_ca_secret: Option<String>,

@@ -22,7 +22,7 @@ use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use backend_ca::BackendCa;
 pub use edge::EdgeSettings;
-pub use options::{ForwardAuth, RequestRate, RouteOptions};
+pub use options::{AuthCheck, ForwardAuth, RequestRate, RouteOptions};
 pub use stand_in::StandIn;
 pub use state::{EndedRoute, Maintenance, RouteState, TlsChecks, TlsTarget};
 pub use validate::MAX_CLUSTER_ROUTES;
@@ -216,6 +216,16 @@ impl RouteSpec {
         self.host == other.host && self.path == other.path
     }
 
+    /// Returns whether the route forwards requests to this container port.
+    pub fn leads_to(&self, port: u16) -> bool {
+        self.redirect.is_none() && self.target == port
+    }
+
+    /// Returns the port and path of a route with `answers_forward_auth`.
+    pub fn auth_check(&self) -> Option<AuthCheck> {
+        Some(AuthCheck { port: self.target, path: self.options.answers_forward_auth.clone()? })
+    }
+
     /// Returns `HOST[/PATH]`, which identifies the route in the cluster.
     pub fn name(&self) -> String {
         format!("{}{}", self.host, self.path)
@@ -252,6 +262,11 @@ pub(crate) fn targets(routes: &[RouteSpec]) -> BTreeSet<u16> {
 }
 
 impl ServiceSpec {
+    /// Returns where the service answers the checks of `forward_auth`. Its routes agree on that.
+    pub fn auth_check(&self) -> Option<AuthCheck> {
+        self.routes.iter().find_map(RouteSpec::auth_check)
+    }
+
     /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes (ADR 59). A
     /// container of a Compose project has none, because no earlier revision serves in its place.
     ///

@@ -48,6 +48,10 @@ pub struct RouteOptions {
     pub forward_auth: Option<ForwardAuth>,
     /// The headers that are copied from the authentication service's response to the request.
     pub forward_auth_headers: BTreeSet<String>,
+    /// The path on which the target answers the checks of the routes that name this service in `forward_auth`. It has
+    /// no default, because a login page would approve every request with its 200. In a node's assignments, at most one
+    /// route of a service has it.
+    pub answers_forward_auth: Option<String>,
     /// How many bytes of a request body are received before a task is contacted.
     pub request_buffer: Option<u64>,
     /// The name of a secret with the PEM certificates that verify an HTTPS task.
@@ -72,8 +76,28 @@ pub struct RequestRate {
 pub struct ForwardAuth {
     /// The service's key in the route's own stack or project, or else its full name.
     pub service: String,
-    /// The path and query that the proxy requests.
+    /// The parameters that this route adds to each check, without the `?`. It may be empty.
+    pub query: String,
+}
+
+/// Where a revision of an authentication service answers the checks of `forward_auth`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthCheck {
+    /// The container port.
+    pub port: u16,
+    /// The percent-encoded path, which may have a query.
     pub path: String,
+}
+
+impl ForwardAuth {
+    /// Returns the request target of a check, given the `path` on which the service answers.
+    pub fn request_target(&self, path: &str) -> String {
+        match (self.query.as_str(), path.contains('?')) {
+            ("", _) => path.to_owned(),
+            (query, true) => format!("{path}&{query}"),
+            (query, false) => format!("{path}?{query}"),
+        }
+    }
 }
 
 impl RouteOptions {
@@ -91,7 +115,8 @@ impl RouteOptions {
     pub fn size(&self) -> usize {
         let headers = self.response_headers.iter().flat_map(|(name, value)| [name, value]);
         let names = self.remove_response_headers.iter().chain(&self.forward_auth_headers).chain(&self.backend_name);
-        let auth = self.forward_auth.iter().flat_map(|auth| [&auth.service, &auth.path]);
+        let auth = self.forward_auth.iter().flat_map(|auth| [&auth.service, &auth.query]);
+        let auth = auth.chain(&self.answers_forward_auth);
         headers.chain(names).chain(auth).chain(self.public_files()).map(|text| 8 + text.len()).sum()
     }
 
@@ -110,6 +135,7 @@ impl RouteOptions {
             "rate_burst" => self.rate_burst = Some(value.parse().map_err(|_| expected("a number of requests"))?),
             "forward_auth" => self.forward_auth = Some(value.parse()?),
             "forward_auth_headers" => self.forward_auth_headers.extend([value.to_ascii_lowercase()]),
+            "answers_forward_auth" => self.answers_forward_auth = Some(value.to_owned()),
             "request_buffer" => {
                 self.request_buffer = Some(size::parse(value).map_err(|_| expected("a size such as 10m"))?)
             }
@@ -162,17 +188,19 @@ impl RouteOptions {
     }
 
     fn check_forward_auth(&self) -> Result<(), RouteError> {
-        let Some(ForwardAuth { service, path }) = &self.forward_auth else {
+        if let Some(path) = &self.answers_forward_auth {
+            let reason = "answers_forward_auth must be the path that checks a request, such as /api/authz/forward-auth";
+            require(path.starts_with('/'), "answers_forward_auth", reason)?;
+            check_url_part("answers_forward_auth", path)?;
+        }
+
+        let Some(ForwardAuth { service, query }) = &self.forward_auth else {
             let reason = "forward_auth_headers needs forward_auth";
             return require(self.forward_auth_headers.is_empty(), "forward_auth_headers", reason);
         };
 
         check_object_name("service", service).map_err(|error| RouteError::new("forward_auth", error))?;
-        require(
-            path.starts_with('/') && path.len() <= MAX_AUTH_PATH_BYTES && consists_of(path, "/-._~!$&'()*+,;=:@%?"),
-            "forward_auth",
-            format_args!("forward_auth needs a percent-encoded path of at most {MAX_AUTH_PATH_BYTES} characters"),
-        )?;
+        check_url_part("forward_auth", query)?;
         check_header_names("forward_auth_headers", self.forward_auth_headers.iter())
     }
 
@@ -194,6 +222,14 @@ impl RouteOptions {
         )?;
         self.backend_ca.iter().try_for_each(|name| check_secret("backend_ca", name))
     }
+}
+
+fn check_url_part(key: &'static str, text: &str) -> Result<(), RouteError> {
+    require(
+        text.len() <= MAX_AUTH_PATH_BYTES && consists_of(text, "/-._~!$&'()*+,;=:@%?"),
+        key,
+        format_args!("{key} must be percent-encoded, and can have at most {MAX_AUTH_PATH_BYTES} characters"),
+    )
 }
 
 fn check_header_names<'a>(
@@ -237,20 +273,22 @@ impl fmt::Display for RequestRate {
     }
 }
 
-/// Parses `SERVICE/PATH`. The path has no default, because a login page would approve every request with its 200.
+/// Parses `SERVICE[?QUERY]`.
 impl FromStr for ForwardAuth {
     type Err = RouteError;
 
     fn from_str(text: &str) -> Result<Self, RouteError> {
-        let form = "SERVICE/PATH without a scheme or port, such as authelia/api/authz/forward-auth";
-        let parts = text.split_once('/').filter(|(service, _)| !service.contains(':'));
-        let (service, path) = parts.ok_or_else(|| RouteError::expected("forward_auth", text, form))?;
-        Ok(Self { service: service.to_owned(), path: format!("/{path}") })
+        let (service, query) = text.split_once('?').unwrap_or((text, ""));
+        if service.contains(['/', ':']) {
+            let form = "SERVICE[?QUERY]; that service declares the port and path, in a route with answers_forward_auth";
+            return Err(RouteError::expected("forward_auth", text, form));
+        }
+        Ok(Self { service: service.to_owned(), query: query.to_owned() })
     }
 }
 
 impl fmt::Display for ForwardAuth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.service, self.path)
+        f.write_str(&self.request_target(&self.service))
     }
 }

@@ -11,7 +11,7 @@ const DEFAULT_COOKIE: &str = "orca_backend";
 
 impl RouteSpec {
     /// The keys of the long form. The keys `certificate` and `key` are nested under `tls` in a Compose file.
-    pub const KEYS: [&'static str; 26] = [
+    pub const KEYS: [&'static str; 27] = [
         "host",
         "path",
         "strip_path",
@@ -33,6 +33,7 @@ impl RouteSpec {
         "rate_burst",
         "forward_auth",
         "forward_auth_headers",
+        "answers_forward_auth",
         "request_buffer",
         "backend_ca",
         "backend_name",

@@ -89,8 +89,9 @@ fn invalid_routes_are_rejected_with_a_reason() {
 fn long_form_sets_every_option() {
     let parsed = route(
         "host=a.org,target=80,\"response-headers=A: b, c=d\",response-headers=E:f,remove-response-headers=Server,\
-         compress,rate-limit=5/m,rate-burst=2,forward-auth=sso/check?a=b,forward-auth-headers=Remote-User,\
-         request-buffer=1k,protocol=https,backend-ca=ca,backend-name=web,maintenance-page=page",
+         compress,rate-limit=5/m,rate-burst=2,forward-auth=sso?a=b,forward-auth-headers=Remote-User,\
+         request-buffer=1k,protocol=https,backend-ca=ca,backend-name=web,maintenance-page=page,\
+         answers-forward-auth=/check",
     );
 
     let expected = RouteOptions {
@@ -99,16 +100,27 @@ fn long_form_sets_every_option() {
         compress: true,
         rate_limit: Some(RequestRate { requests: 5, period: Duration::from_secs(60) }),
         rate_burst: Some(2),
-        forward_auth: Some(ForwardAuth { service: "sso".into(), path: "/check?a=b".into() }),
+        forward_auth: Some(ForwardAuth { service: "sso".into(), query: "a=b".into() }),
         forward_auth_headers: ["remote-user".into()].into(),
         request_buffer: Some(1024),
         backend_ca: Some("ca".into()),
         backend_name: Some("web".into()),
         backend_insecure: false,
+        answers_forward_auth: Some("/check".into()),
         maintenance_page: Some("page".into()),
     };
     assert_eq!(parsed.options, expected);
     assert_eq!(Vec::from_iter(parsed.secrets()), ["ca", "page"]);
+}
+
+#[test]
+fn query_of_a_protected_route_is_added_to_the_path_of_the_check() {
+    for (auth, path, target) in [("sso", "/a?b", "/a?b"), ("sso?c=d", "/a", "/a?c=d"), ("sso?c=d", "/a?b", "/a?b&c=d")]
+    {
+        let parsed: ForwardAuth = auth.parse().unwrap();
+        assert_eq!(parsed.request_target(path), target);
+        assert_eq!(parsed.to_string(), auth);
+    }
 }
 
 #[test]
@@ -122,10 +134,12 @@ fn invalid_options_are_rejected_with_a_reason() {
         ("rate-limit=0/s", "must allow 1"),
         ("rate-limit=1/25h", "24h"),
         ("rate-burst=1", "needs a rate_limit"),
-        ("forward-auth=http://169.254.169.254/", "SERVICE/PATH"),
-        ("forward-auth=sso", "SERVICE/PATH"),
-        ("forward-auth=sso/a b", "percent-encoded"),
-        ("forward-auth=sso/,forward-auth-headers=Transfer-Encoding", "manages the header"),
+        ("forward-auth=http://169.254.169.254/", "SERVICE[?QUERY]"),
+        ("forward-auth=sso/check", "answers_forward_auth"),
+        ("forward-auth=sso?a b", "percent-encoded"),
+        ("answers-forward-auth=true", "must be the path"),
+        ("answers-forward-auth=/a#b", "percent-encoded"),
+        ("forward-auth=sso,forward-auth-headers=Transfer-Encoding", "manages the header"),
         ("forward-auth-headers=a", "needs forward_auth"),
         ("request-buffer=1g", "64m"),
         ("protocol=https", "either backend_ca"),

@@ -54,6 +54,7 @@ impl RouteSpec {
             return require(self.target != 0, "", "a route needs a target (the container's port) or a redirect");
         };
         require(self.target == 0, "redirect", "a route cannot have both a target and a redirect")?;
+        require(self.options.answers_forward_auth.is_none(), "redirect", "answers_forward_auth needs a target")?;
         require(is_base_url(url), "redirect", "redirect must be a URL without a query, such as https://example.com")?;
         let loops = *url == self.url(Default::default()).trim_end_matches(Self::EXACT_SUFFIX);
         require(!loops, "redirect", "the route redirects to itself; plain HTTP is redirected to HTTPS by default")
@@ -92,6 +93,7 @@ impl ServiceSpec {
     pub fn validate_routes(&self) -> Result<(), (usize, RouteError)> {
         let mut names = BTreeSet::new();
         let mut sources = BTreeMap::new();
+        let auth_check = self.auth_check();
         self.routes.iter().enumerate().try_for_each(|(index, route)| {
             let is_unique = names.insert((&route.host, &route.path));
             let has_same_tls = *sources.entry(&route.host).or_insert(&route.tls) == &route.tls;
@@ -106,6 +108,11 @@ impl ServiceSpec {
                 require(!self.mode.is_job(), "", "a job cannot have routes: use a replicated or global service")?;
                 require(is_reachable, "", "the proxy cannot reach this network mode: use a bridge or overlay network")?;
                 require(is_unique, "", "an earlier route has the same host and path: remove one of them")?;
+                require(
+                    route.auth_check().is_none_or(|own| Some(own) == auth_check),
+                    "answers_forward_auth",
+                    "an earlier route has answers_forward_auth too, and only one port and path can answer",
+                )?;
                 require(has_same_tls, "tls", "all routes of a host must have the same tls setting")
             };
             check().map_err(|error| (index, error))

@@ -38,8 +38,6 @@ impl Table {
         }
 
         builder.table.rate_buckets = Arc::clone(&previous.rate_buckets);
-        let auth_services =
-            BTreeSet::from_iter(config.services.iter().flat_map(|it| it.route_state.auth_services.values().copied()));
         for service in &config.services {
             if service.route_state.counts_requests {
                 builder.table.meters.insert(service.id, previous.meters.get(&service.id).cloned().unwrap_or_default());
@@ -48,7 +46,7 @@ impl Table {
             let identity_fields = Arc::new(identity_fields(&service.routes));
             for spec in &service.routes {
                 let route = builder.add_route(service, spec, &identity_fields);
-                if spec.redirect.is_none() && auth_services.contains(&service.id) {
+                if spec.options.answers_forward_auth.is_some() {
                     builder.table.auth_routes.entry(service.id).or_insert_with(|| for_subrequests(&route));
                 }
             }

@@ -7,10 +7,11 @@ use super::fixture::{Fixture, task};
 async fn protected(path: &str) -> Fixture {
     let mut site = Fixture::new().await;
     site.add("sso.test", path, 2).strip_path = true;
+    site.config.services[1].routes[0].options.answers_forward_auth = Some(path.into());
     let id = site.config.services[1].id;
     site.config.services[0].route_state.auth_services.insert("sso".into(), id);
 
-    site.route().set("forward_auth", &format!("sso{path}")).unwrap();
+    site.route().set("forward_auth", "sso").unwrap();
     site.apply_keys(&[("forward_auth_headers", "Remote-User"), ("forward_auth_headers", "Remote-Groups")]);
     site
 }
@@ -58,6 +59,9 @@ async fn service_sees_the_real_request_and_the_client_sees_its_denial() {
     assert_eq!(reply.header("saw-x-forwarded-host"), Some("a.test:81"));
     assert_eq!(reply.header("saw-x-forwarded-uri"), Some("/x?y"));
 
+    let reply = site.get_with("Proxy-Authorization: Basic YTpi").await;
+    assert_eq!(reply.header("saw-proxy-authorization"), Some("Basic YTpi"));
+
     assert_eq!(site.get("/public/%2e%2e/x").await.status, 400);
     assert_eq!(site.first.lock().accepted, 0);
 }
@@ -80,4 +84,25 @@ async fn every_failure_denies_and_is_not_held_against_a_canary() {
     site.apply();
     assert_eq!(site.get("/").await.status, 503);
     site.expect_canary([0, 1, 0, 0, 0]).await;
+}
+
+#[tokio::test]
+async fn only_a_route_that_answers_the_checks_is_asked() {
+    let mut site = protected("/check").await;
+    assert_eq!(site.get("/").await.status, 200);
+
+    site.config.services[1].routes[0].options.answers_forward_auth = None;
+    site.apply();
+    assert_eq!(site.get("/").await.status, 503);
+}
+
+#[tokio::test]
+async fn client_cannot_choose_the_version_that_checks_its_request() {
+    let mut site = protected("/check").await;
+    let sso = &mut site.config.services[1];
+    sso.canary = Some(model::proxy::TrafficSplit { release: 1, weight: 0, preview: "open".parse().ok() });
+    site.apply();
+
+    // The canary has no task, so a check that selected it would fail.
+    assert_eq!(site.get_with("Orca-Preview: open").await.status, 200);
 }

@@ -75,7 +75,7 @@ async fn rules_apply_before_and_during_the_wait() {
     let changes: [fn(&mut Fixture); 3] = [
         |site| site.config.services[0].route_state.maintenance = Some(Maintenance::default()),
         |site| site.route().allow = vec!["10.0.0.0/8".parse().unwrap()],
-        |site| site.apply_keys(&[("forward_auth", "sso/check")]),
+        |site| site.apply_keys(&[("forward_auth", "sso")]),
     ];
 
     for change in changes {

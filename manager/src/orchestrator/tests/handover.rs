@@ -867,7 +867,9 @@ fn maintenance_passes_only_to_the_successors_of_a_service() {
 
 #[test]
 fn renamed_auth_service_stays_reachable_until_the_release_succeeds() {
-    let mut world = running(1, with("sso", &["a.test"]));
+    let mut sso = with("sso", &["a.test"]);
+    sso.routes[0].options.answers_forward_auth = Some("/check".into());
+    let mut world = running(1, sso);
     deploy(&mut world, [with("next", &["a.test"]), unplaceable(with("web", &[]))]);
     assert_eq!(traffic(&world, "sso"), [""; 0]);
 

@@ -297,8 +297,8 @@ fn set_reserve_routes(world: &mut TestCluster, options: &[&str]) {
 
 #[test]
 fn reserve_whose_site_cannot_authenticate_does_not_end_the_turns() {
-    let site = ["forward-auth=gone/check", "path=/health"];
-    let one_path = ["path=/", "path=/admin,forward-auth=gone/check"];
+    let site = ["forward-auth=gone", "path=/health"];
+    let one_path = ["path=/", "path=/admin,forward-auth=gone"];
 
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         for (routes, expected) in [(site, OLD), (one_path, NEW)] {

@@ -9,12 +9,14 @@ use crate::test_fixture::{TestCluster, node, stack};
 
 fn site(key: &str, auth: &str) -> ServiceSpec {
     let mut spec = with(key, &["a.test"]);
-    spec.routes[0].options.forward_auth = Some(ForwardAuth { service: auth.into(), path: "/".into() });
+    spec.routes[0].options.forward_auth = Some(ForwardAuth { service: auth.into(), query: String::new() });
     spec
 }
 
 fn login(key: &str) -> ServiceSpec {
-    with(key, &["login.test"])
+    let mut spec = with(key, &["login.test"]);
+    spec.routes[0].options.answers_forward_auth = Some("/check".into());
+    spec
 }
 
 fn served(world: &TestCluster) -> RouteSpec {
@@ -92,12 +94,140 @@ fn broken_auth_service_neither_replaces_rules_nor_leaves_a_route_open() {
 }
 
 #[test]
-fn auth_service_without_a_route_is_reachable_while_it_is_used() {
+fn auth_service_keeps_its_route_until_no_revision_asks_it() {
     let mut world = TestCluster::new(1);
     deploy(&mut world, [login("auth"), site("web", "auth")]);
-    deploy(&mut world, [with("auth", &[]), unplaceable(with("web", &["a.test"]))]);
-    assert_eq!(asked(&world).as_deref(), Some("auth"));
+
+    for web in [site("web", "auth"), unplaceable(with("web", &["a.test"]))] {
+        let error = world.up(stack([with("auth", &[]), web])).unwrap_err().to_string();
+        assert!(error.contains("service shop-web still asks it"), "{error}");
+    }
+
+    let auth = world.service("auth").clone();
+    let spec = Box::new(ServiceSpec { routes: Vec::new(), ..auth.spec });
+    let update = Command::UpdateService { service: auth.id, spec, expected_version: auth.meta.version };
+    assert!(world.try_apply([update]).unwrap_err().to_string().contains("still asks it"));
 
     deploy(&mut world, [with("auth", &[]), with("web", &["a.test"])]);
     assert!(world.service("auth").former_routes.is_empty());
+}
+
+#[test]
+fn auth_service_that_gives_its_route_away_answers_after_a_failed_release() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [login("auth"), site("web", "auth")]);
+
+    let mut renamed = unplaceable(login("auth"));
+    renamed.routes[0].host = "sso.test".into();
+    deploy(&mut world, [renamed, with("portal", &["login.test"]), site("web", "auth")]);
+    assert_eq!(asked(&world).as_deref(), Some("auth"));
+}
+
+/// Returns a revision of the authentication service, whose route to the port `check` answers the checks.
+fn auth(check: u16, routes: &[(&str, u16)]) -> ServiceSpec {
+    let route = |&(name, target): &(&str, u16)| {
+        let mut route = RouteSpec { target, ..RouteSpec::named(name) };
+        route.options.answers_forward_auth = (target == check).then(|| "/check".into());
+        route
+    };
+    let mut spec = ServiceSpec { routes: routes.iter().map(route).collect(), ..login("auth") };
+    spec.container.image = format!("check:{check}");
+    spec
+}
+
+/// Returns the port that the proxies ask for `web`, and checks that it is the right one for each task.
+fn asked_port(world: &TestCluster) -> Option<u16> {
+    let endpoints = assignments(&world.state, node(1)).endpoints;
+    let auth = &endpoints[endpoints[&world.service("web").id].route_state.auth_services.get("auth")?];
+    let port = auth.routes.iter().find_map(RouteSpec::auth_check)?.port;
+
+    for backend in auth.backends.iter().filter(|it| it.accepts_requests()) {
+        assert_eq!(world.state.tasks[&backend.task].spec.container.image, format!("check:{port}"));
+    }
+    Some(port)
+}
+
+#[test]
+fn checks_follow_the_port_of_the_revision_that_serves() {
+    let releases: [(_, &[_]); 4] = [
+        (80, &[("metrics.test", 81), ("login.test", 80)]),
+        (82, &[("metrics.test", 81), ("login.test", 82)]),
+        (81, &[("metrics.test", 82), ("login.test", 81)]),
+        (83, &[("stats.test", 81), ("sso.test", 83)]),
+    ];
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [auth(80, &[("login.test", 80)]), site("web", "auth")]);
+
+    for (port, routes) in releases {
+        world.up(stack([auth(port, routes), site("web", "auth")])).unwrap();
+        for _ in 0..30 {
+            world.reconcile();
+            world.run_agents();
+            world.now = world.now.plus(std::time::Duration::from_secs(1));
+            assert!(asked_port(&world).is_some(), "{routes:?}");
+        }
+        assert_eq!(asked_port(&world), Some(port), "{routes:?}");
+    }
+}
+
+#[test]
+fn checks_keep_the_path_of_the_revision_that_serves() {
+    let moved = || {
+        let mut spec = ServiceSpec { force_update: 1, ..login("auth") };
+        spec.routes[0].options.answers_forward_auth = Some("/verify".into());
+        spec
+    };
+
+    for (release, path) in [(unplaceable(moved()), "/check"), (moved(), "/verify")] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [login("auth"), site("web", "auth")]);
+        deploy(&mut world, [release, site("web", "auth")]);
+
+        let auth = &assignments(&world.state, node(1)).endpoints[&world.service("auth").id];
+        assert_eq!(auth.routes.iter().find_map(RouteSpec::auth_check).unwrap().path, path);
+    }
+}
+
+#[test]
+fn revision_that_does_not_answer_the_checks_is_not_asked_after_a_rollback() {
+    for routes in [&[("metrics.test", 80)][..], &[("login.test", 81)], &[]] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [auth(0, routes)]);
+        deploy(&mut world, [auth(80, &[("login.test", 80)]), site("web", "auth")]);
+
+        let before = world.state.clone();
+        let (service, expected_version) = (world.service("auth").id, world.service("auth").meta.version);
+        world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+        assert!(crate::warnings::between(&before, &world.state).concat().contains("may deny every request"));
+
+        world.finish();
+        assert_eq!(asked_port(&world), None, "{routes:?}");
+    }
+}
+
+#[test]
+fn corrected_port_applies_without_new_tasks() {
+    let routes = [("login.test", 80), ("metrics.test", 81)];
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [ServiceSpec { routes: auth(81, &routes).routes, ..auth(80, &[]) }, site("web", "auth")]);
+
+    deploy(&mut world, [auth(80, &routes), site("web", "auth")]);
+    assert_eq!(asked_port(&world), Some(80));
+}
+
+#[test]
+fn two_ports_cannot_answer_the_checks_together() {
+    let mut world = TestCluster::new(1);
+    let routes = [("login.test", 80), ("metrics.test", 81)];
+    deploy(&mut world, [auth(80, &routes), site("web", "auth")]);
+
+    let mut both = auth(80, &routes);
+    both.routes[1].options.answers_forward_auth = Some("/check".into());
+    let mut canary = auth(81, &routes);
+    canary.update_config_mut().unwrap().canary = Some(model::CanaryConfig::default());
+
+    for (spec, reason) in [(both, "only one port and path"), (canary, "still answer forward_auth on port 80")] {
+        let error = world.up(stack([spec, site("web", "auth")])).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
 }

@@ -139,6 +139,9 @@ fn conflict(stable: &ServiceSpec, service: &Service) -> Option<String> {
     if let Some(port) = stable.ports.iter().find(|port| !new.ports.contains(port)) {
         return Some(format!("the stable tasks still need the published port with target {}", port.target));
     }
+    if let Some(check) = stable.auth_check().filter(|check| Some(check) != new.auth_check().as_ref()) {
+        return Some(format!("the stable tasks still answer forward_auth on port {} at {}", check.port, check.path));
+    }
 
     new.canary().filter(|config| !config.is_blue_green() || config.preview.is_some())?;
     let is_served = |old: &RouteSpec| old.redirect.is_some() || new.routes.iter().any(|it| it.has_same_target(old));

@@ -125,6 +125,25 @@ fn check_backend_ca(pem: &[u8]) -> Result<(), &'static str> {
 }
 
 impl Draft<'_> {
+    /// Rejects a change that takes `answers_forward_auth` from service `name` while a route still asks it. That route
+    /// would deny every request, for good if its own update fails.
+    pub(super) fn check_keeps_auth_route(&self, before: &State, name: &str) -> Result<(), ApplyError> {
+        let answers = |service: &&Service| service.spec.auth_check().is_some();
+        let answered = before.service_named(name).filter(answers);
+        let Some(service) = answered.and(self.state.service_named(name)).filter(|it| !answers(it)) else {
+            return Ok(());
+        };
+
+        let mut users = self.state.routed_services().filter(|user| !user.retiring);
+        let Some(user) = users.find(|user| self.state.authenticates_with(user, service)) else { return Ok(()) };
+        let reason = format!(
+            "service {} still asks it in forward_auth, so one of its routes needs answers_forward_auth. To end the \
+             checks, first remove that forward_auth in a deployment of its own",
+            user.spec.name
+        );
+        Err(ApplyError::Invalid { kind: "service", name: name.to_owned(), reason })
+    }
+
     /// Validates the routes of `spec` and the secrets that they name.
     pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         let reachable =

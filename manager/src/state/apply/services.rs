@@ -116,7 +116,10 @@ impl Draft<'_> {
         after.update = paused.filter(|_| after.is_candidate).or(after.update);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
-        self.submit_service(after)
+
+        let (earlier, name) = (self.state.clone(), after.spec.name.clone());
+        self.submit_service(after)?;
+        self.check_keeps_auth_route(&earlier, &name)
     }
 
     pub(super) fn rollback_service(

@@ -345,6 +345,7 @@ prop_compose! {
         Task {
             id, meta, service, slot, name, spec_version, node, desired, run: fencing_token.map(|token| !token),
             spec: TaskSpec {
+                auth_check: ports.get(1).map(|port| model::AuthCheck { port: port.target, path: "/check".into() }),
                 required_ports: ports.iter().map(|port| port.target).collect(),
                 backend_cas: container.secrets.iter().filter_map(|file| file.id).collect(),
                 group: super::service::group_of(&container),

@@ -16,13 +16,15 @@ prop_compose! {
         (compress, backend_insecure, rate_burst, request_buffer) in any::<(bool, bool, Option<u32>, Option<u64>)>(),
         (rate, auth) in (maybe((any::<u32>(), duration())), maybe((text(), text()))),
         (backend_ca, backend_name, maintenance_page) in (maybe(text()), maybe(text()), maybe(text())),
+        answers_forward_auth in maybe(text()),
     ) -> model::RouteOptions {
         model::RouteOptions {
             response_headers: set.into_iter().collect(),
             remove_response_headers: removed.into_iter().collect(),
             rate_limit: rate.map(|(requests, period)| model::RequestRate { requests, period }),
-            forward_auth: auth.map(|(service, path)| model::ForwardAuth { service, path }),
+            forward_auth: auth.map(|(service, query)| model::ForwardAuth { service, query }),
             forward_auth_headers: copied.into_iter().collect(),
+            answers_forward_auth,
             compress, rate_burst, request_buffer, backend_ca, backend_name, backend_insecure, maintenance_page,
         }
     }

@@ -120,12 +120,28 @@ fn maintenance_keeps_tasks_and_outlasts_updates_rollbacks_and_renaming() {
 }
 
 #[test]
+fn removal_of_an_auth_service_that_another_stack_asks_warns() {
+    let mut world = TestCluster::new(1);
+    let mut other = blog("b.test:1");
+    other.services[0].routes[0].options.answers_forward_auth = Some("/check".into());
+    other.services[0].labels.insert(model::confinement::SHARED_WITH_LABEL.into(), STACK.into());
+    world.up(other).unwrap();
+    world.up(stack([routed("web", "host=a.test,target=1,forward-auth=blog_web")])).unwrap();
+
+    let before = world.state.clone();
+    let auth = before.service_named("blog_web").unwrap();
+    world.apply([Command::WithdrawService { service: auth.id, expected_version: auth.meta.version }]);
+    assert!(crate::warnings::between(&before, &world.state).concat().contains("stops answering forward_auth"));
+}
+
+#[test]
 fn auth_service_of_another_stack_must_be_shared() {
     let mut world = TestCluster::new(1);
     world.up(stack([routed("web", "a.test:1")])).unwrap();
 
     for (shared_with, is_usable) in [("wiki", false), (STACK, true), ("wiki", false)] {
         let mut other = blog("b.test:1");
+        other.services[0].routes[0].options.answers_forward_auth = Some("/check".into());
         other.services[0].labels.insert(model::confinement::SHARED_WITH_LABEL.into(), shared_with.into());
         world.up(other).unwrap();
         assert_eq!(world.state.auth_service(world.service("web"), "blog_web").is_some(), is_usable);
