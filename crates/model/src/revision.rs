@@ -228,10 +228,10 @@ impl Service {
     }
 
     /// Returns the routes that the proxies serve. The serving revision's routes, if it has any, apply until the
-    /// candidate has succeeded or its canary has been promoted.
+    /// candidate has succeeded or [switched](Self::has_switched).
     pub fn active_routes(&self) -> impl Iterator<Item = &RouteSpec> + Clone {
         let serving = &self.serving_spec().routes;
-        let declared = if serving.is_empty() || self.is_promoting() { &self.spec.routes } else { serving };
+        let declared = if serving.is_empty() || self.has_switched() { &self.spec.routes } else { serving };
 
         let own = declared.iter().filter(|route| !self.incoming.routes.contains(route));
         own.chain(self.outgoing.routes.iter().filter(|kept| !declared.iter().any(|route| route.has_same_name(kept))))

@@ -18,7 +18,6 @@ pub(super) fn isolate(state: &State, service: &Service, backends: &mut Vec<Backe
 
 /// Returns whether the backend runs the old version of a promoted blue-green release.
 pub(super) fn is_switched_off(state: &State, service: &Service, backend: &Backend) -> bool {
-    service.is_promoting()
-        && service.spec.canary().is_some_and(|config| config.is_blue_green())
+    service.has_switched()
         && state.tasks.get(&backend.task).is_some_and(|task| task.spec_version != service.spec_version)
 }

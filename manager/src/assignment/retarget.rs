@@ -14,7 +14,7 @@ use crate::state::{MovedTargets, State, fit_dropped_routes, route_needing_fit};
 pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
     let is_rolling = service.update.as_ref().is_some_and(|update| !update.state.is_finished());
     // A canary release divides the traffic itself.
-    let has_canary = service.stable().is_some() || service.is_promoting();
+    let has_canary = service.stable().is_some() || service.has_switched();
     let has_moved = || service.earlier_revisions().any(|it| has_other_targets(&it.spec, &service.spec));
     let has_new_tls = || !service.spec.tls_targets().is_subset(&service.serving_spec().tls_targets());
     let is_later = |version| version > service.serving_version();

@@ -51,6 +51,12 @@ impl Service {
         !self.is_paused() && self.unfinished_canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
     }
 
+    /// Returns whether a blue-green release has been promoted, so that its routes apply and old tasks get no traffic.
+    /// After any other promotion both versions serve, as in a rolling update.
+    pub fn has_switched(&self) -> bool {
+        self.is_promoting() && self.spec.canary().is_some_and(|config| config.is_blue_green())
+    }
+
     /// Returns whether the service has an update in progress that started no later than the update of `dependency`.
     pub fn is_released_with(&self, dependency: &Self) -> bool {
         let updates = self.update.as_ref().zip(dependency.update.as_ref());

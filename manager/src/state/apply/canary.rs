@@ -2,12 +2,12 @@
 
 use model::proxy::CanaryStats;
 use model::{
-    CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Health, Revision, RouteSpec, Service, ServiceId, ServiceSpec,
-    Task, TaskState,
+    CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Health, RouteSpec, Service, ServiceId, ServiceSpec, Task,
+    TaskState,
 };
 
 use super::{ApplyError, Draft};
-use crate::state::{Event, route_needing_fit};
+use crate::state::{Event, State, route_needing_fit};
 
 pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
     ApplyError::Canary { service: spec.name.clone(), reason: reason.into() }
@@ -46,12 +46,22 @@ impl Draft<'_> {
             update.message = "canary starting".into();
             update.reason = None;
         }
-
-        // A promoted version is the new baseline, unless its rolling update has failed.
-        if before.is_promoting() {
-            after.previous = Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));
-        }
         after
+    }
+
+    /// Rejects a further version of service `name` while its promoted canary is being rolled out. That one has too few
+    /// replicas to be the fallback, and the stable version is what a user has just decided against.
+    pub(super) fn check_promotion_ended(&self, before: &State, name: &str) -> Result<(), ApplyError> {
+        let promoted = before.service_named(name).filter(|it| it.is_promoting()).map(|it| it.spec_version);
+        let is_further =
+            |it: &&Service| it.has_candidate() && promoted.is_some_and(|version| version != it.spec_version);
+        let Some(service) = self.state.service_named(name).filter(is_further) else { return Ok(()) };
+
+        let reason = format!(
+            "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
+             `orca service rollback {name}`, and deploy again"
+        );
+        Err(refusal(&service.spec, reason))
     }
 
     fn canaries(&self, service: &Service) -> impl Iterator<Item = &Task> {
