@@ -294,6 +294,56 @@ fn release_that_has_served_briefly_before_a_scale_down_regains_its_volume() {
 }
 
 #[test]
+fn release_that_has_served_until_a_scale_down_is_the_fallback_for_the_next() {
+    let mut world = running(1, web(2, UpdateOrder::StartFirst));
+    world.update("web", |spec| {
+        spec.container.image = "new".into();
+        spec.update_config_mut().unwrap().delay = Duration::from_secs(90);
+    });
+    wait_briefly(&mut world);
+    world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+    world.finish();
+
+    world.update("web", |spec| spec.container.image = "v3".into());
+    let service = world.service("web");
+    assert_eq!(service.serving_spec().container.image, "new");
+    assert_eq!(service.reserve.as_ref().unwrap().spec.container.image, "orca/demo");
+}
+
+#[test]
+fn release_that_a_user_has_rolled_back_is_no_fallback_for_the_next() {
+    for restored_replicas in [1, 2] {
+        let mut world = running(2, web(2, UpdateOrder::StartFirst));
+        world.update("web", |spec| spec.container.image = "unwanted".into());
+        world.finish();
+
+        let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+        world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+        while images(&world).iter().filter(|image| *image == "orca/demo").count() < restored_replicas {
+            world.now = world.now.plus(Duration::from_secs(1));
+            world.reconcile();
+            world.run_agents();
+        }
+        assert_eq!(status(&world, "web").state, UpdateState::RollbackStarted);
+
+        world.update("web", |spec| {
+            spec.container.image = "unplaceable".into();
+            spec.placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
+        });
+        assert_eq!(world.service("web").serving_spec().container.image, "orca/demo");
+        world.finish();
+        assert!(images(&world).iter().filter(|image| *image == "orca/demo").count() >= restored_replicas);
+
+        // A paused update replaces no task that works, but it heals with the restored revision.
+        for task in serving(&world) {
+            world.exit(&task, TaskState::Shutdown, 0);
+            wait_briefly(&mut world);
+        }
+        assert_eq!(images(&world), ["orca/demo"; 2]);
+    }
+}
+
+#[test]
 fn restored_revision_regains_its_volume_from_a_release_that_cannot_start() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     deploy_crashing(&mut world);

@@ -51,7 +51,8 @@ impl Draft<'_> {
             // No earlier revision may take turns on what the candidate has written.
             let completed = before.reserve.take().filter(|reserve| reserve.outcome != RevisionOutcome::Rejected);
             let has_volume = before.serving_spec().has_exclusive_volume();
-            before.reserve = completed.or_else(|| before.previous.clone()).filter(|_| !has_volume);
+            let previous = before.previous.clone().filter(|_| !is_rolling_back(&before));
+            before.reserve = completed.or(previous).filter(|_| !has_volume);
             before.is_candidate = false;
             before.started_version = before.spec_version;
             update.iter_mut().for_each(|update| update.repair.serving_down_since = None);
@@ -111,12 +112,18 @@ impl Draft<'_> {
         after
     }
 
-    /// Returns whether the candidate that `next` replaces becomes the serving revision, because only it works. With
-    /// volumes, it must have all replicas. Otherwise each slot keeps the revision that has written its volume.
+    /// Returns whether the candidate that `next` replaces becomes the serving revision, because only it works, or
+    /// because it has worked and has either completed or is a user's rollback. With volumes, it must have all replicas.
+    /// Otherwise each slot keeps the revision that has written its volume.
     fn is_better_fallback(&self, service: &Service, next: &ServiceSpec) -> bool {
         let serving = service.serving_spec();
+        // A scale-down to 0 completes an update, but leaves the earlier revision on standby.
+        let is_completed = service.serving().is_some_and(|it| it.outcome == RevisionOutcome::Standby);
+        let is_wanted = is_completed || is_rolling_back(service);
+
         let is_better = match serving.has_exclusive_volume() {
             true => self.state.has_candidate_taken_over(service, self.now),
+            false if is_wanted && self.state.has_candidate_worked(service, self.now) => true,
             false => self.state.depends_on_candidate(service, self.now),
         };
         is_better && serving.needs_recreate(next)
@@ -388,4 +395,9 @@ fn rollback_target(before: &Service, after: &Service, is_new: bool) -> Option<Bo
         }
     }
     Some(previous)
+}
+
+/// Returns whether the candidate is a rollback that a user has requested, and that has not failed.
+fn is_rolling_back(service: &Service) -> bool {
+    service.has_candidate() && service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted)
 }
