@@ -431,9 +431,9 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         ..metadata
     };
 
-    retarget::close_undeclared_ports(service, &mut endpoint);
+    retarget::fit_to_reserve(state, service, &mut endpoint);
     retarget::apply(state, service, &mut endpoint);
-    retarget::spare_leftovers(state, service, &mut endpoint);
+    routes::choose_auth_route(state, service, &mut endpoint);
     endpoint
 }
 

@@ -94,6 +94,9 @@ pub struct Service {
     pub guarded_version: u64,
     /// Whether such a candidate has failed, and the serving revision has all requests again, with its own rules.
     pub has_old_rules: bool,
+    /// The versions that still have tasks but no stored revision, and that the routes in force do not fit. They get no
+    /// requests.
+    pub unfit_versions: BTreeSet<u64>,
     /// The outgoing routes, by `HOST[/PATH]`.
     pub held_routes: BTreeMap<String, crate::HeldRoute>,
     /// The routes that are served with other access rules than declared, until a handover has ended or an
@@ -172,6 +175,7 @@ impl Service {
             served_before: BTreeMap::new(),
             guarded_version: 0,
             has_old_rules: false,
+            unfit_versions: BTreeSet::new(),
             reserve_traffic: crate::ReserveTraffic::Shared,
             held_routes: BTreeMap::new(),
             interim_routes: Vec::new(),

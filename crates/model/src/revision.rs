@@ -273,6 +273,11 @@ impl Service {
             return self.reserve_traffic == ReserveTraffic::Withheld;
         }
 
+        let has_lost_routes = || self.has_switched() && self.serving_spec().routes != self.spec.routes;
+        if self.unfit_versions.contains(&spec_version) || spec_version != self.spec_version && has_lost_routes() {
+            return true;
+        }
+
         let is_protected = self.spec_version == self.guarded_version && !self.has_old_rules;
         // Earlier candidates may have left tasks, and a rollback's candidate is older than the serving revision.
         let guarded = self.serving_version().min(self.guarded_version)..=self.guarded_version;

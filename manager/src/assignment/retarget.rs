@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use model::{Backend, PortSpec, ProbeKind, ReserveTraffic, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+use model::{Backend, PortSpec, ReserveTraffic, Revision, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
 use crate::state::{MovedTargets, State, fit_dropped_routes, route_needing_fit};
 
@@ -90,42 +90,17 @@ fn previous_tls_settings<'a>(service: &'a Service, route: &RouteSpec) -> Option<
     safe.max_by_key(|it| (it.has_same_name(route), strength(it))).or(counterpart)
 }
 
-/// Keeps requests away from the ports that the remaining tasks of a replaced candidate have not declared. Its routes
-/// are no longer stored, so [`apply`] cannot follow them. Call this afterwards.
-pub(super) fn spare_leftovers(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
-    if service.update.as_ref().is_none_or(|update| update.state.is_finished()) {
-        return;
-    }
-
-    let serving = service.serving_spec();
-    let required = serving.required_ports();
-    let mut routes = Vec::from_iter(endpoint.routes.iter_mut().filter(|route| {
-        required.contains(&route.target) && service.outgoing.routes.iter().all(|it| !it.has_same_name(route))
-    }));
-    let lacks = |backend: &Backend, route: &RouteSpec| {
-        state.tasks.get(&backend.task).is_some_and(|task| {
-            let version = task.spec_version;
-            let is_stored =
-                version == service.spec_version || service.earlier_revisions().any(|it| it.spec_version == version);
-            // Such a probe stands in for the test of an endpoint's port.
-            let is_probed =
-                !serving.endpoints.is_empty() && task.spec.container.probes.contains_key(&ProbeKind::Readiness);
-
-            let is_leftover = version > service.serving_version() && !is_stored && backend.accepts_requests();
-            is_leftover && !is_probed && !task.spec.required_ports.contains(&route.target)
-        })
-    };
-
-    super::avoid(&mut endpoint.backends, |backend| routes.iter().any(|route| lacks(backend, route)));
-    for route in routes.iter_mut().filter(|route| endpoint.backends.iter().any(|backend| lacks(backend, route))) {
-        **route = route.closed(&route.name());
-    }
-}
-
-/// Closes the ports that would expose a reserve that serves alone. Call this before [`apply`].
-pub(super) fn close_undeclared_ports(service: &Service, endpoint: &mut ServiceEndpoint) {
+/// Points the endpoint at a reserve that serves alone, and closes the ports that would expose it. Call this before
+/// [`apply`].
+pub(super) fn fit_to_reserve(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
     let reserve = service.reserve.as_deref().filter(|_| service.reserve_traffic == ReserveTraffic::Alone);
-    let Some(spec) = reserve.map(|it| &it.spec) else { return };
+    let Some(Revision { spec, spec_version, .. }) = reserve else { return };
+
+    // The routes are the reserve's until another revision has been seen to work, not just to start.
+    if spec.routes != service.serving_spec().routes {
+        let is_other = |it: &Backend| state.tasks.get(&it.task).is_some_and(|task| task.spec_version != *spec_version);
+        super::avoid(&mut endpoint.backends, is_other);
+    }
 
     endpoint.ports.retain(|port| {
         let is_published = |own: &PortSpec| {

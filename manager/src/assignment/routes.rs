@@ -121,14 +121,14 @@ pub(super) fn is_proxied(service: &Service) -> bool {
 pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
     let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
     let versions = service.serving_version().min(service.guarded_version).max(1)..=service.guarded_version;
-    let reserve = service.reserve.as_ref().map(|it| it.spec_version).filter(|it| !versions.contains(it));
+    let earlier = service.earlier_revisions().map(|it| it.spec_version).chain(service.unfit_versions.iter().copied());
     let counts_requests = service.spec.autoscale.is_some() && service.is_routed();
 
     RouteState {
         maintenance: service.maintenance.clone(),
         auth_services: service.auth_service_names().iter().filter_map(resolve).collect(),
         withheld_versions: versions
-            .chain(reserve)
+            .chain(earlier)
             .filter(|it| service.withholds_requests(*it) && service.is_routed())
             .collect(),
         ungranted_hosts: state.ungranted_hosts(service),

@@ -46,15 +46,22 @@ struct Turn {
     number: usize,
 }
 
-/// Marks the slots as down whose tasks stand in for the serving revision, but get no requests.
+/// Marks the slots as down whose tasks get no requests, and that no update is about to replace: those that stand in for
+/// the serving revision while it is down, and those of an unfit version while it works.
 pub fn mark_unreachable(state: &State, service: &Service, slots: &mut [Slot<'_>]) {
-    if !(service.is_paused() && service.is_serving_down() && service.is_routed()) {
+    let is_down = service.is_paused() && service.is_serving_down() && service.is_routed();
+    let has_unfit = !service.unfit_versions.is_empty()
+        && super::update::running(service).is_none()
+        && state.replicas_of(service, service.serving_version()).any(|task| is_available(state, task));
+    if !is_down && !has_unfit {
         return;
     }
 
-    let is_locked_out = is_locked_out(state, service);
-    let is_reachable =
-        |version| version == service.serving_version() || !is_locked_out && !service.withholds_requests(version);
+    let is_locked_out = is_down && is_locked_out(state, service);
+    let is_reachable = |version| match is_down {
+        true => version == service.serving_version() || !is_locked_out && !service.withholds_requests(version),
+        false => !service.unfit_versions.contains(&version),
+    };
     for slot in slots {
         let serves = slot.live().any(|task| is_available(state, task) && is_reachable(task.spec_version));
         slot.is_available = serves;

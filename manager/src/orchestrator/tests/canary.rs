@@ -301,6 +301,72 @@ fn blue_green_switches_backends_and_routes_in_one_step() {
     assert_eq!(images(&world), ["v2", "v2"]);
 }
 
+fn without_canary(image: &str) -> ServiceSpec {
+    ServiceSpec { kind: ServiceKind::Swarm(Default::default()), ..web(image) }
+}
+
+#[test]
+fn reserve_with_another_port_serves_only_alone_during_a_canary() {
+    let mut world = TestCluster::new(3);
+    deploy(&mut world, without_canary("v1"));
+    let mut moved = without_canary("v2");
+    moved.routes[0].target = 81;
+    moved.update_config_mut().unwrap().delay = Duration::from_secs(600);
+    deploy(&mut world, moved);
+    deploy(&mut world, blue_green("v3"));
+    assert_eq!(world.service("web").reserve_traffic, model::ReserveTraffic::Withheld);
+
+    for task in world.live("web").iter().filter(|task| task.spec.container.image == "v1") {
+        world.run(task, Health::Unhealthy);
+    }
+    assert_eq!(world.service("web").served_routes()[0].target, 81);
+    assert_eq!(balanced(&world), ["v2"]);
+}
+
+#[test]
+fn old_tasks_stay_protected_after_a_promotion() {
+    let mut protected = web("v1");
+    protected.routes[0].allow.push("10.0.0.0/8".parse().unwrap());
+    let is_old = |task: &Task| task.spec.container.image == "v1";
+    let check = |world: &TestCluster| {
+        let endpoint = assignments(&world.state, node(1)).endpoints.remove(&world.service("web").id).unwrap();
+        let mut reached = endpoint.backends.iter().filter(|it| it.accepts_requests());
+        assert!(endpoint.routes[0].is_protected() || !reached.any(|it| is_old(&world.state.tasks[&it.task])));
+    };
+
+    for (release, event) in
+        [web, blue_green].into_iter().flat_map(|it| ["none", "revert", "abort", "crash"].map(|e| (it, e)))
+    {
+        let mut world = TestCluster::new(3);
+        deploy(&mut world, protected.clone());
+        deploy(&mut world, release("v2"));
+        promote(&mut world).unwrap();
+
+        for further in [release("v3"), without_canary("v3")] {
+            let error = world.up(stack([further])).unwrap_err().to_string();
+            assert!(error.contains("still replacing the replicas"), "{error}");
+        }
+        if event == "revert" {
+            world.up(stack([protected.clone()])).unwrap();
+        }
+        if event == "abort" {
+            roll_back(&mut world).unwrap();
+        }
+        for task in world.live("web").iter().filter(|task| event == "crash" && !is_old(task)) {
+            world.exit(task, TaskState::Failed, 1);
+        }
+
+        for _ in 0..20 {
+            check(&world);
+            world.reconcile();
+            check(&world);
+            world.run_agents();
+            world.advance_to_deadline();
+        }
+        assert!(event != "none" || !world.service("web").served_routes()[0].is_protected());
+    }
+}
+
 #[test]
 fn new_stable_task_gets_the_old_secret() {
     let mut world = TestCluster::new(1);

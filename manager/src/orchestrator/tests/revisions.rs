@@ -344,6 +344,36 @@ fn release_that_a_user_has_rolled_back_is_no_fallback_for_the_next() {
 }
 
 #[test]
+fn tasks_of_a_dropped_revision_with_stricter_routes_get_no_requests_and_are_replaced() {
+    let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
+    let mut world = running(2, ServiceSpec { routes: vec![open], ..web(3, UpdateOrder::StartFirst) });
+    world.update("web", |spec| {
+        spec.container.image = "private".into();
+        spec.routes[0].allow.push("10.0.0.0/8".parse().unwrap());
+    });
+    world.finish();
+
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    while !images(&world).contains(&"orca/demo".into()) {
+        world.reconcile();
+        world.run_agents();
+    }
+    world.update("web", |spec| {
+        spec.container.image = "unplaceable".into();
+        spec.placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
+    });
+
+    let endpoint = &assignments(&world.state, node(1)).endpoints[&service];
+    let reached = endpoint.backends.iter().filter(|it| it.accepts_requests());
+    assert!(reached.map(|it| &world.state.tasks[&it.task].spec.container.image).eq(["orca/demo"]));
+
+    world.finish();
+    assert_eq!(images(&world), ["orca/demo"; 3]);
+    assert!(world.service("web").unfit_versions.is_empty());
+}
+
+#[test]
 fn restored_revision_regains_its_volume_from_a_release_that_cannot_start() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     deploy_crashing(&mut world);

@@ -33,6 +33,7 @@ impl Draft<'_> {
             self.protect_serving_revision(before, id);
             self.record_held_routes(before, id);
             self.guard_candidate(id);
+            self.record_unfit_versions(before, id);
             self.choose_reserve_traffic(id);
             self.choose_interim_rules(before, id);
         }

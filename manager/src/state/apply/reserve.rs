@@ -1,9 +1,11 @@
-//! Decides which requests reach the tasks of a service's reserve (ADR 83).
+//! Decides which requests reach the tasks of a service's reserve, and of revisions that it no longer stores (ADR 83).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{find_route, matching_names};
-use model::{NodeState, ReserveTraffic, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, StandIn, Task};
+use model::{
+    NodeState, ReserveTraffic, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, ServiceSpec, StandIn, Task,
+};
 
 use super::Draft;
 use crate::state::State;
@@ -21,6 +23,39 @@ impl Draft<'_> {
             self.amend_service(id, |it| it.reserve_traffic = traffic);
         }
     }
+
+    /// Computes [`Service::unfit_versions`]. The entry that drops a revision is the last chance to compare its routes.
+    pub(super) fn record_unfit_versions(&mut self, before: &State, id: ServiceId) {
+        let Some((was, service)) = before.services.get(&id).zip(self.state.services.get(&id)) else { return };
+        let is_stored = |version| {
+            version == service.spec_version || service.earlier_revisions().any(|it| it.spec_version == version)
+        };
+        let may_serve = |version| {
+            self.state.tasks_of(id).any(|task| task.spec_version == version && !task.status.state.is_terminal())
+        };
+
+        let earlier = was.earlier_revisions().map(|it| (it.spec_version, &it.spec));
+        let dropped = earlier.chain([(was.spec_version, &was.spec)]).filter(|(version, _)| !is_stored(*version));
+        let unfit = dropped.filter(|(_, spec)| spec.is_swarm() && !fits(service, spec)).map(|(version, _)| version);
+
+        let versions = service.unfit_versions.iter().copied().chain(unfit);
+        let versions = BTreeSet::from_iter(versions.filter(|version| !is_stored(*version) && may_serve(*version)));
+        if versions != service.unfit_versions {
+            self.amend_service(id, |it| it.unfit_versions = versions);
+        }
+    }
+}
+
+/// Returns whether the active routes of `service` reach tasks with `spec` only on the ports and with the rules that it
+/// has declared.
+fn fits(service: &Service, spec: &ServiceSpec) -> bool {
+    let in_force = Vec::from_iter(service.active_routes().cloned());
+    let table = BTreeMap::from_iter(in_force.iter().map(|it| (it.name(), it)));
+    let changes = StandIn::new(&in_force, &spec.routes, false);
+    let keeps_port = |route: &RouteSpec| find_route(&table, &route.name()).is_some_and(|it| it.target == route.target);
+
+    let is_stricter = changes.is_stricter || !identity_headers(&spec.routes).is_subset(&identity_headers(&in_force));
+    in_force.is_empty() || !is_stricter && changes.routes.iter().all(keeps_port)
 }
 
 fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraffic {
@@ -39,9 +74,14 @@ fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraff
     let is_down = service.is_paused() && service.is_serving_down();
     let works = |version| !(service.withholds_requests(version) || is_down && version == service.serving_version());
 
-    if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version)) {
+    let has_share = |task: &Task| !task.is_canary() || service.traffic_split().is_none_or(|split| split.weight > 0);
+    // During a canary release, the routes keep their ports whichever revision has more tasks.
+    let has_other_ports = || service.stable().is_some() && !fits(service, &reserve.spec);
+
+    if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version) && has_share(task))
+    {
         ReserveTraffic::Alone
-    } else if stand_in(reserve, &service.guarded_routes()).is_stricter {
+    } else if stand_in(reserve, &service.guarded_routes()).is_stricter || has_other_ports() {
         ReserveTraffic::Withheld
     } else {
         ReserveTraffic::Shared

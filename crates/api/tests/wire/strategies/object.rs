@@ -106,6 +106,7 @@ prop_compose! {
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
+            unfit_versions: [spec_version].into(),
             awaits_first_handshake: !retiring,
             reserve_traffic: if retiring { model::ReserveTraffic::Alone } else { model::ReserveTraffic::Withheld },
             held_routes: spec.routes.iter()
