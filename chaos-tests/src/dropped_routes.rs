@@ -7,8 +7,8 @@ use std::time::Duration;
 use manager::state::Command;
 use model::route_lookup::{find_route, loses_protection};
 use model::{
-    FailureAction, IpSubnet, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Task,
-    UpdateConfig, UpdateOrder,
+    CanaryConfig, FailureAction, IpSubnet, Promotion, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode,
+    ServiceSpec, Task, UpdateConfig, UpdateOrder,
 };
 use testkit::Random;
 
@@ -29,18 +29,32 @@ const ROUTES: [&str; 5] = ["a.test", "a.test/api", "a.test/admin", "b.test", "b.
 /// # Errors
 /// Returns the violated invariant.
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    simulate(seed, mutant, None)
+}
+
+/// Like [`run`], but the release has a canary or is blue-green, and a user promotes it.
+///
+/// # Errors
+/// Like [`run`].
+pub fn run_with_canary(seed: u64) -> Result<(), String> {
+    let weight = if seed.is_multiple_of(2) { 0 } else { 50 };
+    simulate(seed, None, Some(CanaryConfig { weight, promote: Promotion::Manual, ..CanaryConfig::default() }))
+}
+
+fn simulate(seed: u64, mutant: Option<Mutant>, canary: Option<CanaryConfig>) -> Result<(), String> {
     let mut world = World::new(RunConfig { seed, nodes: Some(2), mutant });
     world.disable_chaos();
     world.run_until(Duration::from_secs(1));
-    execute(&mut world, &mut Random::new(seed)).map_err(|what| format!("seed {seed}: {what}"))
+    execute(&mut world, &mut Random::new(seed), canary).map_err(|what| format!("seed {seed}: {what}"))
 }
 
-fn execute(world: &mut World, random: &mut Random) -> Result<(), String> {
+fn execute(world: &mut World, random: &mut Random, canary: Option<CanaryConfig>) -> Result<(), String> {
     let update = UpdateConfig {
-        order: if random.chance(50) { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst },
+        order: if random.chance(50) && canary.is_none() { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst },
         failure_action: if random.chance(70) { FailureAction::Pause } else { FailureAction::Rollback },
         monitor: Duration::from_secs(2),
         progress_deadline: Duration::from_secs(20),
+        canary,
         ..UpdateConfig::default()
     };
     let mode = ServiceMode::Replicated { replicas: 1 + random.below(3) as u32 };
@@ -55,12 +69,27 @@ fn execute(world: &mut World, random: &mut Random) -> Result<(), String> {
     second.container.image = "second".into();
     second.container.command = random.chance(40).then(|| Behaviour::Fails.command());
 
+    // A canary with a share of the requests is refused unless it keeps the names and ports.
+    if canary.is_some_and(|config| !config.is_blue_green()) {
+        second.routes.retain(|new| first.routes.iter().all(|old| !old.has_same_name(new)));
+        let opened = |old: &RouteSpec| RouteSpec { allow: Vec::new(), ..old.clone() };
+        second.routes.extend(first.routes.iter().map(|old| if random.chance(50) { opened(old) } else { old.clone() }));
+    }
+
     deploy(world, &first);
     converge(world, World::divergence)?;
     world.invariants.push(Box::new(DeclaredOnly { first: first.clone(), second: second.clone() }));
 
     deploy(world, &second);
-    world.run_until(world.now() + random.millis(1, 15_000));
+    if canary.is_some() {
+        world.run_until(world.now() + Duration::from_secs(10));
+        if let Some(web) = world.state().service_named(NAME) {
+            let command = Command::PromoteService { service: web.id, expected_version: web.meta.version };
+            world.commit(Author::User, vec![command]);
+        }
+    }
+
+    world.run_until(world.now() + random.millis(1, if canary.is_some() { 4_000 } else { 15_000 }));
     match (world.state().service_named(NAME).filter(|it| it.has_candidate()), random.below(4)) {
         (Some(web), 0) => {
             let command =
@@ -100,7 +129,8 @@ fn random_routes(random: &mut Random) -> Vec<RouteSpec> {
 }
 
 /// A request reaches a task of the second release only on a port and path that one of its routes exposes, with the
-/// rules of that route. The hosts that it lacks count as aliases. Its new open routes reach no other tasks.
+/// rules of that route. The hosts that it lacks count as aliases. Its new open routes reach no other tasks, and
+/// those keep their protection.
 #[derive(Debug)]
 struct DeclaredOnly {
     first: ServiceSpec,
@@ -128,13 +158,22 @@ impl Invariant for DeclaredOnly {
         let Some(session) = world.manager.sessions.get(&node) else { return Ok(()) };
 
         for endpoint in session.sent.endpoints.values() {
-            let backends = endpoint.backends.iter().filter(|it| it.accepts_requests());
+            let has_share = endpoint.canary.is_some_and(|split| split.weight > 0);
+            let backends = endpoint.backends.iter().filter(|it| it.accepts_requests() && (has_share || !it.is_canary));
             let tasks = Vec::from_iter(backends.filter_map(|it| world.state().tasks.get(&it.task)));
 
             let is_new = |route: &&RouteSpec| self.first.routes.iter().all(|it| !it.has_same_name(route));
             let mut new = endpoint.routes.iter().filter(is_new);
-            if let Some(open) = new.find(|it| !it.is_protected() && tasks.iter().any(|task| !self.is_second(task))) {
+            let has_first = tasks.iter().any(|task| !self.is_second(task));
+            if let Some(open) = new.find(|it| !it.is_protected() && has_first) {
                 return Err(format!("the new route {} exposes a task of the first release", open.name()));
+            }
+
+            let was_protected =
+                |route: &RouteSpec| self.first.routes.iter().any(|it| it.has_same_name(route) && it.is_protected());
+            let mut opened = endpoint.routes.iter().filter(|it| was_protected(it) && !it.is_protected());
+            if let Some(open) = opened.next().filter(|_| has_first) {
+                return Err(format!("route {} has lost its protection for a task of the first release", open.name()));
             }
             if !tasks.iter().any(|task| self.is_second(task)) {
                 continue;

@@ -184,6 +184,12 @@ fn release_gets_only_the_requests_that_it_has_declared() {
 }
 
 #[test]
+fn promotion_gives_no_task_requests_that_its_release_has_not_declared() {
+    let run = chaos_tests::dropped_routes::run_with_canary;
+    assert_eq!(parallel_filter_map(seeds(260), |seed| run(seed).err()), [""; 0]);
+}
+
+#[test]
 fn auth_checks_reach_only_the_port_that_answers_them() {
     let run = chaos_tests::auth_port::run;
     assert_eq!(parallel_filter_map(seeds(100), |seed| run(seed, None).err()), [""; 0]);
