@@ -275,13 +275,7 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         compare(ObjectKind::Network, &networks(before), &networks(after), steps);
     }
 
-    if !before.secrets.ptr_eq(&after.secrets) {
-        let secrets = |state: &State| -> BTreeMap<String, _> {
-            let own = state.secrets.values().filter(|secret| !secret.superseded && in_stack(&secret.spec.stack));
-            own.map(|secret| (secret.spec.name.clone(), secret.spec.clone())).collect()
-        };
-        compare(ObjectKind::Secret, &secrets(before), &secrets(after), steps);
-    }
+    compare(ObjectKind::Secret, &secrets(before, stack), &secrets(after, stack), steps);
 
     if !before.configs.ptr_eq(&after.configs) {
         let configs = |state: &State| -> BTreeMap<String, _> {
@@ -299,6 +293,23 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         let removed = before.tasks_of(service.id).filter(is_removed).map(|task| task.name.clone());
         steps.extend(removed.map(|name| Step { kind: ObjectKind::Container, name, action: Action::Removed }));
     }
+}
+
+/// Returns each secret of the stack with the values in use. The newest may have been rolled back, except in routes.
+fn secrets(state: &State, stack: &str) -> BTreeMap<String, Vec<model::SecretSpec>> {
+    let in_use = |newest: &model::Secret| {
+        let versions = state.secret_versions(stack, &newest.spec.name, crate::state::SecretsFor::Update);
+        let mut routes = state.services_of_stack(stack).flat_map(|service| &service.spec.routes);
+        let needs_newest = versions.is_empty() || routes.any(|route| route.secrets().any(|it| *it == newest.spec.name));
+        let ids = BTreeSet::from_iter(versions.into_keys().chain(needs_newest.then_some(newest.id)));
+
+        let used = ids.into_iter().filter_map(|id| state.secret(id));
+        // After `service rm`, only their label ties the secrets to the stack until it is deployed again.
+        Vec::from_iter(used.map(|it| model::SecretSpec { stack: None, ..it.spec.clone() }))
+    };
+
+    let own = state.secrets.values().filter(|it| !it.superseded && it.spec.owning_stack() == Some(stack));
+    own.map(|secret| (secret.spec.name.clone(), in_use(secret))).collect()
 }
 
 fn compare<T: PartialEq>(

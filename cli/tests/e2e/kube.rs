@@ -169,9 +169,9 @@ fn upgrade_changes_no_workload_until_its_hook_has_succeeded() {
     node.file("broken", "");
     assert!(!run(&node, &sharing.replace("pw-two", "pw-three"), &deploy).status.success());
     assert_eq!(echo(&node, "$password"), "pw-two");
-    let stderr = String::from_utf8(run(&node, "", "stack rollback --detach shop").stderr).unwrap();
-    assert!(stderr.contains("newest value of secret shop_db.password"), "{stderr}");
-    assert!(!stderr.contains("shop_db.token"), "{stderr}");
+    let working = spec();
+    node.ok(&["stack", "rollback", "--detach", "shop"]);
+    assert_eq!(spec(), working, "the value of the failed hook stays away from the service");
 }
 
 #[test]

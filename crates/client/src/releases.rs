@@ -8,8 +8,8 @@ use api::control::{
     ListReleasesRequest, ListServicesRequest, PlanRequest, PlanResponse, ReleaseSummary, RollbackStackRequest,
 };
 use api::image::{PinMode, PinRequest};
+use model::ServiceSpec;
 use model::confinement::is_own_image;
-use model::{Service, ServiceSpec};
 use oci::Reference;
 use tonic::Status;
 
@@ -52,46 +52,20 @@ async fn newest(client: &Connection, stack: &str) -> Result<Option<ReleaseSummar
     Ok(client.control.clone().list_releases(request).await?.into_inner().releases.pop())
 }
 
-/// Returns the secrets of which the rollback would give a service another value than it serves with.
-pub async fn pending_secrets(client: &Connection, rollback: &RollbackStackRequest) -> Result<BTreeSet<String>, Status> {
-    let (restored, current) = restored_and_current(&mut client.clone(), rollback).await?;
-
-    let mut names = BTreeSet::new();
-    for service in &current {
-        let specs = restored.iter().filter(|spec| spec.name == service.spec.name);
-        names.extend(specs.flat_map(|spec| rotated_secrets(service.serving_spec(), spec)));
-    }
-    Ok(names)
-}
-
-fn rotated_secrets(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
-    let rotated =
-        new.secret_files().filter(|file| old.secret_files().any(|it| it.secret == file.secret && it.id != file.id));
-    rotated.map(|file| file.secret.clone()).collect()
-}
-
 /// Returns what the rollback would change, with the managers' warnings.
 pub async fn plan_rollback(client: &Connection, rollback: &RollbackStackRequest) -> Result<PlanResponse, Status> {
     let request = PlanRequest { change: Some(Change::RollbackStack(rollback.clone())), save: false };
     Ok(client.control.clone().plan(request).await?.into_inner())
 }
 
-async fn restored_and_current(
-    client: &mut Connection,
-    rollback: &RollbackStackRequest,
-) -> Result<(Vec<ServiceSpec>, Vec<Service>), Status> {
-    let restored = plan_rollback(client, rollback).await?.specs;
+/// Returns an image to which the rollback would return, and which neither a node nor a registry provides.
+pub(crate) async fn lost_image(client: &Connection, rollback: &RollbackStackRequest) -> Result<Option<String>, Status> {
+    let mut client = client.clone();
+    let restored = plan_rollback(&client, rollback).await?.specs;
     let restored = restored.into_iter().map(ServiceSpec::try_from).collect::<Result<Vec<_>, _>>()?;
 
     let request = ListServicesRequest { stack: Some(rollback.stack.clone()), ..Default::default() };
     let current = client.control.services(request).await?;
-    Ok((restored, current))
-}
-
-/// Returns an image to which the rollback would return, and which neither a node nor a registry provides.
-pub(crate) async fn lost_image(client: &Connection, rollback: &RollbackStackRequest) -> Result<Option<String>, Status> {
-    let mut client = client.clone();
-    let (restored, current) = restored_and_current(&mut client, rollback).await?;
     let current = Vec::from_iter(current.into_iter().map(|service| service.spec));
 
     for image in images_to_check(&rollback.stack, &restored, &current) {

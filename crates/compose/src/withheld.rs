@@ -29,7 +29,8 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack, pu
     }
 
     for stored in session.control().secrets().await?.into_iter().filter_map(|secret| secret.spec) {
-        if stored.stack.as_ref() == Some(&stack.name) && missing.remove(stored.name.as_str()) {
+        let owner = stored.stack.as_ref().or(stored.labels.get(model::STACK_LABEL));
+        if owner == Some(&stack.name) && missing.remove(stored.name.as_str()) {
             stack.secrets.retain(|secret| secret.name != stored.name);
         }
     }

@@ -18,6 +18,7 @@ use crate::state::State;
 /// Returns the warnings for the services and nodes that were created or changed between two states.
 pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
+    let mut disputed = None;
     for change in before.services.diff(&after.services) {
         if let DiffItem::Update { old: (_, old), new: (_, new) } = change {
             warnings.extend(routes::of_service(after, old, new));
@@ -54,6 +55,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(overridden_wildcard(after, new));
                 }
                 warnings.extend(missing_auth_service(after, old, new));
+                disputed = disputed.or_else(|| after.disputed_secret(&new.spec, &[]));
                 warnings.extend(replaced_ca(before, after, new).or_else(|| restored_ca(before, old, new)));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
@@ -64,6 +66,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         }
     }
 
+    warnings.extend(disputed.map(|(name, reason)| format!("secret {name}: {reason}")));
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings.extend(missing_leases(before, after));

@@ -28,12 +28,6 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     // A lookup that fails must not prevent a rollback.
     let plan = client::releases::plan_rollback(&client, &request).await.unwrap_or_default();
     plan.warnings.iter().for_each(|warning| options::warn(warning));
-    for name in client::releases::pending_secrets(&client, &request).await.unwrap_or_default() {
-        options::warn(&format!(
-            "a rollback keeps the newest value of secret {name}, so services that still use an earlier value restart \
-             with the newest; to return to the earlier value, deploy it again"
-        ));
-    }
 
     let reply = client::services::rollback_stack(&client, request).await.map_err(service::change_failed)?;
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;

@@ -274,6 +274,31 @@ fn lost_task_counts_as_a_writer_only_while_its_volume_may_return() {
 }
 
 #[test]
+fn scaling_after_a_rollback_keeps_the_restored_secret_and_config() {
+    use crate::test_fixture::{config, config_file, secret, secret_file};
+
+    let mut world = TestCluster::new(1);
+    for data in ["good", "bad"] {
+        let mut spec = web(1, UpdateOrder::StopFirst);
+        (spec.container.secrets, spec.container.configs) = (vec![secret_file("key")], vec![config_file("conf")]);
+        let (secrets, configs) = (vec![secret("key", data)], vec![config("conf", data)]);
+        world.up(Stack { secrets, configs, ..stack([spec]) }).unwrap();
+        world.finish();
+    }
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.finish();
+
+    let restored = world.service("web").spec.container.clone();
+    world.update("web", |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 2 };
+        // Docker's clients name the files only.
+        spec.container.configs[0].id = None;
+    });
+    assert_eq!(world.service("web").spec.container, restored);
+}
+
+#[test]
 fn release_that_has_served_briefly_before_a_scale_down_regains_its_volume() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     world.update("web", |spec| {

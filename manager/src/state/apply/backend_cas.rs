@@ -437,8 +437,9 @@ mod tests {
         roll_back_service(&mut world);
         world.finish();
 
-        let error = roll_back_to(&mut world, 1).unwrap_err();
-        assert!(error.contains("not known to work"), "{error}");
+        let working = world.service("web").spec.container.secrets.clone();
+        roll_back_to(&mut world, 1).unwrap();
+        assert_eq!(world.service("web").spec.container.secrets, working);
     }
 
     #[test]

@@ -10,9 +10,10 @@ use model::{
 };
 
 use super::handover::Unclaimed;
+use super::secrets::keep_pinned_secrets;
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
-use crate::state::{Event, IdSource, Recreate, State, size};
+use crate::state::{Event, IdSource, Recreate, SecretsFor, State, size};
 
 /// Number of releases retained per stack, including the current one.
 pub const MAX_RELEASES: usize = 10;
@@ -126,7 +127,9 @@ impl Draft<'_> {
 
         let mut recreated = BTreeSet::new();
         for spec in &found.services {
-            let spec = self.without_repeated_migration(&found, spec);
+            let mut spec = self.without_repeated_migration(&found, spec);
+            self.pin_secrets(&mut spec);
+            keep_pinned_secrets(&before, &mut spec, &[], SecretsFor::Rollback(&found));
             recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
 
@@ -205,7 +208,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Restores a service from a release, with the configs of that release and the current secrets of the same names.
+    /// Restores a service from a release, with the configs of that release.
     /// Returns the service's ID if its containers must be recreated.
     fn restore_service(
         &mut self,
@@ -215,11 +218,6 @@ impl Draft<'_> {
         ids: &mut IdSource,
     ) -> Result<Option<ServiceId>, ApplyError> {
         let mut spec = spec.clone();
-        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
-            if let Some(secret) = self.state.secret_named(&file.secret) {
-                (file.id, file.template) = (Some(secret.id), secret.spec.template);
-            }
-        }
         let before = self.state.service_named(&spec.name).cloned();
         self.restore_backend_cas(&mut spec, before.as_ref());
         keep_replicas(&mut spec, before.as_ref(), scaled);

@@ -9,6 +9,7 @@ use model::{
 };
 
 use super::scale_down::slots_after;
+use super::secrets::copy_secret_versions;
 use super::{ApplyError, Draft};
 use crate::state::running::STEADY_AFTER;
 use crate::state::{Event, Recreate};
@@ -26,6 +27,10 @@ impl Draft<'_> {
 
         // A revision that has never had a replica becomes a candidate again.
         if !before.is_candidate && before.fallback().is_some() {
+            if let Some(fallback) = before.previous.as_mut().filter(|_| recreate != Recreate::Never) {
+                // Its rotations have completed, so the failure of a further release must not undo them.
+                copy_secret_versions(&mut fallback.spec, &before.spec);
+            }
             before.is_candidate = true;
             before.update = Some(self.start_update(before.id, UpdateState::Updating));
         }

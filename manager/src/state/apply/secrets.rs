@@ -2,12 +2,12 @@
 //! object stays for the tasks that were created with it.
 
 use model::{
-    Config, ConfigFile, ConfigId, ConfigSpec, RouteSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec,
+    Config, ConfigFile, ConfigId, ConfigSpec, RouteSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec, Stack,
 };
 
 use super::stack::check_owner;
 use super::{ApplyError, Draft, check_version};
-use crate::state::{Event, IdSource, Recreate};
+use crate::state::{Event, IdSource, Recreate, SecretsFor, State};
 
 /// Validates the name and size of a secret or config.
 pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: usize) -> Result<(), ApplyError> {
@@ -197,21 +197,87 @@ contents!(
     true
 );
 
+/// Gives `spec` the versions of its configs that the service has `now`. The newest may have been rolled back.
+pub(super) fn keep_pinned_configs(spec: &mut ServiceSpec, now: &ServiceSpec) {
+    for file in spec.containers_mut().flat_map(|container| &mut container.configs) {
+        if let Some(kept) = now.config_files().find(|it| it.config == file.config && it.id.is_some()) {
+            (file.id, file.template) = (kept.id, kept.template);
+        }
+    }
+}
+
+/// Gives `spec` the versions of its secrets that `other` has.
+pub(super) fn copy_secret_versions(spec: &mut ServiceSpec, other: &ServiceSpec) {
+    for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
+        if let Some(newer) = other.secret_files().find(|it| it.secret == file.secret) {
+            (file.id, file.template) = (newer.id, newer.template);
+        }
+    }
+}
+
+/// Gives `spec` the versions of its secrets that were in use `before` the change, except for those with a `supplied`
+/// value. Only a change that states a value may try a rejected one again.
+///
+/// In an update, a service with replicas keeps its own version. A job or a new service has proved nothing, and follows
+/// its stack if that agrees on one. A rollback undoes a rotation that has reached only some services, in all of them.
+pub(super) fn keep_pinned_secrets(
+    before: &State,
+    spec: &mut ServiceSpec,
+    supplied: &[SecretSpec],
+    change: SecretsFor<'_>,
+) {
+    let service = before.service_named(&spec.name).filter(|it| !it.removing);
+    let stack = spec.stack.as_ref().map(|member| member.stack.clone());
+
+    let files = spec.containers_mut().flat_map(|container| &mut container.secrets);
+    for file in files.filter(|file| supplied.iter().all(|it| it.name != file.secret)) {
+        let kept = match change {
+            SecretsFor::Rollback(release) => before.secret_after_rollback(release, &file.secret),
+            SecretsFor::Update => {
+                let own = service.and_then(|it| change.version_of(it, &file.secret));
+                let agreed = || {
+                    let versions = before.secret_versions(stack.as_ref()?, &file.secret, change);
+                    versions.keys().next().copied().filter(|_| versions.len() == 1)
+                };
+                let kept = own.filter(|_| service.is_some_and(|it| change.is_witness(it))).or_else(agreed).or(own);
+                kept.and_then(|id| before.secret(id))
+            }
+        };
+        if let Some(kept) = kept {
+            (file.id, file.template) = (Some(kept.id), kept.spec.template);
+        }
+    }
+}
+
+/// Rejects a deployment without the value of a secret on which the stack's services disagree. Only a person knows
+/// whether the rotation or its rollback is right.
+pub(super) fn check_stored_secrets(before: &State, stack: &Stack) -> Result<(), ApplyError> {
+    match stack.services.iter().find_map(|spec| before.disputed_secret(spec, &stack.secrets)) {
+        Some((name, reason)) => Err(ApplyError::Invalid { kind: "secret", name: name.to_owned(), reason }),
+        None => Ok(()),
+    }
+}
+
 impl Draft<'_> {
     /// Pins each secret and config reference in `spec` to the object that currently has that name. If no object has the
     /// name, the reference keeps its ID, which must still exist.
     pub(super) fn pin_secrets_and_configs(&self, spec: &mut ServiceSpec) -> Result<(), ApplyError> {
-        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
-            if let Some(secret) = self.state.secret_named(&file.secret) {
-                (file.id, file.template) = (Some(secret.id), secret.spec.template);
-            }
-        }
+        self.pin_secrets(spec);
         for file in spec.containers_mut().flat_map(|container| &mut container.configs) {
             if let Some(config) = self.state.config_named(&file.config) {
                 (file.id, file.template) = (Some(config.id), config.spec.template);
             }
         }
         self.check_secrets_and_configs(spec)
+    }
+
+    /// Like [`Self::pin_secrets_and_configs`], but only for secrets, and without the check.
+    pub(super) fn pin_secrets(&self, spec: &mut ServiceSpec) {
+        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
+            if let Some(secret) = self.state.secret_named(&file.secret) {
+                (file.id, file.template) = (Some(secret.id), secret.spec.template);
+            }
+        }
     }
 
     /// Checks that every secret and config referenced by `spec` exists under the given name.

@@ -7,8 +7,9 @@ use model::{
 use super::autoscale::keep_autoscaled_count;
 use super::handover::Unclaimed;
 use super::scale_down::slots_after;
+use super::secrets::{keep_pinned_configs, keep_pinned_secrets};
 use super::{ApplyError, Draft};
-use crate::state::{IdSource, Recreate};
+use crate::state::{IdSource, Recreate, SecretsFor};
 
 impl Draft<'_> {
     pub(super) fn create_service(&mut self, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
@@ -85,6 +86,8 @@ impl Draft<'_> {
         let mut spec = spec.clone();
         keep_autoscaled_count(&mut spec, Some(&before));
         self.pin_secrets_and_configs(&mut spec)?;
+        keep_pinned_secrets(&self.state, &mut spec, &[], SecretsFor::Update);
+        keep_pinned_configs(&mut spec, &before.spec);
         // Only a deployment ends the trust in a CA, so that scaling does not try a failed rotation again.
         self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
         self.check_service(&spec)?;

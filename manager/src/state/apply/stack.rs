@@ -8,8 +8,9 @@ use model::{
 };
 
 use super::handover::Unclaimed;
+use super::secrets::{check_stored_secrets, keep_pinned_secrets};
 use super::{ApplyError, Draft};
-use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
+use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, SecretsFor, State};
 
 /// The effect of deploying a stack on its services, as lists of service keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,6 +58,7 @@ impl Draft<'_> {
         model::check_project_name(&apply.stack.name)?;
         super::validate_stack::check_members(&apply.stack)?;
         self.check_same_kind(&apply.stack)?;
+        check_stored_secrets(&before, &apply.stack)?;
         if let Some(expected_version) = apply.expected_version {
             self.check_unchanged(&apply.stack, expected_version)?;
         }
@@ -92,7 +94,7 @@ impl Draft<'_> {
 
         let mut recreated = BTreeSet::new();
         for spec in &apply.stack.services {
-            let service = self.apply_service(spec, apply, &changed, &mut ids)?;
+            let service = self.apply_service(&before, spec, apply, &changed, &mut ids)?;
             recreated.extend(service);
         }
 
@@ -214,6 +216,7 @@ impl Draft<'_> {
     /// Creates or updates one service. Returns its ID if its containers must be recreated.
     fn apply_service(
         &mut self,
+        earlier: &State,
         spec: &ServiceSpec,
         apply: &ApplyStack,
         changed: &ChangedObjects,
@@ -226,6 +229,7 @@ impl Draft<'_> {
         let unchanged = before.as_ref().filter(|_| apply.recreate == Recreate::Never);
         if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
             self.pin_secrets_and_configs(&mut spec)?;
+            keep_pinned_secrets(earlier, &mut spec, &apply.stack.secrets, SecretsFor::Update);
         }
         self.pin_backend_cas(&mut spec, unchanged.iter().flat_map(|before| &before.spec.backend_cas));
 
@@ -331,6 +335,7 @@ impl Draft<'_> {
             let mut spec = service.spec.clone();
             if is_forced {
                 self.pin_secrets_and_configs(&mut spec)?;
+                keep_pinned_secrets(&self.state, &mut spec, &apply.stack.secrets, SecretsFor::Update);
             }
             self.pin_backend_cas(&mut spec, []);
 

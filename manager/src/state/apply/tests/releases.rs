@@ -18,6 +18,14 @@ fn app(version: &str) -> Stack {
     Stack { configs, secrets, ..stack([web]) }
 }
 
+/// Adds a second service with the secret of [`app`].
+fn with_db(mut release: Stack) -> Stack {
+    let mut db = rolling("db", |_| ());
+    db.container.secrets = vec![secret_file("shop_key")];
+    release.services.push(db);
+    release
+}
+
 fn rollback(world: &mut TestCluster, release: u64) -> Result<(), ApplyError> {
     let ids = IdSource::new(world.ids.next_id());
     world.try_apply([Command::RollbackStack { stack: STACK.into(), release, ids }])?;
@@ -37,6 +45,191 @@ fn running_values(world: &TestCluster) -> (String, String, String) {
 
 fn numbers(world: &TestCluster) -> Vec<(u64, u64)> {
     world.state.releases[STACK].iter().map(|release| (release.number, release.rollback_of)).collect()
+}
+
+#[test]
+fn rejected_secret_returns_only_when_it_is_supplied_again() {
+    for is_of_stack in [true, false] {
+        let mut world = TestCluster::new(2);
+        world.up(app("one")).unwrap();
+        world.finish();
+        world.up(app("two")).unwrap();
+
+        if !is_of_stack {
+            let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+            world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+            world.finish();
+        }
+        rollback(&mut world, 1).unwrap();
+        assert_eq!(running_values(&world).2, "one");
+
+        for (secrets, expected) in [(Vec::new(), "one"), (app("two").secrets, "two")] {
+            world.up(Stack { secrets, ..app("two") }).unwrap();
+            world.finish();
+            assert_eq!(running_values(&world).2, expected);
+        }
+    }
+}
+
+#[test]
+fn job_and_new_service_get_the_secret_that_a_rollback_has_restored() {
+    let with_user = |mut release: Stack, key: &str, mode: ServiceMode| {
+        let mut user = ServiceSpec { mode, ..rolling(key, |_| ()) };
+        user.normalize_job_restart();
+        user.container.secrets = vec![secret_file("shop_key")];
+        release.services.push(user);
+        release
+    };
+    let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 0 };
+    let pinned = |world: &TestCluster, key: &str| world.service(key).spec.container.secrets[0].id;
+
+    let mut world = TestCluster::new(2);
+    world.up(with_user(app("one"), "backup", job)).unwrap();
+    world.finish();
+    let first = pinned(&world, "web");
+
+    // The service that this release adds does not count, because the rollback removes it.
+    world.up(with_user(with_user(app("two"), "backup", job), "added", replicas(1))).unwrap();
+    rollback(&mut world, 1).unwrap();
+    assert_eq!(pinned(&world, "backup"), first);
+
+    world.up(with_user(Stack { secrets: Vec::new(), ..app("one") }, "next", replicas(1))).unwrap();
+    assert_eq!(pinned(&world, "next"), first);
+}
+
+#[test]
+fn secret_that_only_some_services_have_rolled_back_needs_its_value() {
+    let mut world = TestCluster::new(2);
+    for value in ["one", "two"] {
+        world.up(with_db(app(value))).unwrap();
+        world.finish();
+    }
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let before = world.state.clone();
+    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    assert!(crate::warnings::between(&before, &world.state).concat().contains("have different values"));
+    world.finish();
+
+    let withheld = Stack { secrets: Vec::new(), ..with_db(app("two")) };
+    let error = world.up(withheld.clone()).unwrap_err().to_string();
+    assert!(error.contains("have different values"), "{error}");
+
+    let mut undone = world.clone();
+    rollback(&mut undone, 1).unwrap();
+    assert_eq!(running_values(&undone).2, "one");
+    assert_eq!(undone.service("db").spec.container.secrets, undone.service("web").spec.container.secrets);
+
+    world.up(with_db(app("two"))).unwrap();
+    world.finish();
+    world.up(withheld).unwrap();
+    assert_eq!(running_values(&world).2, "two");
+}
+
+#[test]
+fn plan_compares_a_secret_with_the_value_that_a_rollback_has_restored() {
+    use crate::dry_run::{ObjectKind, dry_run};
+
+    let mut world = TestCluster::new(2);
+    world.up(app("one")).unwrap();
+    world.finish();
+    world.up(app("two")).unwrap();
+    rollback(&mut world, 1).unwrap();
+
+    for (secrets, is_changed) in [(app("one").secrets, false), (app("two").secrets, true), (Vec::new(), false)] {
+        let command = world.apply_command(Stack { secrets, ..app("one") }, |_| ());
+        let steps = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap().steps;
+        assert_eq!(steps.iter().any(|step| step.kind == ObjectKind::Secret), is_changed);
+    }
+}
+
+#[test]
+fn rotation_without_replicas_survives_the_rollback_of_a_later_release() {
+    let stopped = |value| {
+        let mut release = app(value);
+        release.services[0].mode = replicas(0);
+        release
+    };
+    let mut world = TestCluster::new(2);
+    for release in [app("one"), stopped("one"), stopped("two")] {
+        world.up(release).unwrap();
+        world.finish();
+    }
+
+    world.up(Stack { secrets: Vec::new(), ..app("three") }).unwrap();
+    rollback(&mut world, 1).unwrap();
+    assert_eq!(running_values(&world).2, "two");
+}
+
+#[test]
+fn rollback_undoes_a_rotation_whose_failed_service_was_removed() {
+    let mut world = TestCluster::new(2);
+    world.up(with_db(app("one"))).unwrap();
+    world.finish();
+
+    let mut failing = with_db(app("two"));
+    failing.services[0].placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
+    world.up(failing).unwrap();
+    world.finish();
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::WithdrawService { service, expected_version }]);
+    world.finish();
+
+    rollback(&mut world, 1).unwrap();
+    assert_eq!(running_values(&world).2, "one");
+}
+
+#[test]
+fn rollback_keeps_a_rotation_that_has_completed_in_a_failed_release() {
+    let unplaceable = |mut spec: ServiceSpec| {
+        spec.placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
+        spec
+    };
+    let mut second = with_db(app("two"));
+    second.services.push(unplaceable(rolling("other", |_| ())));
+    let mut third = with_db(app("three"));
+    third.services[0] = unplaceable(third.services[0].clone());
+
+    let mut world = TestCluster::new(2);
+    for release in [with_db(app("one")), second, third] {
+        world.up(release).unwrap();
+        world.finish();
+    }
+    rollback(&mut world, 1).unwrap();
+    assert_eq!(running_values(&world).2, "two");
+}
+
+#[test]
+fn secret_of_a_paused_rotation_needs_its_value() {
+    let mut world = TestCluster::new(2);
+    world.up(app("one")).unwrap();
+    world.finish();
+
+    let mut failing = app("two");
+    failing.services[0].placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
+    world.up(failing).unwrap();
+    world.finish();
+
+    let error = world.up(Stack { secrets: Vec::new(), ..app("one") }).unwrap_err().to_string();
+    assert!(error.contains("have different values"), "{error}");
+}
+
+#[test]
+fn secret_that_moves_to_another_service_keeps_its_restored_value() {
+    let mut world = TestCluster::new(2);
+    world.up(app("one")).unwrap();
+    world.finish();
+    let restored = world.service("web").spec.container.secrets.clone();
+    world.up(app("two")).unwrap();
+    rollback(&mut world, 1).unwrap();
+
+    let mut release = Stack { secrets: Vec::new(), ..app("one") };
+    release.services.iter_mut().for_each(|spec| spec.container.secrets.clear());
+    let mut next = rolling("next", |_| ());
+    next.container.secrets = vec![secret_file("shop_key")];
+    release.services.push(next);
+
+    world.up(release).unwrap();
+    assert_eq!(world.service("next").spec.container.secrets, restored);
 }
 
 #[test]

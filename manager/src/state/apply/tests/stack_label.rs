@@ -42,6 +42,29 @@ fn removing_the_last_service_keeps_the_network_until_the_stack_is_removed() {
 }
 
 #[test]
+fn plan_reports_a_changed_secret_after_a_service_was_removed() {
+    use crate::dry_run::{Action, ObjectKind, dry_run};
+
+    let with_secret = |value| {
+        let mut web = rolling("web", |_| ());
+        web.container.secrets = vec![crate::test_fixture::secret_file("key")];
+        let secrets = vec![SecretSpec { labels: label(STACK), ..secret("key", value) }];
+        Stack { secrets, ..stack([web, rolling("agent", |_| ())]) }
+    };
+    let mut world = cluster_of(1);
+    world.up(with_secret("one")).unwrap();
+    let (service, expected_version) = (world.service("agent").id, world.service("agent").meta.version);
+    world.apply([Command::WithdrawService { service, expected_version }]);
+    world.converge();
+
+    for (value, expected) in [("one", None), ("two", Some(Action::Updated))] {
+        let command = world.apply_command(with_secret(value), |_| ());
+        let steps = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap().steps;
+        assert_eq!(steps.iter().find(|step| step.kind == ObjectKind::Secret).map(|step| step.action), expected);
+    }
+}
+
+#[test]
 fn labelled_service_joins_its_stack_under_a_unique_key() {
     let create = |name: &str| {
         let spec = Box::new(ServiceSpec { name: name.into(), labels: label(STACK), ..ServiceSpec::default() });
