@@ -305,15 +305,48 @@ fn without_canary(image: &str) -> ServiceSpec {
     ServiceSpec { kind: ServiceKind::Swarm(Default::default()), ..web(image) }
 }
 
-#[test]
-fn reserve_with_another_port_serves_only_alone_during_a_canary() {
+/// Returns a cluster in which one of `count` replicas has been updated to `v2`, which listens on another port.
+fn moving_to_port_81(count: u32) -> TestCluster {
     let mut world = TestCluster::new(3);
-    deploy(&mut world, without_canary("v1"));
-    let mut moved = without_canary("v2");
+    deploy(&mut world, ServiceSpec { mode: replicas(count), ..without_canary("v1") });
+    let mut moved = ServiceSpec { mode: replicas(count), ..without_canary("v2") };
     moved.routes[0].target = 81;
     moved.update_config_mut().unwrap().delay = Duration::from_secs(600);
     deploy(&mut world, moved);
-    deploy(&mut world, blue_green("v3"));
+    world
+}
+
+#[test]
+fn canary_takes_no_requests_from_an_unfinished_release() {
+    let (mut paused, _) = start(blue_green("v2"));
+    promote(&mut paused).unwrap();
+    let is_new_replica = |task: &Task| task.spec.container.image == "v2" && !task.is_canary() && task.node.is_some();
+    let first = (0..10).find_map(|_| {
+        paused.reconcile();
+        paused.live("web").into_iter().find(is_new_replica)
+    });
+    paused.exit(&first.unwrap(), TaskState::Failed, 1);
+    paused.converge();
+    assert_eq!(status(&paused), (UpdateState::Paused, CanaryPhase::Promoted));
+
+    for mut world in [paused, moving_to_port_81(2)] {
+        let error = world.up(stack([blue_green("v3")])).unwrap_err().to_string();
+        assert!(error.contains("has most of the requests"), "{error}");
+
+        let mut undone = world.clone();
+        roll_back(&mut undone).unwrap();
+        undone.up(stack([blue_green("v3")])).unwrap();
+
+        deploy(&mut world, without_canary("v3"));
+        world.finish();
+        assert_eq!(images(&world), ["v3", "v3"]);
+    }
+}
+
+#[test]
+fn reserve_with_another_port_serves_only_alone_during_a_canary() {
+    let mut world = moving_to_port_81(3);
+    deploy(&mut world, ServiceSpec { mode: replicas(3), ..blue_green("v3") });
     assert_eq!(world.service("web").reserve_traffic, model::ReserveTraffic::Withheld);
 
     for task in world.live("web").iter().filter(|task| task.spec.container.image == "v1") {

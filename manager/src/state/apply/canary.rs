@@ -3,7 +3,7 @@
 use model::proxy::CanaryStats;
 use model::{
     CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Health, RouteSpec, Service, ServiceId, ServiceSpec, Task,
-    TaskState,
+    TaskState, Timestamp,
 };
 
 use super::{ApplyError, Draft};
@@ -49,18 +49,31 @@ impl Draft<'_> {
         after
     }
 
-    /// Rejects a further version of service `name` while its promoted canary is being rolled out. That one has too few
-    /// replicas to be the fallback, and the stable version is what a user has just decided against.
-    pub(super) fn check_promotion_ended(&self, before: &State, name: &str) -> Result<(), ApplyError> {
-        let promoted = before.service_named(name).filter(|it| it.is_promoting()).map(|it| it.spec_version);
-        let is_further =
-            |it: &&Service| it.has_candidate() && promoted.is_some_and(|version| version != it.spec_version);
-        let Some(service) = self.state.service_named(name).filter(is_further) else { return Ok(()) };
+    /// Rejects a further version of service `name` that would hand the requests of an unfinished release back to the
+    /// stable version, which that release may have been meant to repair.
+    pub(super) fn check_keeps_traffic(&self, before: &State, name: &str) -> Result<(), ApplyError> {
+        let Some((was, service)) = before.service_named(name).zip(self.state.service_named(name)) else {
+            return Ok(());
+        };
+        if !service.has_candidate() || service.spec_version == was.spec_version {
+            return Ok(());
+        }
 
-        let reason = format!(
-            "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
-             `orca service rollback {name}`, and deploy again"
-        );
+        let is_displaced = service.stable().is_some_and(|stable| stable.spec_version != was.spec_version);
+        let reason = if was.is_promoting() {
+            format!(
+                "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
+                 `orca service rollback {name}`, and deploy again"
+            )
+        } else if is_displaced && has_candidate_most_tasks(before, was, self.now) {
+            format!(
+                "its last release is unfinished but has most of the requests, and a canary would return them to the \
+                 version before it. Deploy this change without a canary, or first finish that release with \
+                 `orca service update {name}` or undo it with `orca service rollback {name}`"
+            )
+        } else {
+            return Ok(());
+        };
         Err(refusal(&service.spec, reason))
     }
 
@@ -120,6 +133,16 @@ impl Draft<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether a candidate that gets requests like any replica has as many working tasks as the serving revision.
+fn has_candidate_most_tasks(state: &State, service: &Service, now: Timestamp) -> bool {
+    let working = |version| {
+        let own = state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == version);
+        own.filter(|task| state.is_steady(task, now)).count()
+    };
+    let is_rolling = service.has_candidate() && service.stable().is_none();
+    is_rolling && working(service.spec_version) >= working(service.serving_version()).max(1)
 }
 
 /// Returns the status of the service's canary after a rollback. `failed` is the reason of an automatic rollback.

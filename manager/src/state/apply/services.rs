@@ -122,7 +122,7 @@ impl Draft<'_> {
 
         let (earlier, name) = (self.state.clone(), after.spec.name.clone());
         self.submit_service(after)?;
-        self.check_promotion_ended(&earlier, &name)?;
+        self.check_keeps_traffic(&earlier, &name)?;
         self.check_keeps_auth_route(&earlier, &name)
     }
 

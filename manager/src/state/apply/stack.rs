@@ -117,7 +117,7 @@ impl Draft<'_> {
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
-            self.check_promotion_ended(&before, &spec.name)?;
+            self.check_keeps_traffic(&before, &spec.name)?;
             self.check_keeps_auth_route(&before, &spec.name)?;
         }
 
