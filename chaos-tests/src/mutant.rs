@@ -153,6 +153,8 @@ pub enum Mutant {
     SkipsHandshake,
     /// A task that serves despite a failed handshake does not report it. Only [`crate::backend_cas`] detects this.
     HidesFailedHandshake,
+    /// Nodes do not wait for a write permit. Only [`crate::recovery::simulate_groups`] detects this.
+    SkipsWritePermit,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
     TakesOverEarly,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
@@ -431,6 +433,9 @@ impl Mutant {
     pub fn mutate_diff(self, diff: &mut AssignmentsDiff) {
         if self == Self::SendsNoRemovals {
             diff.removed_tasks.clear();
+        }
+        if self == Self::SkipsWritePermit {
+            diff.upserts.tasks.values_mut().for_each(|task| Arc::make_mut(task).needs_write_permit = false);
         }
     }
 

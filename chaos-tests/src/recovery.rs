@@ -283,7 +283,8 @@ fn service(key: &str, random: &mut Random) -> ServiceSpec {
     spec
 }
 
-/// Gives a service an init step and sidecars. They mount its volumes, which the main container may give up.
+/// Gives a service an init step and sidecars. The sidecars mount its volumes, and so does either the main container or
+/// the init step.
 fn add_group(service: &mut ServiceSpec, random: &mut Random) {
     let [mut init, mut proxy, shipper] = ["init", "proxy", "shipper"].map(|name| {
         let mut member = GroupMember { name: format!("{}-{name}", service.key()), ..GroupMember::default() };
@@ -307,6 +308,8 @@ fn add_group(service: &mut ServiceSpec, random: &mut Random) {
     service.group.after.extend(random.chance(50).then_some(shipper));
     if random.chance(50) {
         service.container.mounts.clear();
+    } else {
+        service.group.before[0].container.mounts.clear();
     }
 }
 

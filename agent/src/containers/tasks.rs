@@ -12,7 +12,7 @@ use super::{ContainerManager, ContainerManagerInner, quarantine};
 use crate::mounts::{Volumes, payloads_exist};
 use crate::offload::blocking;
 use crate::record::TaskRef;
-use crate::task::Event;
+use crate::task::{Event, MainEvent};
 use crate::worker::{self, Action, Observed, ObservedContainer, VolumeWriter, first_revision};
 use crate::{Result, clock};
 
@@ -111,6 +111,7 @@ impl ContainerManagerInner {
                 writer: entry.record.task.and_then(|owner| {
                     VolumeWriter::new(owner.service, owner.slot, entry.record.group_mounts(), entry.machine.may_run())
                 }),
+                lacks_write_permit: entry.machine.lacks_write_permit(),
             };
             (entry.record.id, observed)
         });
@@ -148,6 +149,7 @@ impl ContainerManagerInner {
                 };
                 event.into_iter().for_each(|event| self.dispatch(container, event));
             }
+            Action::PermitWrites(container) => self.dispatch(container, Event::Main(MainEvent::WritePermitted)),
             Action::ReportShutdown(task) => {
                 if let Some(task) = desired.tasks.get(&task) {
                     self.report(task, TaskState::Shutdown, "the task has no container", None);

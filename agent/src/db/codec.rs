@@ -186,7 +186,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
     let PersistedState {
         desired_state,
         round,
-        has_reached_volumes,
+        has_write_permit,
         prepared,
         rejected,
         pending,
@@ -229,7 +229,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         rejected,
         pending,
         round: round.map(|Round { number, passed }| wire::Round { number, passed: passed as u64 }),
-        has_reached_volumes,
+        has_write_permit,
         task_state: u32::from(task_state as u16),
         stopped,
         rerun,
@@ -279,7 +279,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
             }
         },
         round: lifecycle.round.map(|wire::Round { number, passed }| Round { number, passed: passed as usize }),
-        has_reached_volumes: lifecycle.has_reached_volumes,
+        has_write_permit: lifecycle.has_write_permit,
         prepared: lifecycle.prepared,
         rejected: lifecycle.rejected,
         pending: lifecycle.pending,

@@ -312,6 +312,6 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         volumes: BTreeMap::new(),
         has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),
         failed_handshakes: machine.failed_handshakes().keys().cloned().collect(),
-        has_spared_volumes: false,
+        wants_write_permit: false,
     }
 }

@@ -21,8 +21,8 @@ pub struct Round {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberSummary {
     pub statuses: MemberStatuses,
-    /// Whether a member that can write to a volume has run.
-    pub has_writer_run: bool,
+    /// Whether the container that starts next needs a write permit, which the group lacks.
+    pub awaits_write_permit: bool,
     /// Whether all members exist and have been prepared.
     pub are_prepared: bool,
     /// Whether all sidecars may receive traffic.
@@ -62,6 +62,9 @@ impl MainState {
 pub enum MainEvent {
     /// The members have changed.
     Observed(Box<MemberSummary>),
+    /// The main container may start, and the members that can write to a volume. See
+    /// [`model::Task::needs_write_permit`].
+    WritePermitted,
     /// The group's network exists. The start in progress now waits for the members.
     Opened,
     /// The init step at this index has succeeded.
@@ -125,9 +128,9 @@ impl StateMachine {
         self.main.as_ref()?.members.as_ref()
     }
 
-    /// Returns whether the container, or a member of its group that can write to a volume, may have run.
-    pub fn has_reached_volumes(&self) -> bool {
-        self.has_reached_volumes
+    /// Returns whether this is the main container of a group that has yet to get [`MainEvent::WritePermitted`].
+    pub fn lacks_write_permit(&self) -> bool {
+        self.leads_group() && !self.has_write_permit
     }
 
     /// Returns whether [`Action::Start`] must only create the group's network, and then send [`MainEvent::Opened`].
@@ -243,8 +246,6 @@ impl StateMachine {
         }
 
         self.main.as_mut()?.admitted_run = self.generation;
-        // A power cut may lose the record of the start itself.
-        self.has_reached_volumes = true;
         // The process is yet to start, so it also serves a restart that was requested during the wait.
         self.rerun = false;
         self.restarts_done = self.restarts_requested;
@@ -255,10 +256,8 @@ impl StateMachine {
     pub(super) fn on_main_event(&mut self, event: MainEvent, now: Now) {
         let Some(main) = &mut self.main else { return };
         match event {
-            MainEvent::Observed(members) => {
-                self.has_reached_volumes |= members.has_writer_run;
-                main.members = Some(*members);
-            }
+            MainEvent::Observed(members) => main.members = Some(*members),
+            MainEvent::WritePermitted => self.has_write_permit = true,
             MainEvent::Opened => {
                 main.waiting_run = self.generation;
                 if main.round.number == 0 {

@@ -34,8 +34,8 @@ pub struct StateMachine {
     pub(super) state: ContainerState,
     /// Set for the main container of a group.
     pub(super) main: Option<Box<MainState>>,
-    /// Whether the container, or a member of its group that can write to a volume, may have run.
-    pub(super) has_reached_volumes: bool,
+    /// Whether the main container of a group may start, and the members that can write to a volume.
+    pub(super) has_write_permit: bool,
     /// The furthest state that the task has reached. Terminal states are final.
     pub(super) task_state: TaskState,
     /// Whether a user has stopped the container.
@@ -131,7 +131,7 @@ impl StateMachine {
         let PersistedState {
             desired_state,
             round,
-            has_reached_volumes,
+            has_write_permit,
             prepared,
             rejected,
             pending,
@@ -168,7 +168,7 @@ impl StateMachine {
             desired_state,
             state,
             main: round.map(MainState::resume),
-            has_reached_volumes,
+            has_write_permit,
             task_state,
             stopped,
             rerun,
@@ -220,7 +220,7 @@ impl StateMachine {
         PersistedState {
             desired_state: self.desired_state,
             round: self.main.as_ref().map(|main| main.round),
-            has_reached_volumes: self.has_reached_volumes,
+            has_write_permit: self.has_write_permit,
             prepared: !matches!(self.state, ContainerState::New | ContainerState::Preparing | ContainerState::Rejected),
             rejected: self.state == ContainerState::Rejected,
             pending: matches!(self.state, ContainerState::Waiting { .. } | ContainerState::Starting),
@@ -444,7 +444,6 @@ impl StateMachine {
         }
 
         self.generation = generation;
-        self.has_reached_volumes = true;
         self.state = ContainerState::Running { pid, started_at };
         self.run_started_at = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
         self.error = None;

@@ -82,8 +82,8 @@ pub struct PersistedState {
     pub desired_state: DesiredState,
     /// Set for the main container of a group.
     pub round: Option<super::Round>,
-    /// Whether the container, or a member of its group that can write to a volume, may have run.
-    pub has_reached_volumes: bool,
+    /// Whether the main container of a group may start, and the members that can write to a volume.
+    pub has_write_permit: bool,
     /// Whether the container has been prepared.
     pub prepared: bool,
     /// Whether preparing the container failed.

@@ -182,12 +182,17 @@ impl<'a> Group<'a> {
         self.needed().find(|(index, spec)| !self.is_sidecar_up(*index, spec.is_health_awaited))
     }
 
+    /// Returns whether the group has no permit, and the main container or a member that can write starts next.
+    fn awaits_write_permit(&self) -> bool {
+        let is_writer_next = || self.current().is_none_or(|(index, it)| self.is_later(index) || it.may_write_volume());
+        self.main.lacks_write_permit() && self.main.awaits_members() && is_writer_next()
+    }
+
     fn summary(&self) -> MemberSummary {
         let status = |member: &Member<'_>| {
             let health = member.machine.task_health();
             (member.spec.name.clone(), ContainerStatus { health, ..machine_status(member.id, member.machine) })
         };
-        let mut writers = self.members.iter().filter(|member| member.spec.may_write_volume());
         let unprepared = self.needed().find(|(index, _)| !self.member(*index).is_some_and(Member::is_prepared));
         let unready = self.needed().find(|(index, spec)| spec.is_sidecar() && !self.is_sidecar_up(*index, true));
         let working = self.members.iter().find(|it| it.spec.is_completing() && it.has_begun() && !it.has_ended());
@@ -201,7 +206,7 @@ impl<'a> Group<'a> {
 
         MemberSummary {
             statuses: self.members.iter().map(status).collect(),
-            has_writer_run: writers.any(|member| machine_status(member.id, member.machine).has_ever_run()),
+            awaits_write_permit: self.awaits_write_permit(),
             are_prepared: unprepared.is_none(),
             are_ready: unready.is_none(),
             has_later_sidecar: !self.spec.stops_together
@@ -264,6 +269,10 @@ impl<'a> Group<'a> {
         if main.round().is_none() {
             let is_alone = self.is_main_running() && main.should_run() && !main.is_restarting();
             return is_alone.then_some(GroupAction::Main(MainEvent::Rerun));
+        }
+
+        if self.awaits_write_permit() {
+            return None;
         }
 
         let current = self.current().map(|(index, _)| index);
@@ -366,8 +375,10 @@ pub fn group_status(main: &StateMachine, mut status: TaskStatus, reported: &Task
     };
 
     status.members.clone_from(&members.statuses);
-    status.has_spared_volumes = !main.has_reached_volumes();
-    if let Some(member) = members.awaited.as_ref().filter(|_| main.passive_reason().is_none()) {
+    status.wants_write_permit = members.awaits_write_permit || !main.lacks_write_permit();
+    if members.awaits_write_permit {
+        status.message = "waiting for the managers to record its start".into();
+    } else if let Some(member) = members.awaited.as_ref().filter(|_| main.passive_reason().is_none()) {
         status.message = format!("waiting for {member}");
     }
 

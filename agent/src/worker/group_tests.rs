@@ -28,6 +28,16 @@ fn id(name: &str) -> ContainerId {
 impl Harness {
     /// Returns a group whose init step runs.
     fn new(condition: RestartCondition) -> Self {
+        let mut group = Self::without_permit(condition);
+        assert_eq!(group.permit_writes(), "");
+        group
+    }
+
+    fn permit_writes(&mut self) -> String {
+        self.send("main", Event::Main(MainEvent::WritePermitted))
+    }
+
+    fn without_permit(condition: RestartCondition) -> Self {
         let member = |name: &str, role| GroupMember { name: name.into(), role, ..GroupMember::default() };
         let spec = TaskGroup {
             before: vec![member("proxy", MemberRole::Sidecar), member("step", MemberRole::InitStep)],
@@ -398,32 +408,40 @@ fn failed_task_can_be_stopped_while_its_completing_sidecar_works() {
 }
 
 #[test]
-fn failed_step_spares_the_volumes_until_the_main_container_has_run() {
-    let mut group = Harness::new(RestartCondition::Always);
-    group.exit("step", 1);
-    group.restart_daemon(false);
-    assert!(group.status.has_spared_volumes);
+fn main_container_waits_for_a_write_permit_and_keeps_it() {
+    let mut group = Harness::without_permit(RestartCondition::Always);
+    assert!(!group.status.wants_write_permit);
 
-    let mut group = Harness::serving(RestartCondition::Always);
-    assert!(!group.status.has_spared_volumes);
+    assert_eq!(group.exit("step", 0), "");
+    assert!(group.status.wants_write_permit);
+    assert_eq!(group.permit_writes(), "start main, start logs");
+
     group.restart_daemon(true);
-    assert!(!group.status.has_spared_volumes);
+    assert!(!group.machine("main").unwrap().lacks_write_permit());
 }
 
 #[test]
-fn member_that_has_written_a_volume_is_remembered() {
-    let mut group = Harness::new(RestartCondition::Always);
+fn failed_step_asks_for_no_write_permit() {
+    let mut group = Harness::without_permit(RestartCondition::Always);
+    group.exit("step", 1);
+    group.restart_daemon(false);
+    assert!(!group.status.wants_write_permit);
+}
+
+#[test]
+fn member_with_a_volume_waits_for_a_write_permit() {
+    let mut group = Harness::without_permit(RestartCondition::Always);
     let source = model::MountSource::Volume {
         name: Some("data".into()),
         no_copy: false,
         subpath: None,
         spec: Default::default(),
     };
-    group.spec.before[1].container.mounts.push(model::Mount { target: "/data".into(), read_only: false, source });
-    group.exit("step", 1);
-    assert!(!group.status.has_spared_volumes);
+    let mut writer = group.spec.after.remove(0);
+    writer.container.mounts.push(model::Mount { target: "/data".into(), read_only: false, source });
+    group.spec.before.push(writer);
 
-    group.machines.retain(|(name, _)| *name != "step");
-    group.restart_daemon(false);
-    assert!(!group.status.has_spared_volumes);
+    assert_eq!(group.exit("step", 0), "");
+    assert!(group.status.wants_write_permit);
+    assert_eq!(group.permit_writes(), "start logs, start main");
 }

@@ -55,6 +55,8 @@ pub struct ObservedContainer {
     pub keeps_volumes: bool,
     /// Set for a task's container that mounts a named volume writable.
     pub writer: Option<VolumeWriter>,
+    /// Whether the container leads a group that has yet to get [`Action::PermitWrites`].
+    pub lacks_write_permit: bool,
 }
 
 /// A change needed to make the containers match the assignments.
@@ -68,6 +70,8 @@ pub enum Action {
     SetDesiredState { container: ContainerId, desired_state: DesiredState },
     /// Apply a user's stop, start or restart request to a container.
     SetRunRequest { container: ContainerId, intent: RunRequest },
+    /// Let the group of this main container start the containers that can write. See [`Task::needs_write_permit`].
+    PermitWrites(ContainerId),
     /// Report that a task without a container has shut down.
     ReportShutdown(TaskId),
     /// Drop the report of a task that is no longer assigned.
@@ -178,6 +182,9 @@ fn reconcile_existing<'a>(
     let mut desired_state = assigned_state(task, leased);
     if matches!(container.desired_state, DesiredState::Remove { .. }) {
         return;
+    }
+    if container.lacks_write_permit && !task.needs_write_permit && !task.desired.is_terminal() {
+        actions.push(Action::PermitWrites(id));
     }
     // Apply the run request first, so that a container that a user stopped does not start briefly.
     if container.intent != task.intent

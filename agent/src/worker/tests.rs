@@ -24,6 +24,7 @@ pub(crate) fn task(n: u8, name: &str, desired: TaskState) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus::default(),
@@ -47,6 +48,7 @@ fn container(name: &str, task: Option<u8>, desired_state: DesiredState) -> Obser
         is_idle: true,
         keeps_volumes: false,
         writer: None,
+        lacks_write_permit: false,
     }
 }
 
@@ -214,6 +216,17 @@ fn set(n: u8, desired_state: DesiredState) -> Action {
 }
 
 #[test]
+fn group_gets_its_write_permit_only_from_the_managers() {
+    let group = ObservedContainer { lacks_write_permit: true, ..container("db-1", Some(1), DesiredState::Run) };
+    let observed = observed([(id(1), group)]);
+    let permitted = task(1, "db-1", TaskState::Running);
+    let held = Task { needs_write_permit: true, ..permitted.clone() };
+
+    assert_eq!(reconcile(&desired([held]), &observed), []);
+    assert_eq!(reconcile(&desired([permitted]), &observed), [Action::PermitWrites(id(1))]);
+}
+
+#[test]
 fn writer_waits_only_for_its_slot_and_for_unassigned_writers() {
     let wait = DesiredState::AwaitVolumes { writer: Some(id(2)) };
     for (service, slot, assigned, expected) in [
@@ -314,6 +327,7 @@ fn apply_actions(observed: &mut Observed, desired: &Assignments, actions: &[Acti
             Action::SetRunRequest { container, intent } => {
                 observed.containers.get_mut(container).unwrap().intent = *intent
             }
+            Action::PermitWrites(id) => observed.containers.get_mut(id).unwrap().lacks_write_permit = false,
             Action::ReportShutdown(task) => drop(observed.reports.insert(*task, TaskState::Shutdown)),
             Action::DropReport(task) => drop(observed.reports.remove(task)),
         }

@@ -77,6 +77,7 @@ fn task(number: u128) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus::default(),

@@ -7,7 +7,9 @@ use std::time::Duration;
 use agent::clock::Now;
 use agent::health::Check;
 use agent::record::GroupRole;
-use agent::task::{ContainerState, DesiredState, Event as TaskEvent, HookCounts, PersistedState, Policy, StateMachine};
+use agent::task::{
+    ContainerState, DesiredState, Event as TaskEvent, HookCounts, MainEvent, PersistedState, Policy, StateMachine,
+};
 use agent::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use model::{
     Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunRequest, ServiceId, Task, TaskId, TaskState,
@@ -156,7 +158,20 @@ impl Node {
             let intent = record.intent;
             let desired_state = machine.desired_state();
             let writer = super::volumes::writer(record, machine.may_run());
-            Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false, writer }))
+            let lacks_write_permit = machine.lacks_write_permit();
+            Some((
+                *id,
+                ObservedContainer {
+                    name,
+                    task,
+                    desired_state,
+                    intent,
+                    is_idle,
+                    keeps_volumes: false,
+                    writer,
+                    lacks_write_permit,
+                },
+            ))
         };
 
         Observed {
@@ -508,6 +523,7 @@ impl World {
                 self.on_container_event(node, container, TaskEvent::SetDesiredState(desired_state))
             }
             Action::SetRunRequest { container, intent } => self.set_intent(node, container, intent),
+            Action::PermitWrites(id) => self.on_container_event(node, id, TaskEvent::Main(MainEvent::WritePermitted)),
             Action::ReportShutdown(task) => {
                 let Some(task) = assignments.tasks.get(&task) else { return };
                 let at = self.node_wall_time(node);

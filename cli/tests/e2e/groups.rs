@@ -126,6 +126,35 @@ services:
 }
 
 #[test]
+fn release_keeps_the_volume_only_once_it_has_passed_its_init_step() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    let release = |version: &str, step: &str| {
+        let stack = format!(
+            "
+services:
+  db:
+    image: busybox
+    command: [sh, -c, 'echo {version} >>/data/log; cp /data/log /out/log; exec sleep 999']
+    init: true
+    volumes: ['.:/out', 'data:/data']
+    deploy: {{update_config: {{monitor: 1s}}}}
+  step: {{image: busybox, command: '{step}', network_mode: 'service:db', x-orca-init-step: true}}
+volumes: {{data: }}
+"
+        );
+        node.file("shop.yml", &stack).to_str().unwrap().to_owned()
+    };
+
+    node.ok(&["stack", "deploy", "-c", &release("v1", "true"), "shop"]);
+    expect_log(&node, "v1");
+    node.fails(122, &["stack", "deploy", "-c", &release("v2", "false"), "shop"]);
+    expect_log(&node, "v1 v1");
+    node.ok(&["stack", "deploy", "-c", &release("v3", "true"), "shop"]);
+    expect_log(&node, "v1 v1 v3");
+}
+
+#[test]
 fn main_container_joins_the_processes_of_an_earlier_sidecar() {
     let stack = "
 services:

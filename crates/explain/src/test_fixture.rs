@@ -52,6 +52,7 @@ pub fn task(number: u128, slot: u32, node: Option<NodeId>) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },

@@ -135,6 +135,9 @@ pub struct Task {
     pub run: Option<u64>,
     /// The local volumes that tie the task's slot to its node. Empty until the task is assigned.
     pub volumes: VolumeClaims,
+    /// Whether the task's node must start neither the main container nor a member that can write to a volume. The
+    /// managers clear this when the node asks, so it proves that even a lost task has written nothing.
+    pub needs_write_permit: bool,
     /// The status that the agent last reported.
     pub status: TaskStatus,
 }
@@ -282,10 +285,9 @@ pub struct TaskStatus {
     /// The targets of the [TLS checks](crate::TlsChecks) that the current run fails.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failed_handshakes: BTreeSet<crate::TlsTarget>,
-    /// Whether a group has run neither its main container nor a member that can write to a volume. `container` does not
-    /// show this, because a failed init step counts as its exit.
+    /// Whether a group has got as far as a container that can write. See [`Task::needs_write_permit`].
     #[serde(skip)]
-    pub has_spared_volumes: bool,
+    pub wants_write_permit: bool,
 }
 
 /// The observed state of a container.

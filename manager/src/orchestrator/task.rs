@@ -158,7 +158,7 @@ pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Ta
     let known = tasks.clone().filter(was_started).max_by_key(age);
 
     // Once that task had stopped, the next one may have started just before its node was lost.
-    let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned && !task.status.has_spared_volumes;
+    let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned && !task.needs_write_permit;
     let had_stopped = known.is_none_or(|task| is_terminated(task) && !is_lost(&task));
     tasks.filter(is_lost).filter(|_| had_stopped).chain(known).max_by_key(age)
 }
@@ -267,8 +267,14 @@ pub fn new_task(
         fencing_token: None,
         run,
         volumes: Default::default(),
+        needs_write_permit: service.fallback().is_some() && may_stall_before_volumes(&service.spec),
         status: TaskStatus { state: TaskState::Pending, at: now, ..TaskStatus::default() },
     }
+}
+
+/// Returns whether a task can run for any length of time without reaching its volumes, as in an init step.
+fn may_stall_before_volumes(spec: &ServiceSpec) -> bool {
+    !spec.group.is_empty() && spec.mounts().any(|mount| mount.writable_volume().is_some())
 }
 
 /// Returns the service's `container_name` if its next task can use it. Swarm ignores the setting, so it must not keep a

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, ContainerStatus, NodeState, Service, ServiceId, ServiceMode, SlotVolume, Task, TaskState,
-    TaskStatus, Timestamp,
+    ContainerPhase, ContainerStatus, NodeState, Service, ServiceId, ServiceMode, SlotVolume, Task, TaskState, Timestamp,
 };
 
 use super::State;
@@ -18,18 +17,12 @@ pub fn may_run(task: &Task) -> bool {
     task.desired >= TaskState::Running && task.node.is_some() && !task.status.state.is_terminal()
 }
 
-/// Returns whether the main container has run, or a member that can write to a volume.
+/// Returns whether the main container has run, or a member that can write to a volume. The statuses alone do not show
+/// this, because a failed init step counts as an exit of the main container.
 pub fn has_started_writer(task: &Task) -> bool {
     let members = task.member_statuses().filter(|(member, _)| member.may_write_volume());
     let mut writers = members.map(|(_, status)| status).chain(&task.status.container);
-    !task.status.has_spared_volumes && writers.any(ContainerStatus::has_ever_run)
-}
-
-/// Returns whether `report` is the last word of a returning node on a task that was orphaned, and shows that the task
-/// did not reach its volumes in the meantime.
-pub fn has_orphan_spared_volumes(task: &Task, report: &TaskStatus) -> bool {
-    let is_final = report.state.is_terminal() && report.has_spared_volumes;
-    is_final && task.status.state == TaskState::Orphaned && !task.status.has_spared_volumes
+    !task.needs_write_permit && writers.any(ContainerStatus::has_ever_run)
 }
 
 impl State {

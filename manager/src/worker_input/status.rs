@@ -9,7 +9,6 @@ use super::Sender;
 use super::description::is_unicast;
 use super::text::sanitize_multiline;
 use crate::assignment::is_address_owned_by;
-use crate::state::running::has_orphan_spared_volumes;
 use crate::state::{BRIDGE, State};
 
 // Maximum lengths in bytes.
@@ -26,7 +25,7 @@ const REVISION_MAX: u64 = u64::MAX - u32::MAX as u64;
 /// because other nodes would add them to DNS and to their load balancers.
 pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: TaskStatus) -> Option<TaskStatus> {
     let task = state.tasks.get(&task).filter(|task| task.node == Some(sender.node))?;
-    if status.revision > REVISION_MAX || !(task.status.accepts(&status) || has_orphan_spared_volumes(task, &status)) {
+    if status.revision > REVISION_MAX || !task.status.accepts(&status) {
         return None;
     }
 
@@ -42,7 +41,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         mut volumes,
         has_anonymous_volume,
         mut failed_handshakes,
-        has_spared_volumes,
+        wants_write_permit,
     } = status;
     let tls_targets = || state.services.get(&task.service).map(|it| it.spec.tls_targets()).unwrap_or_default();
     if !failed_handshakes.is_empty() {
@@ -75,7 +74,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         volumes,
         has_anonymous_volume,
         failed_handshakes,
-        has_spared_volumes,
+        wants_write_permit,
     })
 }
 

@@ -50,6 +50,7 @@ mod stop_first;
 mod unowned_secrets;
 mod unready;
 pub mod volumes;
+mod write_permits;
 
 use std::fmt::Debug;
 
@@ -78,6 +79,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(dependencies::Dependencies::default()),
         Box::new(evacuation::Evacuation),
         Box::new(group_order::GroupOrder::default()),
+        Box::new(write_permits::WritePermits::default()),
         Box::new(monotonic::Monotonic),
         Box::new(moves::Moves::default()),
         Box::new(jobs::Jobs::default()),

@@ -77,7 +77,7 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let keeps_crashing =
         task.status.containers().any(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
     // The task's state is `Running` after its first failed step, but nothing of the release has worked.
-    let has_failed_step = task.status.has_spared_volumes && task.status.restart_count() > 0;
+    let has_failed_step = task.needs_write_permit && task.status.restart_count() > 0;
 
     task.is_live()
         && !(has_failed_step && service.has_candidate())

@@ -35,7 +35,7 @@ messages! {
         volumes: Map<Same, Text>,
         has_anonymous_volume,
         failed_handshakes: List<Message>,
-        has_spared_volumes,
+        wants_write_permit,
     }
 
     ContainerStatus as "container_status" {
@@ -109,6 +109,7 @@ impl RevisionSpecs {
             fencing_token,
             run,
             volumes,
+            needs_write_permit,
             status,
         } = task;
         let is_known = self.0.insert((service, spec_version), spec.clone()).is_some_and(|known| known == spec);
@@ -131,6 +132,7 @@ impl RevisionSpecs {
             fencing_token,
             run,
             volumes: Map::<Same, Claim>::encode(volumes),
+            needs_write_permit,
             status: Some(status.into()),
         }
     }
@@ -158,6 +160,7 @@ impl RevisionSpecs {
             fencing_token,
             run,
             volumes,
+            needs_write_permit,
             status,
         } = task;
         let id = parse_field("task.id", id)?;
@@ -181,6 +184,7 @@ impl RevisionSpecs {
             fencing_token,
             run,
             volumes: Map::<Same, Claim>::decode("task.volumes", volumes)?,
+            needs_write_permit,
             status: or_default(status)?,
         })
     }

@@ -251,6 +251,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
         failed_attempts: 2,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus {
@@ -264,7 +265,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             members: Default::default(),
             has_anonymous_volume: false,
             failed_handshakes: Default::default(),
-            has_spared_volumes: false,
+            wants_write_permit: false,
         },
     }
 }

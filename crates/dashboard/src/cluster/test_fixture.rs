@@ -65,6 +65,7 @@ pub fn running_task(service: u32, slot: u32) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Running, at: NOW, container: Some(container), ..Default::default() },

@@ -207,7 +207,12 @@ fn deploy_unstartable(world: &mut TestCluster, change: impl FnOnce(&mut ServiceS
 
 /// Deploys a release whose init step fails on its node, and returns its task once the managers have seen that.
 fn deploy_failing_step(world: &mut TestCluster) -> Task {
-    world.update("web", |spec| spec.container.image = "bad".into());
+    world.update("web", |spec| {
+        spec.container.image = "bad".into();
+        let container = model::ContainerSpec { image: "step".into(), ..Default::default() };
+        let role = model::MemberRole::InitStep;
+        spec.group.before.push(model::GroupMember { name: "step".into(), role, container, is_health_awaited: false });
+    });
     let starts = |task: &Task| task.spec.container.image == "bad" && task.desired == TaskState::Running;
     let task = (0..10).find_map(|_| {
         world.run_agents();
@@ -219,7 +224,6 @@ fn deploy_failing_step(world: &mut TestCluster) -> Task {
     world.report(&task, TaskState::Starting, |status| {
         status.container = Some(container(ContainerPhase::Restarting, Health::None));
         status.container.as_mut().unwrap().restart_count = 1;
-        status.has_spared_volumes = true;
     });
     world.reconcile();
     assert_eq!(status(world, "web").state, UpdateState::Paused);
@@ -228,48 +232,41 @@ fn deploy_failing_step(world: &mut TestCluster) -> Task {
 
 #[test]
 fn last_report_of_a_task_with_a_failing_init_step_decides_who_has_the_volume() {
-    for (has_spared_volumes, image) in [(true, "orca/demo"), (false, "bad")] {
+    for (has_asked, image) in [(false, "orca/demo"), (true, "bad")] {
         let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
         let task = deploy_failing_step(&mut world);
         world.reconcile();
         assert_eq!(world.live("web"), []);
 
-        world.report(&task, TaskState::Shutdown, |status| status.has_spared_volumes = has_spared_volumes);
+        world.report(&task, TaskState::Shutdown, |status| status.wants_write_permit = has_asked);
         wait_briefly(&mut world);
         assert_eq!(images(&world), [image]);
     }
 }
 
 #[test]
-fn returning_node_says_whether_its_lost_task_has_reached_the_volume() {
-    for (has_spared_volumes, image) in [(true, "orca/demo"), (false, "bad")] {
-        let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
-        let task = deploy_failing_step(&mut world);
-        let (node, expected_version) = (task.node.unwrap(), world.state.tasks[&task.id].meta.version);
-        world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
-        world.apply([Command::OrphanTask { task: task.id, expected_version }]);
-        wait_briefly(&mut world);
-        assert!(world.live("web").iter().all(|task| task.spec.container.image == "bad"));
-
-        world.report(&task, TaskState::Shutdown, |status| status.has_spared_volumes = has_spared_volumes);
-        wait_briefly(&mut world);
-        world.apply([Command::SetNodeState { node, state: NodeState::Ready }]);
-        wait_briefly(&mut world);
-        assert_eq!(images(&world), [image]);
-    }
-}
-
-#[test]
-fn lost_task_counts_as_a_writer_only_while_its_volume_may_return() {
+fn lost_task_counts_as_a_writer_only_if_it_had_a_permit() {
     use crate::state::NodeVolumes;
 
-    for (volumes, image) in [(NodeVolumes::Abandon, "orca/demo"), (NodeVolumes::Keep, "bad")] {
-        let mut world = running(2, with_volume(web(1, UpdateOrder::StopFirst)));
-        let node = deploy_failing_step(&mut world).node.unwrap();
+    for volumes in [None, Some(NodeVolumes::Keep), Some(NodeVolumes::Abandon)] {
+        for (has_asked, image) in [(false, "orca/demo"), (true, "bad")] {
+            let mut world = running(2, with_volume(web(1, UpdateOrder::StopFirst)));
+            let task = deploy_failing_step(&mut world);
+            let node = task.node.unwrap();
+            world.report(&task, TaskState::Starting, |status| status.wants_write_permit = has_asked);
 
-        world.apply([Command::RemoveNode { node, force: true, volumes }]);
-        wait_briefly(&mut world);
-        assert_eq!(Vec::from_iter(world.live("web").iter().map(|task| task.spec.container.image.as_str())), [image]);
+            world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
+            let expected_version = world.state.tasks[&task.id].meta.version;
+            world.apply([Command::OrphanTask { task: task.id, expected_version }]);
+            // The node cannot get a permit any more.
+            world.report(&task, TaskState::Starting, |status| status.wants_write_permit = true);
+            assert_eq!(world.state.tasks[&task.id].needs_write_permit, !has_asked);
+
+            world.apply(volumes.map(|volumes| Command::RemoveNode { node, force: true, volumes }));
+            wait_briefly(&mut world);
+            let live = world.live("web");
+            assert_eq!(Vec::from_iter(live.iter().map(|task| task.spec.container.image.as_str())), [image]);
+        }
     }
 }
 

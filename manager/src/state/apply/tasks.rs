@@ -9,14 +9,12 @@ use model::{
 };
 
 use super::{ApplyError, Draft, check_version};
-use crate::state::running::{has_orphan_spared_volumes, has_started_writer};
 use crate::state::{BRIDGE, Event, IdSource, IntentAction};
 
 /// Returns `next`, which still shows an exited container if a swarm task has run and then ends without starting. Its
 /// node may have lost the record of that run, as after a restore, but its volumes keep what it wrote.
 fn with_earlier_run(task: &Task, next: &TaskStatus) -> TaskStatus {
     let mut next = next.clone();
-    next.has_spared_volumes &= !has_started_writer(task);
     let ends_unstarted = next.failed_to_start() || next.state.is_terminal() && !next.has_run();
     if !ends_unstarted || task.is_compose_container() {
         return next;
@@ -68,7 +66,8 @@ impl Draft<'_> {
             self.amend_service(task.service, |service| service.awaits_first_handshake = false);
         }
 
-        let task = Task { status, ..task };
+        let needs_write_permit = task.needs_write_permit && !status.wants_write_permit;
+        let task = Task { status, needs_write_permit, ..task };
         let with_volumes = (!task.volumes.is_empty()).then(|| task.clone());
         self.put_task(task);
         with_volumes.iter().for_each(|task| self.observe_task_volumes(task));
@@ -161,21 +160,11 @@ impl Draft<'_> {
             Some(node) if node.has_failed_disk() => "the disk of its node has failed",
             _ => "its node has been gone for too long",
         };
-        // A failed init step counts as an exit of the main container, which would look like a run from now on.
-        let mut container = task.status.container.clone();
-        if let Some(container) = container.as_mut().filter(|_| task.status.has_spared_volumes) {
-            container.phase = model::ContainerPhase::Created;
-            container.started_at = model::Timestamp::NEVER;
-        }
-
         let status = TaskStatus {
-            container,
             state: TaskState::Orphaned,
             revision: task.status.revision.saturating_add(1),
             at: self.now,
             message: message.into(),
-            // Its node may have got further since its last report.
-            has_spared_volumes: false,
             ..task.status.clone()
         };
         if task.status.accepts(&status) {
@@ -198,32 +187,9 @@ impl Draft<'_> {
             let Some(task) = self.state.tasks.get(id).filter(|task| task.node == Some(node)) else { continue };
             if is_agent_state(status.state) && task.status.accepts(status) {
                 self.put_status(Task::clone(task), with_earlier_run(task, status));
-            } else if has_orphan_spared_volumes(task, status) {
-                self.clear_orphan(Task::clone(task));
             }
         }
         Ok(())
-    }
-
-    /// Clears the orphans that were not seen on an abandoned `volume`, unless they have another on `node`. Whatever
-    /// they may have written since is gone.
-    pub(super) fn clear_orphans_of(&mut self, volume: &str, node: NodeId) {
-        let is_cleared = |task: &&Task| {
-            task.status.state == TaskState::Orphaned
-                && !task.status.has_spared_volumes
-                && !has_started_writer(task)
-                && task.volumes.contains_key(volume)
-                && task.volumes.keys().all(|name| self.state.volumes.get(name, node).is_none())
-        };
-        for task in Vec::from_iter(self.state.tasks_on(node).map(AsRef::as_ref).filter(is_cleared).cloned()) {
-            self.clear_orphan(task);
-        }
-    }
-
-    /// Records that an orphaned task has written to no volume that still counts.
-    fn clear_orphan(&mut self, mut task: Task) {
-        task.status.has_spared_volumes = true;
-        self.put_task(task);
     }
 
     pub(super) fn set_intent(

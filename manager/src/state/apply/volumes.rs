@@ -258,7 +258,6 @@ impl Draft<'_> {
             self.state.volumes.insert_abandoned(volume);
         }
         self.drop_volume(name, id);
-        self.clear_orphans_of(name, id);
         Ok(())
     }
 

@@ -362,6 +362,7 @@ pub mod tests {
             failed_attempts: 0,
             pinned_node: None,
             fencing_token: None,
+            needs_write_permit: false,
             run: None,
             volumes: Default::default(),
             status: TaskStatus { state, container: Some(container), ..TaskStatus::default() },

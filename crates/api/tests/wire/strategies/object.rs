@@ -311,14 +311,14 @@ prop_compose! {
         error in maybe(super::error_text()),
         container in maybe(container_status()),
         volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
-        (has_anonymous_volume, has_spared_volumes) in any::<(bool, bool)>(),
+        (has_anonymous_volume, wants_write_permit) in any::<(bool, bool)>(),
     ) -> TaskStatus {
         let members = container.iter().map(|status| (message.clone(), status.clone())).collect();
         let target = |name: &String| model::TlsTarget { port: 443, name: Some(name.clone()), ca: None };
         let failed_handshakes = volumes.keys().map(target).collect();
         TaskStatus {
             state, revision, at, message, error, container, members, volumes, has_anonymous_volume, failed_handshakes,
-            has_spared_volumes,
+            wants_write_permit,
         }
     }
 }
@@ -353,7 +353,7 @@ prop_compose! {
                 container, network, has_own_endpoint, ports,
             }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
-            volumes, status,
+            needs_write_permit: stopped, volumes, status,
         }
     }
 }

@@ -62,6 +62,7 @@ fn running(slot: u32, spec_version: u64) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Running, at: NOW, container: Some(container), ..TaskStatus::default() },

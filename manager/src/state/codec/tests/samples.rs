@@ -129,7 +129,7 @@ fn status() -> TaskStatus {
         members: Default::default(),
         has_anonymous_volume: false,
         failed_handshakes: Default::default(),
-        has_spared_volumes: false,
+        wants_write_permit: false,
     }
 }
 
@@ -150,6 +150,7 @@ fn task() -> Task {
         failed_attempts: 17,
         pinned_node: None,
         fencing_token: None,
+        needs_write_permit: false,
         run: None,
         volumes: Default::default(),
         status: status(),
