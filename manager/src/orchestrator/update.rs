@@ -357,6 +357,9 @@ pub fn failure_reason(task: &Task) -> ErrorText {
         Some(container) if container.exit_code.is_some() => {
             ErrorText::public(format!("it exited with code {}", container.exit_code.unwrap_or_default()))
         }
+        _ if task.failed_attempts > 0 && !task.status.state.is_terminal() => {
+            "it replaces a task that has failed, and does not serve yet".into()
+        }
         _ => ErrorText::public(format!("it is {}", task.status.state)),
     })
 }
