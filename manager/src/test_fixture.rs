@@ -253,6 +253,13 @@ impl TestCluster {
         }
     }
 
+    /// Rolls the service back, as a user does.
+    pub fn roll_back(&mut self, name: &str) -> Result<Vec<Event>, ApplyError> {
+        let service = self.service(name);
+        let expected_version = service.meta.version;
+        self.try_apply([Command::RollbackService { service: service.id, failed: None, expected_version }])
+    }
+
     /// Reports that a task's container is running.
     pub fn run(&mut self, task: &Task, health: Health) {
         let volumes = self.identify_volumes(task);

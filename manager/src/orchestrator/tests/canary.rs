@@ -82,12 +82,6 @@ fn promote(world: &mut TestCluster) -> Result<(), ApplyError> {
     world.try_apply([Command::PromoteService { service, expected_version }]).map(drop)
 }
 
-fn roll_back(world: &mut TestCluster) -> Result<(), ApplyError> {
-    let service = world.service("web").id;
-    let expected_version = world.service("web").meta.version;
-    world.try_apply([Command::RollbackService { service, failed: None, expected_version }]).map(drop)
-}
-
 #[test]
 fn good_canary_is_promoted_after_its_duration() {
     let (mut world, _) = start(web("v2"));
@@ -109,7 +103,7 @@ fn errors_roll_back_early_and_restart_no_stable_task() {
     serve(&mut world, 100, 50);
     assert_eq!((status(&world), ids(&world)), ((UpdateState::RollbackCompleted, CanaryPhase::Failed), stable));
     assert_eq!(world.service("web").canary().unwrap().evidence.canary.errors(), 50);
-    assert!(roll_back(&mut world).unwrap_err().to_string().contains("already rolled back"));
+    assert!(world.roll_back("web").unwrap_err().to_string().contains("already rolled back"));
     assert!(promote(&mut world).is_err());
 }
 
@@ -247,7 +241,7 @@ fn later_deployments_keep_the_stable_baseline() {
     world.converge();
     assert_eq!(images(&world), ["v1", "v1", "v3"]);
 
-    roll_back(&mut world).unwrap();
+    world.roll_back("web").unwrap();
     world.finish();
     assert_eq!((status(&world).1, ids(&world)), (CanaryPhase::Aborted, stable));
 }
@@ -268,7 +262,7 @@ fn rollback_after_promotion_has_no_canary() {
     promote(&mut world).unwrap();
     world.finish();
     let mut by_stack = world.clone();
-    roll_back(&mut world).unwrap();
+    world.roll_back("web").unwrap();
     by_stack.apply([Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(1) }]);
     for mut world in [world, by_stack] {
         world.converge();
@@ -334,7 +328,7 @@ fn canary_takes_no_requests_from_an_unfinished_release() {
         assert!(error.contains("has most of the requests"), "{error}");
 
         let mut undone = world.clone();
-        roll_back(&mut undone).unwrap();
+        undone.roll_back("web").unwrap();
         undone.up(stack([blue_green("v3")])).unwrap();
 
         deploy(&mut world, without_canary("v3"));
@@ -383,7 +377,7 @@ fn old_tasks_stay_protected_after_a_promotion() {
             world.up(stack([protected.clone()])).unwrap();
         }
         if event == "abort" {
-            roll_back(&mut world).unwrap();
+            world.roll_back("web").unwrap();
         }
         for task in world.live("web").iter().filter(|task| event == "crash" && !is_old(task)) {
             world.exit(task, TaskState::Failed, 1);

@@ -8,7 +8,7 @@ use model::{
 
 use super::placement::{running, web};
 use super::revisions::{deploy_crashing, images, wait_briefly, with_volume};
-use crate::state::{ApplyError, Command};
+use crate::state::ApplyError;
 use crate::test_fixture::{STACK, TestCluster, dependency, node, replicas, rolling, stack};
 
 fn rolls_back() -> ServiceSpec {
@@ -16,10 +16,7 @@ fn rolls_back() -> ServiceSpec {
 }
 
 fn roll_back(world: &mut TestCluster) -> Result<(), ApplyError> {
-    let service = world.service("web");
-    let command =
-        Command::RollbackService { service: service.id, failed: None, expected_version: service.meta.version };
-    world.try_apply([command])?;
+    world.roll_back("web")?;
     world.finish();
     Ok(())
 }

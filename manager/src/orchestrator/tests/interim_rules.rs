@@ -196,8 +196,7 @@ fn revision_that_does_not_answer_the_checks_is_not_asked_after_a_rollback() {
         deploy(&mut world, [auth(80, &[("login.test", 80)]), site("web", "auth")]);
 
         let before = world.state.clone();
-        let (service, expected_version) = (world.service("auth").id, world.service("auth").meta.version);
-        world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+        world.roll_back("auth").unwrap();
         assert!(crate::warnings::between(&before, &world.state).concat().contains("may deny every request"));
 
         world.finish();

@@ -105,7 +105,6 @@ fn previous_revision_writes_to_the_volume_of_a_paused_release_only_after_a_rollb
     let writer = || OneOff { volumes: VolumeAccess::ReadWrite, ..OneOff::default() };
     assert!(run(&mut world, writer()).unwrap_err().to_string().contains("update is paused"));
 
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.roll_back("web").unwrap();
     run(&mut world, writer()).unwrap();
 }

@@ -282,8 +282,7 @@ fn scaling_after_a_rollback_keeps_the_restored_secret_and_config() {
         world.up(Stack { secrets, configs, ..stack([spec]) }).unwrap();
         world.finish();
     }
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.roll_back("web").unwrap();
     world.finish();
 
     let restored = world.service("web").spec.container.clone();
@@ -339,8 +338,7 @@ fn release_that_a_user_has_rolled_back_is_no_fallback_for_the_next() {
         world.update("web", |spec| spec.container.image = "unwanted".into());
         world.finish();
 
-        let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-        world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+        world.roll_back("web").unwrap();
         while images(&world).iter().filter(|image| *image == "orca/demo").count() < restored_replicas {
             world.now = world.now.plus(Duration::from_secs(1));
             world.reconcile();
@@ -375,8 +373,7 @@ fn tasks_of_a_dropped_revision_with_stricter_routes_get_no_requests_and_are_repl
     });
     world.finish();
 
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.roll_back("web").unwrap();
     while !images(&world).contains(&"orca/demo".into()) {
         world.reconcile();
         world.run_agents();
@@ -386,7 +383,7 @@ fn tasks_of_a_dropped_revision_with_stricter_routes_get_no_requests_and_are_repl
         spec.placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
     });
 
-    let endpoint = &assignments(&world.state, node(1)).endpoints[&service];
+    let endpoint = &assignments(&world.state, node(1)).endpoints[&world.service("web").id];
     let reached = endpoint.backends.iter().filter(|it| it.accepts_requests());
     assert!(reached.map(|it| &world.state.tasks[&it.task].spec.container.image).eq(["orca/demo"]));
 
@@ -399,8 +396,7 @@ fn tasks_of_a_dropped_revision_with_stricter_routes_get_no_requests_and_are_repl
 fn restored_revision_regains_its_volume_from_a_release_that_cannot_start() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     deploy_crashing(&mut world);
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.roll_back("web").unwrap();
     world.finish();
 
     deploy_unstartable(&mut world, |spec| spec.container.image = "v3".into());

@@ -7,7 +7,7 @@ use model::{
 };
 use proptest::prelude::*;
 
-use crate::state::{ApplyError, Command, Event};
+use crate::state::Command;
 use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
 
 /// One day in nanoseconds.
@@ -43,15 +43,6 @@ fn serving_with_image(world: &TestCluster, image: &str) -> usize {
 }
 
 /// Rolls `web` back as a user would.
-fn roll_back(world: &mut TestCluster) -> Result<Vec<Event>, ApplyError> {
-    let service = world.service("web").clone();
-    world.try_apply([Command::RollbackService {
-        service: service.id,
-        failed: None,
-        expected_version: service.meta.version,
-    }])
-}
-
 /// Alternates between the reconcilers and the agents until the state converges, calling `check` after each step.
 fn run_stepwise(world: &mut TestCluster, mut check: impl FnMut(&TestCluster)) {
     for _ in 0..200 {
@@ -328,7 +319,7 @@ fn rollback_uses_separate_parallelism_and_order() {
 
     world.update("web", |spec| image(spec, "other"));
     assert_eq!((pass(&mut world), serving_with_image(&world, "other")), ((3, 120), 4));
-    roll_back(&mut world).unwrap();
+    world.roll_back("web").unwrap();
     assert_eq!((pass(&mut world), serving_with_image(&world, "orca/demo")), ((4, 5), 4));
 }
 
@@ -354,20 +345,20 @@ fn rollback_skips_spec_that_never_converged() {
 #[test]
 fn repeated_rollback_alternates_between_specs() {
     let mut world = web(2, |_| ());
-    let error = roll_back(&mut world).unwrap_err().to_string();
+    let error = world.roll_back("web").unwrap_err().to_string();
     assert!(error.contains("does not have a previous spec"), "{error}");
     world.update("web", |spec| image(spec, "other"));
     world.finish();
 
     for expected in ["orca/demo", "other", "orca/demo"] {
-        roll_back(&mut world).unwrap();
+        world.roll_back("web").unwrap();
         world.finish();
         assert_eq!((serving_with_image(&world, expected), state(&world)), (2, UpdateState::RollbackCompleted));
     }
 
     world.update("web", |spec| spec.mode = replicas(4));
     world.finish();
-    roll_back(&mut world).unwrap();
+    world.roll_back("web").unwrap();
     world.finish();
     assert_eq!(serving(&world), 2);
 }
@@ -465,7 +456,7 @@ fn clock_jump_does_not_shorten_monitor_period() {
         let old = world.live("web").remove(0);
         world.report(&old, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = 3);
         world.update("web", |spec| image(spec, "next"));
-        roll_back(&mut world).unwrap();
+        world.roll_back("web").unwrap();
         world.finish();
         assert_eq!(
             (serving_with_image(&world, "orca/demo"), state(&world)),
@@ -505,7 +496,7 @@ fn apply_operation(world: &mut TestCluster, step: Operation) {
     match step {
         Operation::Image(number) => world.update("web", |spec| image(spec, &number.to_string())),
         Operation::Scale(count) => world.update("web", |spec| spec.mode = replicas(count)),
-        Operation::Rollback => drop(roll_back(world)),
+        Operation::Rollback => drop(world.roll_back("web")),
         Operation::Drain(number, on) => {
             let drained = world.state.nodes[&node(number.into())].clone();
             let availability = if on { Availability::Drain } else { Availability::Active };

@@ -127,11 +127,6 @@ mod tests {
         assert_eq!(checked(&world, &cas), Some([false, true]));
     }
 
-    fn roll_back_service(world: &mut TestCluster) {
-        let web = world.service("web");
-        world.apply([Command::RollbackService { service: web.id, failed: None, expected_version: web.meta.version }]);
-    }
-
     #[test]
     fn stop_first_rollback_of_a_stack_needs_the_certificates_of_its_release() {
         let cas = [new_ca(), new_ca()];
@@ -161,7 +156,7 @@ mod tests {
         world.finish();
 
         let before = world.state.clone();
-        roll_back_service(&mut world);
+        world.roll_back("web").unwrap();
         assert!(crate::warnings::between(&before, &world.state).concat().contains("earlier version of backend_ca ca"));
         assert_eq!(checked(&world, &cas), Some([true, true]));
     }
@@ -434,7 +429,7 @@ mod tests {
         world.finish();
         deploy_writer(&mut world, "web", "expired", ROUTE);
         fail_handshake(&mut world);
-        roll_back_service(&mut world);
+        world.roll_back("web").unwrap();
         world.finish();
 
         let working = world.service("web").spec.container.secrets.clone();
@@ -480,7 +475,7 @@ mod tests {
         deploy(&mut world, "old", &cas[0]);
         world.finish();
         deploy(&mut world, "old", &cas.concat());
-        roll_back_service(&mut world);
+        world.roll_back("web").unwrap();
         world.finish();
 
         deploy(&mut world, "old", &cas[0]);
@@ -495,7 +490,7 @@ mod tests {
         deploy(&mut world, "old", &cas[0]);
         world.finish();
         deploy(&mut world, "old", &cas[1]);
-        roll_back_service(&mut world);
+        world.roll_back("web").unwrap();
         world.finish();
 
         world.update("web", |web| {

@@ -56,8 +56,7 @@ fn rejected_secret_returns_only_when_it_is_supplied_again() {
         world.up(app("two")).unwrap();
 
         if !is_of_stack {
-            let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
-            world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+            world.roll_back("web").unwrap();
             world.finish();
         }
         rollback(&mut world, 1).unwrap();
@@ -104,9 +103,8 @@ fn secret_that_only_some_services_have_rolled_back_needs_its_value() {
         world.up(with_db(app(value))).unwrap();
         world.finish();
     }
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
     let before = world.state.clone();
-    world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+    world.roll_back("web").unwrap();
     assert!(crate::warnings::between(&before, &world.state).concat().contains("have different values"));
     world.finish();
 
@@ -170,7 +168,8 @@ fn rollback_undoes_a_rotation_whose_failed_service_was_removed() {
     failing.services[0].placement.constraints = vec!["node.labels.missing==true".parse().unwrap()];
     world.up(failing).unwrap();
     world.finish();
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     world.apply([Command::WithdrawService { service, expected_version }]);
     world.finish();
 

@@ -53,7 +53,8 @@ fn plan_reports_a_changed_secret_after_a_service_was_removed() {
     };
     let mut world = cluster_of(1);
     world.up(with_secret("one")).unwrap();
-    let (service, expected_version) = (world.service("agent").id, world.service("agent").meta.version);
+    let service = world.service("agent").id;
+    let expected_version = world.service("agent").meta.version;
     world.apply([Command::WithdrawService { service, expected_version }]);
     world.converge();
 
