@@ -46,26 +46,34 @@ struct Turn {
     number: usize,
 }
 
-/// Marks the slots as down whose tasks get no requests, and that no update is about to replace: those that stand in for
-/// the serving revision while it is down, and those of an unfit version while it works.
+/// Marks the slots as down whose tasks get no requests, and that no update is about to replace.
 pub fn mark_unreachable(state: &State, service: &Service, slots: &mut [Slot<'_>]) {
-    let is_down = service.is_paused() && service.is_serving_down() && service.is_routed();
-    let has_unfit = !service.unfit_versions.is_empty()
-        && super::update::running(service).is_none()
-        && state.replicas_of(service, service.serving_version()).any(|task| is_available(state, task));
-    if !is_down && !has_unfit {
+    let versions = unreachable_versions(state, service);
+    if versions.is_empty() {
         return;
     }
 
-    let is_locked_out = is_down && is_locked_out(state, service);
-    let is_reachable = |version| match is_down {
-        true => version == service.serving_version() || !is_locked_out && !service.withholds_requests(version),
-        false => !service.unfit_versions.contains(&version),
-    };
+    let serves = |task: &Task| is_available(state, task) && !versions.contains(&task.spec_version);
     for slot in slots {
-        let serves = slot.live().any(|task| is_available(state, task) && is_reachable(task.spec_version));
-        slot.is_available = serves;
+        let is_available = slot.live().any(serves);
+        slot.is_available = is_available;
     }
+}
+
+/// Returns the spec versions that stand in for the serving revision in vain while it is down, or that are unfit while
+/// it works.
+fn unreachable_versions(state: &State, service: &Service) -> BTreeSet<u64> {
+    if service.is_paused() && service.is_serving_down() && service.is_routed() {
+        let is_locked_out = is_locked_out(state, service);
+        let versions = state.tasks_of(service.id).map(|task| task.spec_version);
+        let others = versions.filter(|version| *version != service.serving_version());
+        return others.filter(|version| is_locked_out || service.withholds_requests(*version)).collect();
+    }
+
+    let has_unfit = !service.unfit_versions.is_empty()
+        && super::update::running(service).is_none()
+        && state.replicas_of(service, service.serving_version()).any(|task| is_available(state, task));
+    if has_unfit { service.unfit_versions.clone() } else { BTreeSet::new() }
 }
 
 /// Returns whether the service's widest routes need an authentication service that is down, and that the serving

@@ -56,7 +56,8 @@ pub fn judge(config: &CanaryConfig, evidence: &CanaryEvidence) -> Verdict {
 /// Judges a canary by its own requests, because the stable version is down.
 pub fn judge_alone(config: &CanaryConfig, evidence: &CanaryEvidence) -> Verdict {
     let CanaryEvidence { canary, .. } = evidence;
-    let (requests, min) = (canary.requests(), config.min_requests.max(1));
+    let requests = canary.requests();
+    let min = config.min_requests.max(1);
     if requests < u64::from(min) {
         Verdict::Inconclusive(format!("the canary had {requests} requests, but needs {min}"))
     } else if canary.error_rate() > fraction(config.max_error_rate) || canary.client_error_rate() > CLIENT_ERROR_LIMIT {

@@ -25,7 +25,7 @@ impl SecretsFor<'_> {
     }
 
     /// Returns whether the service keeps replicas running, whose failure would have shown a wrong value.
-    pub(crate) fn is_witness(self, service: &Service) -> bool {
+    pub(crate) fn keeps_replicas(self, service: &Service) -> bool {
         let stays = match self {
             Self::Update => !service.retiring,
             Self::Rollback(release) => release.services.iter().any(|it| it.name == service.spec.name),
@@ -43,10 +43,10 @@ impl State {
     /// Returns the versions of secret `name` that the services of `stack` have, each with the name of one of them. A
     /// paused update has those of both its revisions.
     ///
-    /// Other services count only if no [witness](SecretsFor::is_witness) has the secret. Jobs without a schedule come
-    /// last, because a hook that has rejected a value keeps it.
+    /// If a service that [keeps replicas](SecretsFor::keeps_replicas) has the secret, only such services count. Jobs
+    /// without a schedule come last, because a hook that has rejected a value keeps it.
     pub(crate) fn secret_versions(&self, stack: &str, name: &str, change: SecretsFor<'_>) -> BTreeMap<SecretId, &str> {
-        let rank = |it: &Service| (change.is_witness(it), !it.spec.mode.is_job() || it.is_scheduled());
+        let rank = |it: &Service| (change.keeps_replicas(it), !it.spec.mode.is_job() || it.is_scheduled());
         let users = || self.services_of_stack(stack).filter(|it| !it.removing && change.version_of(it, name).is_some());
         let best = users().map(rank).max();
 

@@ -120,21 +120,24 @@ impl Draft<'_> {
     }
 
     fn keep_former_routes(&mut self, was: Option<&Service>, service: &Service) {
-        let has_route = |is_wanted: fn(&RouteSpec) -> bool| !service.removing && service.active_routes().any(is_wanted);
-        let is_asked = || self.state.routed_services().any(|user| self.state.authenticates_with(user, service));
-        let has_handed_over = service.retiring && !has_route(|it| it.redirect.is_none());
+        let served = was.map(Service::served_routes).unwrap_or_default();
+        let former = if service.former_routes.is_empty() { served } else { service.former_routes.clone() };
+
+        let forwards = !service.removing && service.active_routes().any(|route| route.redirect.is_none());
+        let has_handed_over = service.retiring && !forwards;
+        let kept = if has_handed_over { former } else { self.needed_auth_routes(service, former) };
+        self.amend_service(service.id, |it| it.former_routes = kept);
+    }
+
+    /// Returns those `former` routes of an authentication service that other routes still ask, if it has no other.
+    fn needed_auth_routes(&self, service: &Service, mut former: Vec<RouteSpec>) -> Vec<RouteSpec> {
         // A route that stays has stopped answering on purpose.
         let has_ended = |old: &RouteSpec| service.active_routes().all(|it| !it.leads_to(old.target));
-        let served = was.map(Service::served_routes).unwrap_or_default();
+        former.retain(|route| route.auth_check().is_some() && has_ended(route));
 
-        let mut former = if service.former_routes.is_empty() { served } else { service.former_routes.clone() };
-        if !has_handed_over {
-            former.retain(|route| route.auth_check().is_some() && has_ended(route));
-            if !former.is_empty() && (has_route(|it| it.auth_check().is_some()) || !is_asked()) {
-                former.clear();
-            }
-        }
-        self.amend_service(service.id, |it| it.former_routes = former);
+        let has_other = || !service.removing && service.active_routes().any(|route| route.auth_check().is_some());
+        let is_asked = || self.state.routed_services().any(|user| self.state.authenticates_with(user, service));
+        if former.is_empty() || has_other() || !is_asked() { Vec::new() } else { former }
     }
 
     fn record_vacant_routes(&mut self, old: &Table<'_>, new: &Table<'_>) {

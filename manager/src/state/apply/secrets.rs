@@ -239,7 +239,7 @@ pub(super) fn keep_pinned_secrets(
                     let versions = before.secret_versions(stack.as_ref()?, &file.secret, change);
                     versions.keys().next().copied().filter(|_| versions.len() == 1)
                 };
-                let kept = own.filter(|_| service.is_some_and(|it| change.is_witness(it))).or_else(agreed).or(own);
+                let kept = own.filter(|_| service.is_some_and(|it| change.keeps_replicas(it))).or_else(agreed).or(own);
                 kept.and_then(|id| before.secret(id))
             }
         };

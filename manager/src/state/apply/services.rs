@@ -120,7 +120,8 @@ impl Draft<'_> {
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
 
-        let (earlier, name) = (self.state.clone(), after.spec.name.clone());
+        let earlier = self.state.clone();
+        let name = after.spec.name.clone();
         self.submit_service(after)?;
         self.check_keeps_traffic(&earlier, &name)?;
         self.check_keeps_auth_route(&earlier, &name)
