@@ -152,8 +152,7 @@ impl RouteSpec {
         self.basic_auth.is_some() || !self.allow.is_empty() || self.options.forward_auth.is_some()
     }
 
-    /// Applies the protection of `new`, and removes none. An authentication service stays, because its successor may
-    /// not run yet.
+    /// Applies each kind of access rule that `new` has, and keeps the other kinds.
     pub fn add_protection(&mut self, new: &Self) {
         if !new.allow.is_empty() {
             self.allow.clone_from(&new.allow);
@@ -161,7 +160,7 @@ impl RouteSpec {
         if new.basic_auth.is_some() {
             self.basic_auth.clone_from(&new.basic_auth);
         }
-        if self.options.forward_auth.is_none() {
+        if new.options.forward_auth.is_some() {
             self.options.forward_auth.clone_from(&new.options.forward_auth);
         }
         self.options.forward_auth_headers.extend(new.options.forward_auth_headers.iter().cloned());

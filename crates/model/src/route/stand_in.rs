@@ -77,9 +77,6 @@ fn fit(wider: &RouteSpec, declared: &RouteSpec, name: &str, is_newest: bool) -> 
     let strip_path = declared.strip_path && declared.path == path;
     let mut route = RouteSpec { host, path, strip_path, ..wider.clone() };
 
-    if is_newest && declared.options.forward_auth.is_some() {
-        route.options.forward_auth = None;
-    }
     route.add_protection(declared);
     if !is_newest {
         route.add_protection(wider);

@@ -78,6 +78,28 @@ fn route_switches_only_to_an_auth_service_that_works() {
 }
 
 #[test]
+fn changed_forward_auth_does_not_wait_for_the_update() {
+    let mut narrowed = site("web", "auth");
+    narrowed.routes[0].options.forward_auth.as_mut().unwrap().query = "groups=admins".into();
+    let mut sso = login("sso");
+    sso.routes[0].host = "sso.test".into();
+
+    for web in [narrowed, site("web", "sso")] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [login("auth"), sso.clone(), site("web", "auth")]);
+        let old = served(&world).options.forward_auth;
+
+        let release = [login("auth"), sso.clone(), unplaceable(web.clone())];
+        world.up(stack(release.clone())).unwrap();
+        assert!(world.service("web").has_candidate());
+        assert_eq!(served(&world).options.forward_auth, web.routes[0].options.forward_auth);
+
+        deploy(&mut world, release);
+        assert_eq!(served(&world).options.forward_auth, old);
+    }
+}
+
+#[test]
 fn broken_auth_service_neither_replaces_rules_nor_leaves_a_route_open() {
     for is_protected in [true, false] {
         let mut web = with("web", &["a.test"]);

@@ -53,7 +53,7 @@ impl Draft<'_> {
             let copies = changed.spec.routes.iter_mut().chain(&mut changed.incoming.routes).chain(previous);
             for route in copies.filter(|it| heir.incoming.routes.contains(it)) {
                 if let Some(added) = added_rules(was, holder, &route.name()) {
-                    inherit(route, &added);
+                    route.add_protection(&added);
                 }
             }
 
@@ -89,7 +89,7 @@ impl Draft<'_> {
             if let Some(held) = service.held_routes.get(&name)
                 && versions.iter().any(|version| *version != held.spec_version)
             {
-                held.destination.iter().for_each(|destination| inherit(&mut route, destination));
+                held.destination.iter().for_each(|destination| route.add_protection(destination));
                 if bypasses_rules_of_port(service, &route) {
                     route = route.closed(&name);
                 }
@@ -208,13 +208,6 @@ fn auth_works(state: &State, user: &Service, name: &str) -> bool {
         let version = auth.serving_version();
         state.tasks_of(auth.id).any(|it| it.is_live() && it.status.is_serving() && it.spec_version == version)
     })
-}
-
-fn inherit(route: &mut RouteSpec, destination: &RouteSpec) {
-    if destination.options.forward_auth.is_some() {
-        route.options.forward_auth = None;
-    }
-    route.add_protection(destination);
 }
 
 /// Undoes a change of the authentication service, and restores the rules that it was to replace. The new identity
