@@ -325,7 +325,7 @@ fn canary_takes_no_requests_from_an_unfinished_release() {
 
     for mut world in [paused, moving_to_port_81(2)] {
         let error = world.up(stack([blue_green("v3")])).unwrap_err().to_string();
-        assert!(error.contains("has most of the requests"), "{error}");
+        assert!(error.contains("has many of the requests"), "{error}");
 
         let mut undone = world.clone();
         undone.roll_back("web").unwrap();
@@ -526,6 +526,8 @@ fn canary_that_has_broken_the_stable_version_returns_after_a_crash() {
 fn canary_that_has_broken_the_stable_version_returns_after_a_failed_successor() {
     let (mut world, _) = start(web("v2"));
     run_without(&mut world, &["v1"], 20);
+    let error = world.up(stack([blue_green("v3")])).unwrap_err().to_string();
+    assert!(error.contains("only its canary works"), "{error}");
     world.up(stack([web("v3")])).unwrap();
 
     run_without(&mut world, &["v1", "v3"], 180);

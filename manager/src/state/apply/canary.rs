@@ -60,6 +60,9 @@ impl Draft<'_> {
         }
 
         let is_displaced = service.stable().is_some_and(|stable| stable.spec_version != was.spec_version);
+        let is_blue_green = |it: &Service| it.spec.canary().is_some_and(|config| config.is_blue_green());
+        let is_silenced = is_displaced && is_blue_green(service) && !is_blue_green(was);
+
         let reason = if was.is_promoting() {
             format!(
                 "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
@@ -67,9 +70,14 @@ impl Draft<'_> {
             )
         } else if is_displaced && has_candidate_most_tasks(before, was, self.now) {
             format!(
-                "its last release is unfinished but has most of the requests, and a canary would return them to the \
+                "its last release is unfinished but has many of the requests, and a canary would return them to the \
                  version before it. Deploy this change without a canary, or first finish that release with \
                  `orca service update {name}` or undo it with `orca service rollback {name}`"
+            )
+        } else if is_silenced && was.stable().is_some() && depends_on_canary(before, was, self.now) {
+            format!(
+                "only its canary works, and a blue-green release would stop that without taking its requests. Deploy \
+                 this change with a weight above 0, or first run `orca service promote {name}`"
             )
         } else {
             return Ok(());
@@ -77,23 +85,12 @@ impl Draft<'_> {
         Err(refusal(&service.spec, reason))
     }
 
-    fn canaries(&self, service: &Service) -> impl Iterator<Item = &Task> {
-        let tasks = self.state.tasks_of(service.id);
-        tasks.filter(|task| task.is_canary() && task.is_live() && task.spec_version == service.spec_version)
-    }
-
     /// Returns whether a canary task has exited, restarted or become unhealthy.
     pub(super) fn has_canary_crashed(&self, service: &Service) -> bool {
-        self.canaries(service).any(|task| {
+        canaries(&self.state, service).any(|task| {
             let has_ended = task.status.state.is_terminal() && task.status.state != TaskState::Orphaned;
             has_ended || task.status.containers().any(|it| it.restart_count > 0 || it.health == Health::Unhealthy)
         })
-    }
-
-    /// Returns whether the canary works, and the stable version does not.
-    pub(super) fn depends_on_canary(&self, service: &Service) -> bool {
-        self.state.serving_down_since(service, self.now).is_some()
-            && self.canaries(service).any(|task| self.state.is_steady(task, self.now))
     }
 
     pub(super) fn promote_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
@@ -133,6 +130,16 @@ impl Draft<'_> {
         }
         Ok(())
     }
+}
+
+fn canaries<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
+    let tasks = state.tasks_of(service.id);
+    tasks.filter(|task| task.is_canary() && task.is_live() && task.spec_version == service.spec_version)
+}
+
+/// Returns whether the canary works, and the stable version does not.
+pub(super) fn depends_on_canary(state: &State, service: &Service, now: Timestamp) -> bool {
+    state.serving_down_since(service, now).is_some() && canaries(state, service).any(|task| state.is_steady(task, now))
 }
 
 /// Returns whether a candidate that gets requests like any replica has as many working tasks as the serving revision.

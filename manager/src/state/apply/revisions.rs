@@ -146,7 +146,7 @@ impl Draft<'_> {
         let has_worked = self.state.has_candidate_worked(before, self.now);
         let is_needed = has_own_routes && serves(before.spec_version)
             || before.serving_spec().has_exclusive_volume() && has_worked
-            || self.depends_on_canary(before);
+            || super::canary::depends_on_canary(&self.state, before, self.now);
 
         is_replaced && is_needed && after.reserve.as_deref().is_none_or(is_free)
     }
