@@ -62,7 +62,11 @@ impl Replacer<'_> {
 
     /// Returns the most useful of the slot's old tasks, and stops any other that an interrupted update has left.
     pub fn keep_one_old<'t>(&mut self, slot: &Slot<'t>) -> Option<&'t Task> {
-        let best = slot.old.iter().copied().max_by_key(|task| (is_available(self.state, task), may_run(task)))?;
+        let usefulness = |task: &&Task| {
+            let serving = self.state.services.get(&task.service).map(Service::serving_version);
+            (is_available(self.state, task), may_run(task), serving == Some(task.spec_version))
+        };
+        let best = slot.old.iter().copied().max_by_key(usefulness)?;
         let others = slot.old.iter().filter(|task| task.id != best.id);
         self.plan.commands.extend(others.map(|task| shut_down(task)));
         Some(best)

@@ -14,7 +14,7 @@ use super::dependencies::{self, DependencyStatus};
 use super::healing::{self, Healing, Owner};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{has_failed_before, has_started_writer, last_writer, may_run, new_task, shut_down};
+use super::task::{has_failed_before, has_started_writer, is_available, last_writer, may_run, new_task, shut_down};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, ordered, progress, separation};
 use crate::scheduler;
@@ -152,7 +152,13 @@ impl<'a> Rollout<'a> {
                 None => self.replacer.converge(service, slot),
             },
             Some(_) if is_working && slot.live().count() == 1 && !slot.is_separating => {}
-            Some(serving) => self.converge_on(serving, slot),
+            Some(serving) => match self.leftover(serving, slot).filter(|_| is_working && !slot.is_separating) {
+                Some(kept) => {
+                    let others = slot.live().filter(|task| task.id != kept.id);
+                    self.replacer.plan.commands.extend(others.map(shut_down));
+                }
+                None => self.converge_on(serving, slot),
+            },
             None if slot.is_outdated(service) && !self.turns.take(self.service, slot) && is_working => {
                 self.replacer.keep_one_old(slot);
             }
@@ -195,6 +201,16 @@ impl<'a> Rollout<'a> {
 
         let has_slot = slot.live().any(|task| task.spec_version == revision.spec_version);
         (has_slot || !self.was_stopped).then_some(revision)
+    }
+
+    /// Returns the oldest task that answers requests, if the slot has none of the `serving` revision. It stays when its
+    /// replacement is given up.
+    fn leftover<'t>(&self, serving: &Service, slot: &Slot<'t>) -> Option<&'t Task> {
+        let answers = |task: &&Task| {
+            is_available(self.replacer.state, task) && !self.service.withholds_requests(task.spec_version)
+        };
+        let oldest = slot.live().filter(answers).min_by_key(|task| task.meta.created_at);
+        oldest.filter(|_| slot.live().all(|task| task.spec_version != serving.spec_version))
     }
 
     /// Brings the slot to a `revision` other than the newest.

@@ -37,6 +37,27 @@ fn rollback_returns_only_to_a_revision_that_has_worked() {
 }
 
 #[test]
+fn failed_release_leaves_the_working_task_of_an_unfinished_one() {
+    let mut spec = web(2, UpdateOrder::StartFirst);
+    spec.update_config_mut().unwrap().delay = Duration::from_secs(600);
+    let mut world = running(1, spec);
+    world.update("web", |spec| spec.container.image = "unfinished".into());
+    world.converge();
+    let working = world.live("web");
+    assert_eq!(images(&world), ["unfinished", "orca/demo"]);
+
+    world.update("web", |spec| spec.container.image = "bad".into());
+    world.reconcile();
+    let bad = world.live("web").into_iter().find(|task| task.spec.container.image == "bad").unwrap();
+    assert_eq!(bad.slot, working[0].slot);
+    world.exit(&bad, TaskState::Failed, 1);
+    world.finish();
+
+    assert!(world.service("web").is_paused());
+    assert_eq!(world.live("web"), working);
+}
+
+#[test]
 fn revision_that_was_deployed_without_replicas_must_still_succeed() {
     let mut world = running(1, rolls_back());
     world.update("web", |spec| spec.mode = replicas(0));
