@@ -80,6 +80,13 @@ impl TaskGroup {
         self.before.iter_mut().chain(&mut self.after)
     }
 
+    /// Returns the members that can change files which outlast them, or which another container reads.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = &GroupMember> {
+        let is_writable =
+            |mount: &crate::Mount| !mount.read_only && !matches!(mount.source, crate::MountSource::Tmpfs { .. });
+        self.members().filter(move |member| member.container.mounts.iter().any(is_writable))
+    }
+
     /// Returns the member with this name.
     pub fn member(&self, name: &str) -> Option<&GroupMember> {
         self.members().find(|member| member.name == name)

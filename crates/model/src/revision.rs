@@ -110,11 +110,11 @@ impl Service {
         self.serving().is_some()
     }
 
-    /// Returns whether the candidate has the containers of the serving revision, and exists only to test its routes.
+    /// Returns whether the candidate exists only to test its routes, or changes only members that can write no file.
     /// Either revision can then use what the other has written.
-    pub fn only_tests_routes(&self) -> bool {
+    pub fn keeps_writers(&self) -> bool {
         let serving = self.serving_spec();
-        serving.has_untested_target(&self.spec) && !serving.has_other_containers(&self.spec)
+        serving.needs_recreate(&self.spec) && !serving.has_other_writers(&self.spec)
     }
 
     /// Returns the spec of the serving revision.

@@ -113,13 +113,14 @@ impl ServiceSpec {
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
     /// node would differ, or because they must listen on another port or pass another TLS handshake.
     pub fn needs_recreate(&self, after: &Self) -> bool {
-        self.has_other_containers(after) || self.has_untested_target(after)
+        self.has_other_writers(after) || self.group != after.group || self.has_untested_target(after)
     }
 
-    /// Returns whether the containers of `after` would have another configuration or node, or are forced to be new.
-    pub(crate) fn has_other_containers(&self, after: &Self) -> bool {
+    /// Returns whether the main container of `after`, or a member with a writable mount, would have another
+    /// configuration or node, or is forced to be new.
+    pub(crate) fn has_other_writers(&self, after: &Self) -> bool {
         self.container != after.container
-            || self.group != after.group
+            || self.group.writers().ne(after.group.writers())
             || self.network != after.network
             || self.container_name != after.container_name
             || self.placement.node != after.placement.node

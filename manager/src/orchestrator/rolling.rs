@@ -186,7 +186,7 @@ impl<'a> Rollout<'a> {
     fn fallback(&self, slot: &Slot<'_>) -> Option<&'a Service> {
         let (service, serving) = (self.service, self.serving?);
         let is_compatible = |version: &u64| match *version == service.spec_version {
-            true => service.only_tests_routes(),
+            true => service.keeps_writers(),
             false => *version <= serving.spec_version,
         };
 
@@ -288,7 +288,7 @@ impl<'a> Rollout<'a> {
 /// the versions apart. That ends if the candidate fails before it has written a volume.
 fn was_stopped(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) -> bool {
     let (Some(serving), Some(update)) = (service.serving(), &service.update) else { return false };
-    let has_data = serving.spec.has_exclusive_volume() && !service.only_tests_routes();
+    let has_data = serving.spec.has_exclusive_volume() && !service.keeps_writers();
     // Scaling during an update also changes the serving revision's count.
     let is_from_zero =
         serving.spec.mode.slots() == Some(0) || has_data && update.repair.from_zero && !service.wakes_on_request();

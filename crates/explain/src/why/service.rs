@@ -140,7 +140,7 @@ impl Explainer<'_> {
                 ));
             }
             lines.extend(describe_dropped_route(service));
-            if service.is_paused() && serving.spec.has_exclusive_volume() && !service.only_tests_routes() {
+            if service.is_paused() && serving.spec.has_exclusive_volume() && !service.keeps_writers() {
                 lines.push(format!(
                     "A replica whose volume the new revision may have written goes back only with `orca service rollback {name}`."
                 ));

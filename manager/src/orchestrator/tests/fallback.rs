@@ -58,6 +58,25 @@ fn failed_release_leaves_the_working_task_of_an_unfinished_one() {
 }
 
 #[test]
+fn volume_returns_after_a_release_that_changed_no_writer() {
+    for (shares_volume, sidecars) in [(false, 0), (true, 1)] {
+        let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+        world.update("web", |spec| {
+            let mut sidecar = model::GroupMember { name: "metrics".into(), ..Default::default() };
+            sidecar.container.image = "exporter".into();
+            sidecar.container.mounts.extend(spec.container.mounts.iter().filter(|_| shares_volume).cloned());
+            spec.group.after.push(sidecar);
+        });
+        world.converge();
+        world.exit(&world.live("web")[0], TaskState::Failed, 1);
+        wait_briefly(&mut world);
+
+        assert!(world.service("web").is_paused());
+        assert_eq!(world.live("web")[0].spec.group.after.len(), sidecars);
+    }
+}
+
+#[test]
 fn revision_that_was_deployed_without_replicas_must_still_succeed() {
     let mut world = running(1, rolls_back());
     world.update("web", |spec| spec.mode = replicas(0));

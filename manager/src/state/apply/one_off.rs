@@ -62,8 +62,7 @@ impl Draft<'_> {
             return Err(invalid(&service.spec, reason));
         }
 
-        if job.has_exclusive_volume() && service.is_paused() && service.has_candidate() && !service.only_tests_routes()
-        {
+        if job.has_exclusive_volume() && service.is_paused() && service.has_candidate() && !service.keeps_writers() {
             let reason = format!(
                 "its update is paused, so a one-off task would run the previous revision on volumes that the new one \
                  may have written. Use `--volumes=ro`, complete the update, or run `orca service rollback {}` first",

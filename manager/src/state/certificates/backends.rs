@@ -37,7 +37,7 @@ impl State {
             && service.has_candidate()
             && !service.spec.tls_targets().is_empty()
             && [service.serving_spec(), &service.spec].iter().all(|spec| spec.has_exclusive_volume())
-            && !service.only_tests_routes()
+            && !service.keeps_writers()
             && self.replicas_of(service, service.serving_version()).next().is_none()
     }
 
