@@ -211,7 +211,8 @@ impl<'a> Fields<'a> {
     /// `x-orca-singleton` would risk data.
     pub fn finish(self, diagnostics: &mut Diagnostics) {
         for key in self.unread() {
-            self.unsupported(key, None, diagnostics);
+            let hint = key.starts_with("x-orca-").then_some("check the key's spelling, and the section that it is in");
+            self.unsupported(key, hint, diagnostics);
         }
     }
 }
