@@ -21,7 +21,7 @@ use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes, image_volume_warnings, image_volumes};
-use crate::record::{BUILD_LABEL, ContainerRecord, GroupRole, TaskRef, VolumeUse};
+use crate::record::{BUILD_LABEL, ContainerRecord, GroupRole, TaskRef, VolumeOwner, VolumeUse};
 use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, Round, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random};
@@ -349,8 +349,9 @@ fn required_volumes(
 ) -> Result<Vec<(String, VolumeRecord)>> {
     let created_at = clock::wall();
     let anonymous = |target: &str, spec: &VolumeSpec| -> Result<VolumeRecord> {
-        let heir = record.task.filter(|task| task.volumes_since.is_some() && !record.is_member());
-        let owner = heir.map(|task| task.volume_owner(target));
+        let heir = record.task.filter(|task| task.volumes_since.is_some());
+        let member = record.member_name().map(str::to_owned);
+        let owner = heir.map(|task| VolumeOwner { member, ..task.volume_owner(target) });
         let existing = record.volumes.iter().find(|volume| volume.target == target).map(|volume| volume.name.clone());
         let since = record.task.and_then(|task| task.volumes_since).unwrap_or(0);
         let from_predecessor = || owner.as_ref().and_then(|owner| volumes.find_reusable(owner, since, pending_removal));

@@ -121,8 +121,7 @@ fn data_mounts(record: &ContainerRecord, task: TaskRef) -> Vec<(&str, String)> {
         found.push((mount.target.as_str(), source));
     }
 
-    let anonymous =
-        record.volumes.iter().filter(|volume| volume.anonymous && task.volumes_since.is_some() && !record.is_member());
+    let anonymous = record.volumes.iter().filter(|volume| volume.anonymous && task.volumes_since.is_some());
     found.extend(anonymous.map(|volume| (volume.target.as_str(), volume.name.clone())));
     found.retain(|(_, source)| !source.contains(&task.task.short()));
     found

@@ -475,14 +475,18 @@ impl ContainerManager {
     }
 
     /// Returns the containers that use a volume, including those about to inherit it from the previous container in
-    /// their service slot.
+    /// their service slot. A main container also uses what its members inherit, because they may have been pruned.
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
         let owner = self.shared.executor.volumes().get(name).and_then(|volume| volume.owner);
         let state = self.shared.state.lock();
         let takes = |record: &ContainerRecord| {
-            let ownership = record.task.zip(owner.as_ref());
-            record.image_id.is_empty()
-                && ownership.is_some_and(|(task, owner)| (task.service, task.slot) == (owner.service, owner.slot))
+            let Some((task, owner)) = record.task.zip(owner.as_ref()) else { return false };
+            let member = record.group_spec().zip(owner.member.as_ref()).and_then(|(group, name)| group.member(name));
+            let is_current = task.spec_version == owner.spec_version
+                || task.volumes_since.is_some_and(|since| since <= owner.spec_version);
+
+            (task.service, task.slot) == (owner.service, owner.slot)
+                && (record.image_id.is_empty() || member.is_some() && is_current)
         };
         let uses = |record: &ContainerRecord| record.volumes.iter().any(|volume| volume.name == name) || takes(record);
         state.entries.values().filter(|entry| uses(&entry.record)).map(|entry| entry.record.id).collect()

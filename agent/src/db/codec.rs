@@ -328,9 +328,10 @@ pub fn volume(record: &VolumeRecord, encrypted_options: Vec<u8>) -> Vec<u8> {
         created_at: created_at.0,
         anonymous,
         encrypted_options,
-        owner: owner.map(|VolumeOwner { service, slot, target, spec_version }| wire::VolumeOwner {
+        owner: owner.map(|VolumeOwner { service, slot, member, target, spec_version }| wire::VolumeOwner {
             service: service.to_string(),
             slot,
+            member,
             target,
             spec_version,
         }),
@@ -350,9 +351,9 @@ pub fn read_volume(wire: wire::VolumeRecord) -> DecodeResult<VolumeRecord> {
 }
 
 fn volume_owner(
-    wire::VolumeOwner { service, slot, target, spec_version }: wire::VolumeOwner,
+    wire::VolumeOwner { service, slot, member, target, spec_version }: wire::VolumeOwner,
 ) -> DecodeResult<VolumeOwner> {
-    Ok(VolumeOwner { service: parse(&service)?, slot, target, spec_version })
+    Ok(VolumeOwner { service: parse(&service)?, slot, member, target, spec_version })
 }
 
 pub fn local_network(network: &LocalNetwork) -> Vec<u8> {

@@ -131,6 +131,7 @@ async fn records_survive_reopening() {
         owner: Some(VolumeOwner {
             service: ServiceId::from_random(2),
             slot: 3,
+            member: Some("seed".into()),
             target: "/data".into(),
             spec_version: 4,
         }),

@@ -616,6 +616,7 @@ mod tests {
         let slot_owner = |slot: u32, target: &str, spec_version: u64| VolumeOwner {
             service: ServiceId::from_random(1),
             slot,
+            member: None,
             target: target.into(),
             spec_version,
         };

@@ -176,10 +176,10 @@ impl TaskRef {
         Self { task, service, slot, spec_version, volumes_since, fence: fencing_token, has_own_endpoint }
     }
 
-    /// Returns the owner to record for an anonymous volume that this task mounts at `target`.
+    /// Returns the owner to record for an anonymous volume that this task's main container mounts at `target`.
     pub fn volume_owner(&self, target: &str) -> VolumeOwner {
         let Self { service, slot, spec_version, .. } = *self;
-        VolumeOwner { service, slot, target: target.to_owned(), spec_version }
+        VolumeOwner { service, slot, member: None, target: target.to_owned(), spec_version }
     }
 }
 
@@ -201,6 +201,8 @@ pub struct VolumeOwner {
     pub service: ServiceId,
     /// The slot number of the replica.
     pub slot: u32,
+    /// The name of the init step or sidecar that mounts the volume, or `None` for the main container.
+    pub member: Option<String>,
     /// The mount path in the container.
     pub target: String,
     /// The version of the service spec for which the volume was created.
@@ -208,9 +210,9 @@ pub struct VolumeOwner {
 }
 
 impl VolumeOwner {
-    /// Returns whether both refer to the same service, slot and target, ignoring the spec version.
+    /// Returns whether both refer to the same service, slot, member and target, ignoring the spec version.
     pub(crate) fn same_slot_and_target(&self, other: &Self) -> bool {
-        (self.service, self.slot) == (other.service, other.slot)
+        (self.service, self.slot, &self.member) == (other.service, other.slot, &other.member)
             && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
     }
 }

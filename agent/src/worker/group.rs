@@ -332,12 +332,11 @@ impl<'a> Group<'a> {
     }
 
     fn remove(&self) -> Option<GroupAction> {
-        let DesiredState::Remove { force, .. } = self.main.desired_state() else { return None };
+        let removal @ DesiredState::Remove { force, .. } = self.main.desired_state() else { return None };
         if !force && self.main.is_active() {
             return None;
         }
 
-        let removal = DesiredState::Remove { volumes: true, force };
         let is_due = |it: &&Member<'_>| !it.is_being_removed() || force && it.machine.desired_state() != removal;
         self.members.iter().find(is_due).map(|member| GroupAction::Member(member.id, Event::SetDesiredState(removal)))
     }

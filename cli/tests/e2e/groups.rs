@@ -126,6 +126,39 @@ services:
 }
 
 #[test]
+fn init_step_of_a_project_inherits_its_anonymous_volume() {
+    let project = "
+name: shop
+services:
+  web: {image: busybox, command: sleep 999, init: true, volumes: [/own], volumes_from: [step]}
+  step:
+    image: busybox
+    command: [sh, -c, 'echo step >>/data/log; touch /own/file']
+    volumes: [/data, /own]
+    network_mode: service:web
+    x-orca-init-step: true
+";
+    let node = Node::start().with_busybox();
+    let file = node.file("compose.yml", project);
+    let file = file.to_str().unwrap();
+    let runs = || node.ok(&["exec", "shop-web-1", "cat", "/data/log"]).lines().count();
+
+    node.ok(&["up", "-d", "-f", file]);
+    node.ok(&["container", "prune", "-f"]);
+    node.ok(&["volume", "prune", "-f"]);
+    node.ok(&["up", "-d", "--force-recreate", "-f", file]);
+    assert_eq!(runs(), 2);
+    assert_eq!(node.ok(&["exec", "shop-web-1", "ls", "/own"]).trim(), "");
+
+    node.ok(&["down", "-v", "-f", file]);
+    assert_eq!(node.ok(&["volume", "ls", "-q"]).trim(), "");
+
+    node.ok(&["up", "-d", "-f", file]);
+    node.ok(&["up", "-d", "-V", "-f", file]);
+    assert_eq!(runs(), 1);
+}
+
+#[test]
 fn release_keeps_the_volume_only_once_it_has_passed_its_init_step() {
     let node = Node::start().with_busybox();
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
