@@ -153,7 +153,7 @@ pub enum Mutant {
     SkipsHandshake,
     /// A task that serves despite a failed handshake does not report it. Only [`crate::backend_cas`] detects this.
     HidesFailedHandshake,
-    /// Nodes do not wait for a write permit. Only [`crate::recovery::simulate_groups`] detects this.
+    /// Nodes neither ask nor wait for a write permit. Only [`crate::recovery::simulate_groups`] detects this.
     SkipsWritePermit,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
     TakesOverEarly,

@@ -426,6 +426,7 @@ impl World {
         let mut next = worker::group_status(machine, status(id, machine), &record.status);
         let names = record.group_specs().flat_map(|spec| named_volumes(spec, record.slot));
         next.volumes = names.filter_map(|name| Some((name.clone(), *agent.volume_ids.get(&name)?))).collect();
+        next.wants_write_permit &= self.mutant != Some(Mutant::SkipsWritePermit);
         if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
         }
