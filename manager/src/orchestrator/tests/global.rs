@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use model::{Availability, NodeDescription, NodeId, NodeSpec, NodeState, ServiceMode, ServiceSpec, SlotKey, TaskState};
+use model::{
+    Availability, NodeDescription, NodeId, NodeSpec, NodeState, RouteSpec, ServiceMode, ServiceSpec, SlotKey, TaskState,
+};
 
+use crate::assignment::assignments;
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, description, node, rolling, service, stack};
 
@@ -48,6 +51,42 @@ fn new_nodes_get_a_task_and_drained_nodes_lose_it() {
     assert!(
         world.live("web").iter().all(|task| task.slot_key() == SlotKey::Node(task.node.unwrap()) && task.slot == 0)
     );
+}
+
+#[test]
+fn task_that_outlasts_an_update_gets_no_requests_without_its_access_rule() {
+    let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
+    let private = RouteSpec { allow: vec!["10.0.0.0/8".parse().unwrap()], ..open.clone() };
+    let release = |world: &mut TestCluster, image: &str, route: &RouteSpec| {
+        let mut spec = ServiceSpec { mode: ServiceMode::Global, routes: vec![route.clone()], ..rolling("web", |_| ()) };
+        spec.container.image = image.into();
+        world.up(stack([spec])).unwrap();
+        world.finish();
+    };
+    let reached = |world: &TestCluster| {
+        let endpoint = &assignments(&world.state, node(1)).endpoints[&world.service("web").id];
+        let backends = endpoint.backends.iter().filter(|it| it.accepts_requests());
+        BTreeSet::from_iter(backends.map(|it| world.state.tasks[&it.task].spec.container.image.clone()))
+    };
+
+    for releases_that_keep_the_rule in 0..3 {
+        let mut world = TestCluster::new(2);
+        release(&mut world, "first", &private);
+        update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
+        for number in 0..releases_that_keep_the_rule {
+            release(&mut world, &format!("private{number}"), &private);
+            assert!(reached(&world).contains("first"));
+        }
+
+        for image in ["open", "later"] {
+            release(&mut world, image, &open);
+            assert_eq!(serving_nodes(&world).len(), 2);
+            assert_eq!(reached(&world), [image.to_owned()].into());
+        }
+
+        update_node(&mut world, 2, |spec| spec.availability = Availability::Active);
+        assert!(world.service("web").unfit_versions.is_empty());
+    }
 }
 
 #[test]

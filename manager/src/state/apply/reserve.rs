@@ -1,4 +1,4 @@
-//! Decides which requests reach the tasks of a service's reserve, and of revisions that it no longer stores (ADR 83).
+//! Decides which requests reach the tasks of a service's reserve, and of revisions that have ended (ADR 83).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use model::{
 };
 
 use super::Draft;
-use crate::state::State;
+use crate::state::{Event, State};
 
 /// A reserve with this many routes gains no more.
 const ROUTES_MAX: usize = 256;
@@ -24,26 +24,43 @@ impl Draft<'_> {
         }
     }
 
-    /// Computes [`Service::unfit_versions`]. The entry that drops a revision is the last chance to compare its routes.
+    /// Computes [`Service::unfit_versions`]. The entry that ends a revision is the last chance to compare its routes.
     pub(super) fn record_unfit_versions(&mut self, before: &State, id: ServiceId) {
         let Some((was, service)) = before.services.get(&id).zip(self.state.services.get(&id)) else { return };
-        let is_stored = |version| {
-            version == service.spec_version || service.earlier_revisions().any(|it| it.spec_version == version)
-        };
-        let may_serve = |version| {
-            self.state.tasks_of(id).any(|task| task.spec_version == version && !task.status.state.is_terminal())
+        // Most entries only report on tasks, of which a service may have thousands.
+        if service.unfit_versions.is_empty() && !self.events.contains(&Event::Service(id)) {
+            return;
+        }
+
+        let has_ended = |version| running_spec(service, version).is_none();
+        let has_new_routes = was.serving_version() != service.serving_version();
+
+        let is_unfit = |version: &u64| {
+            // The tasks of a revision that ended earlier have fitted the routes of the serving one.
+            let spec = running_spec(was, *version).or(has_new_routes.then(|| was.serving_spec()));
+            let is_known = service.unfit_versions.contains(version) && !service.has_revision(*version);
+            is_known || has_ended(*version) && spec.is_some_and(|spec| spec.is_swarm() && !fits(service, spec))
         };
 
-        let earlier = was.earlier_revisions().map(|it| (it.spec_version, &it.spec));
-        let dropped = earlier.chain([(was.spec_version, &was.spec)]).filter(|(version, _)| !is_stored(*version));
-        let unfit = dropped.filter(|(_, spec)| spec.is_swarm() && !fits(service, spec)).map(|(version, _)| version);
+        let tasks = self.state.tasks_of(id).filter(|task| task.spec_version != service.spec_version);
+        let may_serve = tasks.filter(|task| task.is_live() || !task.status.state.is_terminal());
+        let mut versions = BTreeSet::from_iter(may_serve.map(|task| task.spec_version));
+        versions.retain(is_unfit);
 
-        let versions = service.unfit_versions.iter().copied().chain(unfit);
-        let versions = BTreeSet::from_iter(versions.filter(|version| !is_stored(*version) && may_serve(*version)));
         if versions != service.unfit_versions {
             self.amend_service(id, |it| it.unfit_versions = versions);
         }
     }
+}
+
+/// Returns the spec of `version`, unless its tasks are left over from an update that has finished or been replaced.
+fn running_spec(service: &Service, version: u64) -> Option<&ServiceSpec> {
+    let is_rolling = service.has_candidate() || service.update.as_ref().is_some_and(|it| !it.state.is_finished());
+    let earlier = service.previous.iter().filter(|_| is_rolling).chain(&service.reserve);
+
+    let mut specs =
+        [(service.spec_version, &service.spec)].into_iter().chain(earlier.map(|it| (it.spec_version, &it.spec)));
+    specs.find(|(own, _)| *own == version).map(|(_, spec)| spec)
 }
 
 /// Returns whether the active routes of `service` reach tasks with `spec` only on the ports and with the rules that it
