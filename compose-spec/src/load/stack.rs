@@ -53,7 +53,10 @@ pub fn ignore_inapplicable(project: &mut Project, warnings: &mut Vec<Warning>) {
             ignore(name, service, &["container_name"], "another service has the same container name", warnings);
         }
 
-        for other in keys_of(service, "depends_on").difference(&defined) {
+        // No container can start without the volumes of such a service, so validation must report it.
+        let sources = service.items("volumes_from").iter().filter_map(|item| item.as_str()?.split(':').next());
+        let kept = &defined | &sources.map(str::to_owned).collect();
+        for other in keys_of(service, "depends_on").difference(&kept) {
             ignore(name, service, &["depends_on", other], "the stack has no such service", warnings);
         }
     }
