@@ -159,6 +159,32 @@ services:
 }
 
 #[test]
+fn volume_of_another_container_stays_when_that_changes_its_role() {
+    const STEP: &str = ", network_mode: 'service:web', x-orca-init-step: true";
+    let node = Node::start().with_busybox();
+    let projects = [
+        ("volumes_from: [seed]", Some(("seed", ""))),
+        ("volumes_from: [seed]", Some(("seed", STEP))),
+        ("volumes_from: [seed]", Some(("seed", STEP))),
+        ("volumes_from: [prepare]", Some(("prepare", STEP))),
+        ("volumes_from: [prepare]", Some(("prepare", ""))),
+        ("volumes: [/data]", None),
+    ];
+
+    for (number, (mount, source)) in projects.into_iter().enumerate() {
+        let mut project =
+            format!("name: shop\nservices:\n  web: {{image: busybox, command: sleep 999, init: true, {mount}}}\n");
+        if let Some((name, role)) = source {
+            project += &format!("  {name}: {{image: busybox, command: 'true', volumes: [/data]{role}}}\n");
+        }
+
+        node.ok(&["up", "-d", "--remove-orphans", "-f", node.file("compose.yml", &project).to_str().unwrap()]);
+        let rows = node.ok(&["exec", "shop-web-1", "sh", "-c", "echo row >>/data/rows; cat /data/rows"]);
+        assert_eq!(rows.lines().count(), number + 1, "{project}");
+    }
+}
+
+#[test]
 fn release_keeps_the_volume_only_once_it_has_passed_its_init_step() {
     let node = Node::start().with_busybox();
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);

@@ -105,7 +105,7 @@ pub async fn create<H: Hooks>(
     let stale = options.stale_containers(session, &stack, &containers).await?;
     stack.services.retain(|spec| Some(spec.owner()) != options.one_off);
     if !options.renew_volumes {
-        inherited_mounts::apply(session, &mut stack, &view, &foreign).await?;
+        inherited_mounts::apply(session, &mut stack, &view, &containers, &foreign).await?;
     }
 
     let orphans =
@@ -216,7 +216,7 @@ pub(crate) async fn prepare(
     let stale = options.stale_containers(session, &stack, &containers).await?;
     stack.services.retain(|spec| Some(spec.owner()) != options.one_off);
     if !options.renew_volumes {
-        inherited_mounts::apply(session, &mut stack, &view, &foreign).await?;
+        inherited_mounts::apply(session, &mut stack, &view, &containers, &foreign).await?;
     }
 
     // Skip the preflight check for images that would be pulled or built first.
