@@ -94,7 +94,7 @@ pub struct Service {
     pub guarded_version: u64,
     /// Whether such a candidate has failed, and the serving revision has all requests again, with its own rules.
     pub has_old_rules: bool,
-    /// The versions that still have tasks but no stored revision, and that the routes in force do not fit. They get no
+    /// The versions whose tasks have outlasted their revision, and that the routes in force do not fit. They get no
     /// requests.
     pub unfit_versions: BTreeSet<u64>,
     /// The outgoing routes, by `HOST[/PATH]`.

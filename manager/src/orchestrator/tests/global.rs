@@ -53,21 +53,56 @@ fn new_nodes_get_a_task_and_drained_nodes_lose_it() {
     );
 }
 
+fn release(world: &mut TestCluster, image: &str, route: &RouteSpec) {
+    let mut spec = ServiceSpec { mode: ServiceMode::Global, routes: vec![route.clone()], ..rolling("web", |_| ()) };
+    spec.container.image = image.into();
+    world.up(stack([spec])).unwrap();
+    world.finish();
+}
+
+/// Returns the images of the tasks that get requests.
+fn reached(world: &TestCluster) -> BTreeSet<String> {
+    let endpoint = &assignments(&world.state, node(1)).endpoints[&world.service("web").id];
+    let backends = endpoint.backends.iter().filter(|it| it.accepts_requests());
+    backends.map(|it| world.state.tasks[&it.task].spec.container.image.clone()).collect()
+}
+
 #[test]
-fn task_that_outlasts_an_update_gets_no_requests_without_its_access_rule() {
+fn task_that_outlasts_an_update_gets_requests_only_while_the_routes_fit_it() {
+    type Change = fn(&mut RouteSpec);
+    let changes: [(Change, bool); 5] = [
+        (|route| route.allow.clear(), false),
+        (|route| route.path.clear(), false),
+        (|route| route.strip_path = true, false),
+        (|route| route.options.answers_forward_auth = Some("/verify".into()), false),
+        (|route| route.allow_http = true, true),
+    ];
+    let mut first = RouteSpec { target: 80, ..RouteSpec::named("a.test/app") };
+    first.allow.push("10.0.0.0/8".parse().unwrap());
+    first.options.answers_forward_auth = Some("/check".into());
+
+    for (change, fits) in changes {
+        for is_separate in [false, true] {
+            let mut world = TestCluster::new(2);
+            release(&mut world, "first", &first);
+            update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
+            if is_separate {
+                release(&mut world, "second", &first);
+            }
+
+            let mut changed = first.clone();
+            change(&mut changed);
+            release(&mut world, "second", &changed);
+            assert!(reached(&world).contains("second"), "{changed:?}");
+            assert_eq!(reached(&world).contains("first"), fits, "{changed:?}");
+        }
+    }
+}
+
+#[test]
+fn task_that_outlasts_several_updates_gets_no_requests_without_its_access_rule() {
     let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
     let private = RouteSpec { allow: vec!["10.0.0.0/8".parse().unwrap()], ..open.clone() };
-    let release = |world: &mut TestCluster, image: &str, route: &RouteSpec| {
-        let mut spec = ServiceSpec { mode: ServiceMode::Global, routes: vec![route.clone()], ..rolling("web", |_| ()) };
-        spec.container.image = image.into();
-        world.up(stack([spec])).unwrap();
-        world.finish();
-    };
-    let reached = |world: &TestCluster| {
-        let endpoint = &assignments(&world.state, node(1)).endpoints[&world.service("web").id];
-        let backends = endpoint.backends.iter().filter(|it| it.accepts_requests());
-        BTreeSet::from_iter(backends.map(|it| world.state.tasks[&it.task].spec.container.image.clone()))
-    };
 
     for releases_that_keep_the_rule in 0..3 {
         let mut world = TestCluster::new(2);

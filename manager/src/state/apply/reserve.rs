@@ -32,14 +32,16 @@ impl Draft<'_> {
             return;
         }
 
-        let has_ended = |version| running_spec(service, version).is_none();
-        let has_new_routes = was.serving_version() != service.serving_version();
-
-        let is_unfit = |version: &u64| {
-            // The tasks of a revision that ended earlier have fitted the routes of the serving one.
-            let spec = running_spec(was, *version).or(has_new_routes.then(|| was.serving_spec()));
-            let is_known = service.unfit_versions.contains(version) && !service.has_revision(*version);
-            is_known || has_ended(*version) && spec.is_some_and(|spec| spec.is_swarm() && !fits(service, spec))
+        let earlier_routes = || Vec::from_iter(was.active_routes().cloned());
+        let has_become_unfit = |version| match running_spec(was, version) {
+            Some(spec) => !fits(service, &spec.routes),
+            // A revision that ended earlier has fitted the routes until now.
+            None => was.active_routes().ne(service.active_routes()) && !fits(service, &earlier_routes()),
+        };
+        let is_unfit = |&version: &u64| {
+            let has_ended = service.spec.is_swarm() && running_spec(service, version).is_none();
+            let is_known = service.unfit_versions.contains(&version) && !service.has_revision(version);
+            is_known || has_ended && has_become_unfit(version)
         };
 
         let tasks = self.state.tasks_of(id).filter(|task| task.spec_version != service.spec_version);
@@ -63,16 +65,21 @@ fn running_spec(service: &Service, version: u64) -> Option<&ServiceSpec> {
     specs.find(|(own, _)| *own == version).map(|(_, spec)| spec)
 }
 
-/// Returns whether the active routes of `service` reach tasks with `spec` only on the ports and with the rules that it
-/// has declared.
-fn fits(service: &Service, spec: &ServiceSpec) -> bool {
+/// Returns whether the active routes of `service` reach a task only on the ports and paths, and with the rules, of its
+/// `own` routes, and whether it answers the same checks of `forward_auth`.
+fn fits(service: &Service, own: &[RouteSpec]) -> bool {
     let in_force = Vec::from_iter(service.active_routes().cloned());
     let table = BTreeMap::from_iter(in_force.iter().map(|it| (it.name(), it)));
-    let changes = StandIn::new(&in_force, &spec.routes, false);
-    let keeps_port = |route: &RouteSpec| find_route(&table, &route.name()).is_some_and(|it| it.target == route.target);
+    let changes = StandIn::new(&in_force, own, false);
+    let is_forwarded_alike = |route: &RouteSpec| {
+        let actual = find_route(&table, &route.name());
+        actual.is_some_and(|it| it.target == route.target && it.strip_path == route.strip_path)
+    };
 
-    let is_stricter = changes.is_stricter || !identity_headers(&spec.routes).is_subset(&identity_headers(&in_force));
-    in_force.is_empty() || !is_stricter && changes.routes.iter().all(keeps_port)
+    let auth_check = |routes: &[RouteSpec]| routes.iter().find_map(RouteSpec::auth_check);
+    let answers_checks = auth_check(&in_force).is_none_or(|check| auth_check(own) == Some(check));
+    let is_stricter = changes.is_stricter || !identity_headers(own).is_subset(&identity_headers(&in_force));
+    in_force.is_empty() || answers_checks && !is_stricter && changes.routes.iter().all(is_forwarded_alike)
 }
 
 fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraffic {
@@ -93,7 +100,7 @@ fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraff
 
     let has_share = |task: &Task| !task.is_canary() || service.traffic_split().is_none_or(|split| split.weight > 0);
     // During a canary release, the routes keep their ports whichever revision has more tasks.
-    let has_other_ports = || service.stable().is_some() && !fits(service, &reserve.spec);
+    let has_other_ports = || service.stable().is_some() && !fits(service, &reserve.spec.routes);
 
     if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version) && has_share(task))
     {
