@@ -185,6 +185,31 @@ fn volume_of_another_container_stays_when_that_changes_its_role() {
 }
 
 #[test]
+fn volumes_from_needs_a_source_that_the_service_can_wait_for() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+
+    for (source, expected) in [("step", "belongs to the tasks of web"), ("gone", "undefined service")] {
+        let project = format!(
+            "
+name: shop
+services:
+  web: {{image: busybox}}
+  step: {{image: busybox, volumes: [/data], network_mode: 'service:web', x-orca-init-step: true}}
+  backup: {{image: busybox, volumes_from: [{source}]}}
+"
+        );
+        let file = node.file("compose.yml", &project);
+        let file = file.to_str().unwrap();
+
+        for command in [&["up", "-d", "-f", file][..], &["stack", "deploy", "-c", file, "shop"]] {
+            let error = node.fails(1, command);
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
+
+#[test]
 fn release_keeps_the_volume_only_once_it_has_passed_its_init_step() {
     let node = Node::start().with_busybox();
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);

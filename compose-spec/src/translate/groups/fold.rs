@@ -40,6 +40,8 @@ pub fn fold<'a>(project: &'a Project, is_stack: bool, diagnostics: &mut Diagnost
         return Cow::Borrowed(project);
     }
 
+    project.services().for_each(|service| check_volume_sources(project, service, diagnostics));
+
     let mut folded = project.clone();
     for main in project.services().filter(|service| project.main_of(service.name).is_none()) {
         let mut main_node = with_inner_references(project, main, main.name);
@@ -84,6 +86,23 @@ fn with_inner_references(project: &Project, service: Service, main: &str) -> Nod
         }
     }
     node
+}
+
+/// Rejects `volumes_from` a member of another group. Its container comes and goes with a task that the service does not
+/// wait for.
+fn check_volume_sources(project: &Project, service: Service, diagnostics: &mut Diagnostics) {
+    let own = project.main_of(service.name).unwrap_or(service.name);
+    for source in service.texts("volumes_from").filter_map(|item| item.split(':').next()) {
+        if let Some(main) = project.main_of(source).filter(|main| *main != own) {
+            let reason =
+                format!("{source} belongs to the tasks of {main}: name its volumes, and mount them in both services");
+            Fields::new(service.node, format!("services.{}", service.name)).invalid(
+                "volumes_from",
+                reason,
+                diagnostics,
+            );
+        }
+    }
 }
 
 /// Rejects an init step that depends on a sidecar outside its group, as every sidecar is under `up`.
