@@ -92,6 +92,23 @@ fn prune_keeps_volumes_being_inherited_or_mounted() {
     assert_eq!(volume_count(&node), 0);
 }
 
+#[test]
+fn volume_of_the_image_stays_when_volumes_from_is_added() {
+    let node = node_with_project();
+    node.ok(&["up", "-d"]);
+    write(&node, "kept");
+
+    for round in [2, 3] {
+        let file = FILE.replace("'1'", &format!("'{round}'"));
+        node.file(
+            "compose.yml",
+            &format!("{file}    volumes_from: [seed]\n  seed: {{image: stateful, command: 'true'}}\n"),
+        );
+        node.ok(&["up", "-d"]);
+        assert_eq!(read(&node), "kept\nkept\n");
+    }
+}
+
 /// Changes the Compose file so that the service must be recreated.
 fn change_project(node: &Node, round: u32) {
     node.file("compose.yml", &FILE.replace("ROUND: '1'", &format!("ROUND: '{round}'")));

@@ -229,7 +229,7 @@ fn all_slots(view: &ProjectState, key: &str, check: impl Fn(&Task) -> bool) -> b
 }
 
 /// Returns whether `volume` is the name of an anonymous volume.
-fn is_generated(volume: &str) -> bool {
+pub(crate) fn is_generated(volume: &str) -> bool {
     volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

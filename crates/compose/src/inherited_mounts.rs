@@ -10,8 +10,10 @@ use client::projects::{ProjectState, containers};
 use model::{ContainerSpec, Mount, MountSource, ServiceSpec, Stack, VolumeSpec};
 
 use crate::error::Result;
-use crate::foreign::ForeignReplicas;
+use crate::foreign::{ForeignReplicas, is_generated};
 use crate::session::Session;
+
+const RENEW: &str = "use `up --renew-anon-volumes` to get a new volume";
 
 /// A service's main container, or one of its init steps.
 struct Place {
@@ -43,12 +45,8 @@ pub async fn apply(
             keep(session, stack, &place, &member.container.mounts).await?;
         }
 
-        for old in borrowed_mounts(deployed, replicas) {
-            let provider = provider(session, stack, service, &old.target).await?;
-            if let Some(place) = provider.filter(|it| takes_over(stack, service, deployed, it)) {
-                keep(session, stack, &place, &[old]).await?;
-            }
-        }
+        let own = Vec::from_iter(replicas.iter().filter(|it| is_replica(it, &key)));
+        follow_volumes_from(session, stack, service, deployed, &own).await?;
     }
     Ok(())
 }
@@ -75,35 +73,71 @@ async fn keep(session: &Session, stack: &mut Stack, place: &Place, previous: &[M
             _ => continue,
         }
 
-        session.reporter().warn(&format!(
-            "service {name} keeps {source} at {} from its previous container; use `up --renew-anon-volumes` to get a \
-             new volume",
-            old.target
-        ));
+        let kept = format!("{source} at {} from its previous container", old.target);
+        session.reporter().warn(&format!("service {name} keeps {kept}; {RENEW}"));
     }
     Ok(())
 }
 
-/// Returns the volumes that all replicas of `deployed` have in common, and have from `volumes_from`.
-fn borrowed_mounts(deployed: &ServiceSpec, replicas: &[Container]) -> Vec<Mount> {
-    let is_own =
-        |it: &&Container| containers::service(it) == deployed.key() && it.task.is_some() && !containers::is_step(it);
-    let own = Vec::from_iter(replicas.iter().filter(is_own));
-    // The node adds the mounts of other containers to the spec, but not the volumes of the image.
-    let specified = own.first().and_then(|it| it.spec.as_ref()).map(|spec| &spec.mounts);
-    let is_borrowed = |target: &String| {
-        specified.is_some_and(|mounts| mounts.iter().any(|it| it.target == *target))
-            && deployed.container.mounts.iter().all(|it| model::clean_container_path(&it.target) != *target)
-    };
+fn is_replica(container: &Container, key: &str) -> bool {
+    containers::service(container) == key && container.task.is_some() && !containers::is_step(container)
+}
 
-    let points = own.first().into_iter().flat_map(|it| &it.mounts).filter(|point| point.kind == "volume");
-    let shared = points.filter(|point| is_borrowed(&point.target) && own.iter().all(|it| it.mounts.contains(point)));
-    let mounts = shared.map(|point| {
-        let name = Some(point.name.clone());
-        let source = MountSource::Volume { name, no_copy: false, subpath: None, spec: VolumeSpec::default() };
-        Mount { target: point.target.clone(), read_only: false, source }
-    });
-    mounts.collect()
+/// Keeps the volumes of the `replicas` at the paths that a change to `volumes_from`, or to its sources, affects.
+async fn follow_volumes_from(
+    session: &Session,
+    stack: &mut Stack,
+    service: usize,
+    deployed: &ServiceSpec,
+    replicas: &[&Container],
+) -> Result<()> {
+    let uses_sources = |spec: &ServiceSpec| volume_sources(&spec.container).next().is_some();
+    let is_affected = uses_sources(deployed) || uses_sources(&stack.services[service]);
+    let Some(first) = replicas.first().filter(|_| is_affected) else { return Ok(()) };
+
+    for point in first.mounts.iter().filter(|point| point.kind == "volume") {
+        let Some(provider) = provider(session, stack, service, &point.target).await? else { continue };
+        let mount = |name| {
+            let source = MountSource::Volume { name, no_copy: false, subpath: None, spec: VolumeSpec::default() };
+            Mount { target: point.target.clone(), read_only: false, source }
+        };
+
+        if is_borrowed(first, deployed, &point.target) {
+            if !takes_over(stack, service, deployed, &provider) {
+                continue;
+            }
+            if replicas.iter().all(|it| it.mounts.contains(point)) {
+                keep(session, stack, &provider, &[mount(Some(point.name.clone()))]).await?;
+            } else {
+                warn_left_behind(session, deployed, &point.target);
+            }
+        } else if provider.service != service || provider.member.is_some() {
+            let container = &mut stack.services[service].container;
+            if image_volumes(session, &container.image).await?.contains(&point.target) {
+                // A declared volume wins over `volumes_from`, and the node passes it on.
+                container.mounts.push(mount(None));
+                let kept = format!("its volume at {}, in place of that of volumes_from", point.target);
+                session.reporter().warn(&format!("service {} keeps {kept}; {RENEW}", deployed.key()));
+            } else if is_generated(&point.name) {
+                warn_left_behind(session, deployed, &point.target);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a `replica` of `deployed` has its mount at `target` from `volumes_from`. The node adds such mounts
+/// to the container's spec, but not the volumes of the image.
+fn is_borrowed(replica: &Container, deployed: &ServiceSpec, target: &str) -> bool {
+    replica.spec.iter().flat_map(|spec| &spec.mounts).any(|it| it.target == target)
+        && deployed.container.mounts.iter().all(|it| model::clean_container_path(&it.target) != target)
+}
+
+fn warn_left_behind(session: &Session, deployed: &ServiceSpec, target: &str) {
+    session.reporter().warn(&format!(
+        "service {} gets another volume at {target}. Its previous one keeps its data until `orca volume prune`",
+        deployed.key()
+    ));
 }
 
 /// Returns the container that decides what the main container of `service` has at `target`, if the stack shows that.
