@@ -5,6 +5,7 @@ use std::path::Path;
 
 use compose_spec::{FileError, Files, LoadOptions};
 use model::SecretData;
+use model::one_off::JOB_DIGEST_LABEL;
 use serde_json::Value;
 
 use crate::diagnostic::{Diagnostic, Errors};
@@ -36,6 +37,8 @@ pub struct Conversion {
     pub origins: Origins,
     /// The keys of the services that must succeed before the others change.
     pub pre_hooks: Vec<String>,
+    /// The digests of the specs of the jobs that are not hooks and have no schedule, by key.
+    jobs: BTreeMap<String, String>,
 }
 
 /// Converts manifests to a Compose document.
@@ -93,10 +96,20 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
     let hook_keys = workloads.iter().filter(|it| it.phase != workload::Phase::Main).map(|it| it.key.clone()).collect();
     let pre_hooks =
         workloads.iter().filter(|it| it.phase == workload::Phase::PreHook).map(|it| it.key.clone()).collect();
-    Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks }, hook_keys))
+    let jobs =
+        workloads.iter().filter(|it| it.runs_once()).map(|it| (it.key.clone(), it.object.spec_digest())).collect();
+    Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks, jobs }, hook_keys))
 }
 
 impl Conversion {
+    /// Keeps each completed Job from running again until its own spec changes, as in Kubernetes. A document that people
+    /// will edit must not get this, because their edits would have no effect.
+    pub fn pin_jobs(&mut self) {
+        for (key, digest) in &self.jobs {
+            self.document["services"][key]["deploy"]["labels"][JOB_DIGEST_LABEL] = digest.as_str().into();
+        }
+    }
+
     /// Hashes everything but the values of secrets, which a viewer could otherwise test guesses against.
     fn digest(&self) -> String {
         let configs = self.files.iter().filter(|(path, _)| path.starts_with("configs/"));

@@ -94,8 +94,9 @@ impl ReleaseArgs {
         let baseline = Baseline::read(&client, &self.stack).await?;
         let is_installed = releases::is_installed(&client, &self.stack).await?;
 
-        let conversion =
+        let mut conversion =
             self.manifests.convert(&inputs, if is_installed { Release::Upgrade } else { Release::Install })?;
+        conversion.pin_jobs();
         let (loaded, request) = self.request(&mut client, &conversion).await.map_err(|it| relocate(&conversion, it))?;
         Ok(Prepared { client, baseline, is_installed, conversion, loaded, request })
     }

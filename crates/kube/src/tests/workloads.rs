@@ -3,6 +3,22 @@
 use super::*;
 
 #[test]
+fn digest_of_a_job_follows_only_its_own_spec() {
+    let digest = |level: &str, command: &str| {
+        let container = format!("command: [{command}], envFrom: [{{configMapRef: {{name: settings}}}}]");
+        let job = workload("Job", "seed", ["", "restartPolicy: Never", &container]);
+        let mut conversion =
+            converted(&(job + &object("v1", "ConfigMap", "settings", &format!("data: {{LOG: {level}}}"))));
+
+        conversion.pin_jobs();
+        load(&conversion).services[0].labels[model::one_off::JOB_DIGEST_LABEL].clone()
+    };
+
+    assert_eq!(digest("info", "seed"), digest("debug", "seed"));
+    assert_ne!(digest("info", "seed"), digest("info", "reset"));
+}
+
+#[test]
 fn strategies_set_the_order_and_parallelism() {
     for (spec, container, order, parallelism) in [
         ("replicas: 5", "", "start-first", 2),

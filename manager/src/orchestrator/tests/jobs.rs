@@ -25,6 +25,28 @@ fn running(world: &TestCluster) -> Vec<Task> {
     world.live("job").into_iter().filter(|task| task.status.state == TaskState::Running).collect()
 }
 
+#[test]
+fn completed_job_with_a_digest_runs_again_only_for_another_one() {
+    let mut world = TestCluster::new(1);
+    let deploy = |world: &mut TestCluster, digest: &str, level: &str| {
+        let mut spec = job(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
+        spec.labels.insert(model::one_off::JOB_DIGEST_LABEL.into(), digest.into());
+        spec.container.env.insert("LOG".into(), level.into());
+        world.up(stack([spec])).unwrap();
+        world.converge();
+        world.live("job")[0].clone()
+    };
+
+    let unfinished = deploy(&mut world, "one", "wrong");
+    world.exit(&unfinished, TaskState::Failed, 1);
+    let first = deploy(&mut world, "one", "info");
+    assert_eq!(first.spec.container.env["LOG"], "info");
+
+    world.exit(&first, TaskState::Complete, 0);
+    assert_eq!(deploy(&mut world, "one", "debug").id, first.id);
+    assert_ne!(deploy(&mut world, "two", "trace").id, first.id);
+}
+
 fn done(world: &TestCluster) -> usize {
     completed(&world.state, world.service("job"))
 }

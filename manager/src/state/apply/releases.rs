@@ -320,7 +320,7 @@ impl State {
                 .any(|task| task.status.is_serving() || task.status.state == TaskState::Complete)
     }
 
-    fn is_completed_one_off(&self, service: &Service) -> bool {
+    pub(super) fn is_completed_one_off(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.tasks_of(service.id).filter(is_present).collect();
         // A job may not have created all of its tasks yet.
