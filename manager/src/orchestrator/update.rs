@@ -314,11 +314,15 @@ pub fn is_broken(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut 
 }
 
 /// Returns whether the update has no working task to show, because all of them have failed, or all nodes of a global
-/// service are down.
+/// service are down, or are paused and keep an old task.
 pub fn is_unproven(state: &State, service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
     let awaits_node = || {
         let desired = DesiredSlots::new(state, service);
-        state.nodes.values().any(|node| node.state != NodeState::Ready && desired.keeps(SlotKey::Node(node.id)))
+        let is_old = |task: &Task| task.is_live() && task.spec_version != service.spec_version;
+        state.nodes.values().any(|node| {
+            let key = SlotKey::Node(node.id);
+            desired.keeps(key) && (node.state != NodeState::Ready || state.tasks_in_slot(service.id, key).any(is_old))
+        })
     };
 
     !is_forced(service)

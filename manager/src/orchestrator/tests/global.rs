@@ -100,6 +100,23 @@ fn task_that_outlasts_an_update_gets_requests_only_while_the_routes_fit_it() {
 }
 
 #[test]
+fn update_does_not_complete_while_every_node_is_paused() {
+    let first = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
+    let moved = RouteSpec { target: 81, ..first.clone() };
+    let mut world = TestCluster::new(1);
+    release(&mut world, "first", &first);
+    update_node(&mut world, 1, |spec| spec.availability = Availability::Pause);
+
+    release(&mut world, "second", &moved);
+    assert!(world.service("web").is_paused());
+    assert_eq!(reached(&world), ["first".to_owned()].into());
+
+    update_node(&mut world, 1, |spec| spec.availability = Availability::Active);
+    release(&mut world, "second", &moved);
+    assert_eq!(reached(&world), ["second".to_owned()].into());
+}
+
+#[test]
 fn task_that_outlasts_several_updates_gets_no_requests_without_its_access_rule() {
     let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
     let private = RouteSpec { allow: vec!["10.0.0.0/8".parse().unwrap()], ..open.clone() };
