@@ -431,7 +431,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         ..metadata
     };
 
-    retarget::fit_to_reserve(state, service, &mut endpoint);
+    retarget::fit_to_lone_revision(state, service, &mut endpoint);
     retarget::apply(state, service, &mut endpoint);
     routes::choose_auth_route(state, service, &mut endpoint);
     endpoint

@@ -61,7 +61,7 @@ impl Bug {
                 }
             }
             Self::KeepsUnreachable => {
-                let is_alone = state.services.values().any(|it| it.reserve_traffic == model::ReserveTraffic::Alone);
+                let is_alone = state.services.values().any(|it| it.lone_revision().is_some());
                 if is_alone && commands.iter().any(|it| matches!(it, Command::CreateTask { .. })) {
                     commands.clear();
                 }

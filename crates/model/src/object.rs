@@ -94,13 +94,15 @@ pub struct Service {
     pub guarded_version: u64,
     /// Whether such a candidate has failed, and the serving revision has all requests again, with its own rules.
     pub has_old_rules: bool,
-    /// The versions whose tasks have outlasted their revision, and that the routes in force do not fit. They get no
-    /// requests.
+    /// The versions of the reserve and the leftovers that the routes in force do not fit. See [`Self::is_unfit`].
     pub unfit_versions: BTreeSet<u64>,
+    /// The version of the reserve or of a leftover while no other revision works, or 0. Routes and ports then admit
+    /// only what it has declared.
+    pub lone_version: u64,
     /// The outgoing routes, by `HOST[/PATH]`.
     pub held_routes: BTreeMap<String, crate::HeldRoute>,
     /// The routes that are served with other access rules than declared, until a handover has ended or an
-    /// authentication service works, or while the reserve is alone. Also the routes of a candidate that apply early.
+    /// authentication service works, or while a revision is alone. Also the routes of a candidate that apply early.
     pub interim_routes: Vec<crate::RouteSpec>,
     /// The routes that a service had before it lost the last one that its successor or a `forward_auth` still needs.
     pub former_routes: Vec<crate::RouteSpec>,
@@ -119,7 +121,9 @@ pub struct Service {
     /// not has become the serving revision, or else a release that was rolled back automatically, or replaced before it
     /// had succeeded.
     pub reserve: Option<Box<Revision>>,
-    pub reserve_traffic: crate::ReserveTraffic,
+    /// The revisions that have ended but still have tasks, as on a paused node, if their routes differ from the active
+    /// ones. Their specs have only routes and ports.
+    pub leftovers: Vec<Revision>,
     /// The spec before the latest update, if it is not that of `previous`. See [`Self::former_spec`].
     pub former: Option<Box<ServiceSpec>>,
     /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
@@ -176,7 +180,8 @@ impl Service {
             guarded_version: 0,
             has_old_rules: false,
             unfit_versions: BTreeSet::new(),
-            reserve_traffic: crate::ReserveTraffic::Shared,
+            lone_version: 0,
+            leftovers: Vec::new(),
             held_routes: BTreeMap::new(),
             interim_routes: Vec::new(),
             former_routes: Vec::new(),

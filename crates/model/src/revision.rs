@@ -25,18 +25,6 @@ pub enum RevisionOutcome {
     Rejected,
 }
 
-/// Which requests reach the tasks of [`Service::reserve`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ReserveTraffic {
-    /// They get requests like the tasks of any earlier revision.
-    #[default]
-    Shared,
-    /// The proxies avoid them, because the routes in force admit more than their own.
-    Withheld,
-    /// No other revision works. Routes and ports admit only what the reserve has declared.
-    Alone,
-}
-
 impl Revision {
     /// Creates the record of a revision that another one has replaced.
     pub fn new(spec: ServiceSpec, spec_version: u64) -> Self {
@@ -196,7 +184,7 @@ impl Service {
             is_candidate: false,
             previous: None,
             reserve: None,
-            reserve_traffic: ReserveTraffic::Shared,
+            unfit_versions: &self.unfit_versions - &[revision.spec_version].into(),
             update: None,
             ..self.clone()
         }
@@ -258,7 +246,7 @@ impl Service {
         for interim in self.interim_routes.iter().cloned() {
             match routes.iter_mut().find(|route| route.has_same_name(&interim)) {
                 Some(route) => *route = interim,
-                None if self.reserve_traffic == ReserveTraffic::Alone => routes.push(interim),
+                None if self.lone_revision().is_some() => routes.push(interim),
                 None if self.has_candidate() && self.spec.routes.contains(&interim) => routes.push(interim),
                 None => {}
             }
@@ -266,13 +254,23 @@ impl Service {
         routes
     }
 
-    /// Returns whether the proxies must avoid the tasks of `spec_version`, because their protection does not apply.
-    pub fn withholds_requests(&self, spec_version: u64) -> bool {
-        let is_reserve = self.reserve.as_ref().is_some_and(|it| it.spec_version == spec_version);
-        if is_reserve && self.reserve_traffic != ReserveTraffic::Shared {
-            return self.reserve_traffic == ReserveTraffic::Withheld;
-        }
+    /// Returns the reserve and the leftovers. Their tasks may get requests, but their routes are not in force.
+    pub fn displaced_revisions(&self) -> impl Iterator<Item = &Revision> {
+        self.reserve.as_deref().into_iter().chain(&self.leftovers)
+    }
 
+    /// Returns the revision of [`lone_version`](Self::lone_version).
+    pub fn lone_revision(&self) -> Option<&Revision> {
+        self.displaced_revisions().find(|it| it.spec_version == self.lone_version)
+    }
+
+    /// Returns whether the proxies must avoid the tasks of `spec_version`.
+    pub fn withholds_requests(&self, spec_version: u64) -> bool {
+        spec_version != self.lone_version && self.is_unfit(spec_version)
+    }
+
+    /// Returns whether the routes would bypass the protection of the tasks of `spec_version`, or miss their ports.
+    pub fn is_unfit(&self, spec_version: u64) -> bool {
         let has_lost_routes = || self.has_switched() && self.serving_spec().routes != self.spec.routes;
         if self.unfit_versions.contains(&spec_version) || spec_version != self.spec_version && has_lost_routes() {
             return true;

@@ -225,7 +225,7 @@ impl AffectedNodes {
         let rollout = |it: &Service| {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             let state = it.update.as_ref().map(|update| update.state);
-            let withheld = (it.guarded_version, it.has_old_rules, it.reserve_traffic, it.unfit_versions.clone());
+            let withheld = (it.guarded_version, it.has_old_rules, it.lone_version, it.unfit_versions.clone());
             (it.spec_version, it.is_candidate, state, canary, it.quarantine, withheld, it.former_endpoints.clone())
         };
         let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));

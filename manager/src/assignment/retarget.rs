@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use model::{Backend, PortSpec, ReserveTraffic, Revision, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+use model::{Backend, PortSpec, Revision, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
 use crate::state::{MovedTargets, State, fit_dropped_routes, route_needing_fit};
 
@@ -22,7 +22,8 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
         let failed = service.earlier_revisions().filter(|it| is_later(it.spec_version)).map(|it| &it.spec);
         failed.chain([&service.spec]).any(|later| route_needing_fit(service, later).is_some())
     };
-    if !is_rolling || has_canary || !has_moved() && !has_new_tls() && !has_dropped() {
+    let is_leftover_alone = service.leftovers.iter().any(|it| it.spec_version == service.lone_version);
+    if !is_rolling || has_canary || is_leftover_alone || !has_moved() && !has_new_tls() && !has_dropped() {
         return;
     }
 
@@ -90,13 +91,12 @@ fn previous_tls_settings<'a>(service: &'a Service, route: &RouteSpec) -> Option<
     safe.max_by_key(|it| (it.has_same_name(route), strength(it))).or(counterpart)
 }
 
-/// Points the endpoint at a reserve that serves alone, and closes the ports that would expose it. Call this before
+/// Points the endpoint at a revision that serves alone, and closes the ports that would expose it. Call this before
 /// [`apply`].
-pub(super) fn fit_to_reserve(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
-    let reserve = service.reserve.as_deref().filter(|_| service.reserve_traffic == ReserveTraffic::Alone);
-    let Some(Revision { spec, spec_version, .. }) = reserve else { return };
+pub(super) fn fit_to_lone_revision(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
+    let Some(Revision { spec, spec_version, .. }) = service.lone_revision() else { return };
 
-    // The routes are the reserve's until another revision has been seen to work, not just to start.
+    // Its routes apply until another revision has been seen to work, not just to start.
     if spec.routes != service.serving_spec().routes {
         let is_other = |it: &Backend| state.tasks.get(&it.task).is_some_and(|task| task.spec_version != *spec_version);
         super::avoid(&mut endpoint.backends, is_other);
@@ -107,7 +107,7 @@ pub(super) fn fit_to_reserve(state: &State, service: &Service, endpoint: &mut Se
             (own.target, own.protocol) == (port.target, port.protocol)
                 && own.host_ip.is_none_or(|address| Some(address) == port.host_ip)
         };
-        // The reserve may have replaced the port with a route.
+        // The revision may have replaced the port with a route.
         let routes = || spec.routes.iter().filter(|route| route.target == port.target);
         let is_public = routes().any(|it| it.path.is_empty()) && !routes().any(RouteSpec::is_protected);
 

@@ -70,10 +70,12 @@ fn unreachable_versions(state: &State, service: &Service) -> BTreeSet<u64> {
         return others.filter(|version| is_locked_out || service.withholds_requests(*version)).collect();
     }
 
-    let has_unfit = !service.unfit_versions.is_empty()
+    let leftovers = service.leftovers.iter().map(|it| it.spec_version);
+    let unfit = BTreeSet::from_iter(leftovers.filter(|version| service.unfit_versions.contains(version)));
+    let is_replaceable = !unfit.is_empty()
         && super::update::running(service).is_none()
         && state.replicas_of(service, service.serving_version()).any(|task| is_available(state, task));
-    if has_unfit { service.unfit_versions.clone() } else { BTreeSet::new() }
+    if is_replaceable { unfit } else { BTreeSet::new() }
 }
 
 /// Returns whether the service's widest routes need an authentication service that is down, and that the serving

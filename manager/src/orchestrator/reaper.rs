@@ -115,7 +115,8 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
 
     let of_routes = state.service_specs().chain(state.release_specs()).flat_map(|spec| spec.route_secrets());
     let held = state.routed_services().flat_map(|it| it.outgoing.routes.iter().chain(&it.interim_routes));
-    let outgoing = held.flat_map(|route| route.secrets());
+    let leftovers = state.routed_services().flat_map(|it| &it.leftovers).flat_map(|it| &it.spec.routes);
+    let outgoing = held.chain(leftovers).flat_map(|route| route.secrets());
     used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
     used.secrets.extend(state.service_specs().flat_map(|spec| spec.backend_ca_ids()));
 

@@ -163,7 +163,6 @@ enums! {
     UpdateOrder { Auto, StopFirst, StartFirst }
     Promotion { Auto, Manual }
     RevisionOutcome { Replaced, Standby, Rejected }
-    ReserveTraffic { Shared, Withheld, Alone }
     CanaryPhase { Starting, Observing, Waiting, Inconclusive, Promoted, Failed, Aborted }
     UpdateState { Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted }
     ContainerPhase { Created, Running, Paused, Restarting, Exited, Removing, Dead }

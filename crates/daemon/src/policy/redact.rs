@@ -161,6 +161,7 @@ impl Redact for types::Service {
         // A digest would confirm a guess of the environment.
         self.served_before.clear();
         self.previous.iter_mut().chain(&mut self.reserve).for_each(|revision| revision.redact(reader));
+        self.leftovers.iter_mut().for_each(|revision| revision.redact(reader));
     }
 }
 

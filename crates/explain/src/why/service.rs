@@ -105,9 +105,9 @@ impl Explainer<'_> {
                 continue;
             }
 
-            let until = match service.reserve_traffic {
-                model::ReserveTraffic::Alone => "another revision",
-                _ => "its successor or forward_auth",
+            let until = match service.lone_revision() {
+                Some(_) => "another revision",
+                None => "its successor or forward_auth",
             };
             lines.push(format!("Route {name} has interim access rules until {until} works."));
         }
@@ -162,21 +162,26 @@ impl Explainer<'_> {
             lines.push(format!("{which} ({image}) is in reserve, and {what}."));
         }
 
-        match service.reserve_traffic {
-            model::ReserveTraffic::Shared => {}
-            model::ReserveTraffic::Withheld => {
-                lines.push(
-                    "The reserve has stricter routes, so it gets requests only if no other revision works.".into(),
-                );
-            }
-            model::ReserveTraffic::Alone => {
-                lines.push("Only the reserve works, so routes and ports admit only what it has declared.".into());
-            }
-        }
-
+        lines.extend(service.displaced_revisions().filter_map(|it| self.describe_displaced(service, it.spec_version)));
         lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
         lines
+    }
+
+    /// Explains which requests reach the tasks of the reserve or of a leftover, unless they get all.
+    fn describe_displaced(&self, service: &Service, version: u64) -> Option<String> {
+        let mut tasks = self.state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == version);
+        let first = tasks.next()?;
+        let which = match tasks.count() {
+            0 => format!("Task {} of an earlier revision gets", first.name),
+            others => format!("{} tasks of an earlier revision get", others + 1),
+        };
+
+        if version == service.lone_version {
+            return Some(format!("{which} all requests. Routes and ports admit only what that revision has declared."));
+        }
+        let is_withheld = service.withholds_requests(version);
+        is_withheld.then(|| format!("{which} requests only if no other works, because the routes have changed."))
     }
 }
 

@@ -341,7 +341,8 @@ fn canary_takes_no_requests_from_an_unfinished_release() {
 fn reserve_with_another_port_serves_only_alone_during_a_canary() {
     let mut world = moving_to_port_81(3);
     deploy(&mut world, ServiceSpec { mode: replicas(3), ..blue_green("v3") });
-    assert_eq!(world.service("web").reserve_traffic, model::ReserveTraffic::Withheld);
+    let web = world.service("web");
+    assert!(web.withholds_requests(web.reserve.as_ref().unwrap().spec_version));
 
     for task in world.live("web").iter().filter(|task| task.spec.container.image == "v1") {
         world.run(task, Health::Unhealthy);

@@ -99,6 +99,56 @@ fn task_that_outlasts_an_update_gets_requests_only_while_the_routes_fit_it() {
     }
 }
 
+/// Returns the routes that the proxies serve.
+fn served(world: &TestCluster) -> Vec<RouteSpec> {
+    assignments(&world.state, node(2)).endpoints[&world.service("web").id].routes.clone()
+}
+
+#[test]
+fn task_that_outlasts_an_update_serves_with_its_own_limits_when_no_other_is_left() {
+    let first = RouteSpec { target: 80, allow: vec!["10.0.0.0/8".parse().unwrap()], ..RouteSpec::named("a.test/app") };
+    let narrower = RouteSpec { allow: vec!["10.1.0.0/16".parse().unwrap()], ..first.clone() };
+    let wider = RouteSpec { path: String::new(), ..first.clone() };
+
+    for (changed, alone) in [
+        (narrower.clone(), vec![narrower]),
+        (RouteSpec { allow: Vec::new(), ..first.clone() }, vec![first.clone()]),
+        (RouteSpec { target: 81, ..first.clone() }, vec![first.clone()]),
+        (wider.clone(), vec![wider.closed("a.test"), first.clone()]),
+    ] {
+        let mut world = TestCluster::new(2);
+        release(&mut world, "first", &first);
+        update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
+        release(&mut world, "second", &changed);
+        release(&mut world, "third", &changed);
+        let usual = served(&world);
+
+        world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+        world.finish();
+        assert_eq!(reached(&world), ["first".to_owned()].into());
+        assert_eq!(served(&world), alone);
+
+        world.apply([Command::RegisterNode { node: node(1), description: description() }]);
+        world.finish();
+        assert_eq!(reached(&world), ["third".to_owned()].into());
+        assert_eq!(served(&world), usual);
+    }
+}
+
+#[test]
+fn task_that_outlasts_an_update_gets_requests_again_when_its_routes_return() {
+    let first = RouteSpec { target: 80, allow: vec!["10.0.0.0/8".parse().unwrap()], ..RouteSpec::named("a.test") };
+    let mut world = TestCluster::new(2);
+    release(&mut world, "first", &first);
+    update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
+
+    release(&mut world, "second", &RouteSpec { allow: Vec::new(), ..first.clone() });
+    assert!(!reached(&world).contains("first"));
+    release(&mut world, "second", &first);
+    assert!(reached(&world).contains("first"));
+    assert_eq!(world.service("web").leftovers, []);
+}
+
 #[test]
 fn update_does_not_complete_while_every_node_is_paused() {
     let first = RouteSpec { target: 80, ..RouteSpec::named("a.test") };

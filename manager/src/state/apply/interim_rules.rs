@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{loses_protection, matching_names};
-use model::{HeldRoute, ReserveTraffic, RouteSpec, Service, ServiceId, ServiceSpec, Task};
+use model::{HeldRoute, RouteSpec, Service, ServiceId, ServiceSpec, Task};
 
-use super::reserve::{added_rules, reserve_routes};
+use super::reserve::{added_rules, lone_routes};
 use super::{ApplyError, Draft};
 use crate::state::{State, route_needing_fit};
 
@@ -73,7 +73,7 @@ impl Draft<'_> {
         if service.held_routes.is_empty()
             && early.is_empty()
             && service.interim_routes.is_empty()
-            && service.reserve_traffic != ReserveTraffic::Alone
+            && service.lone_revision().is_none()
             && service.auth_service_names().is_empty()
         {
             return;
@@ -113,7 +113,7 @@ impl Draft<'_> {
                 route.clone_from(switched);
             }
         }
-        for route in early.into_iter().chain(reserve_routes(&self.state, service, &in_force)) {
+        for route in early.into_iter().chain(lone_routes(&self.state, service, &in_force)) {
             interim.retain(|it| !it.has_same_name(&route));
             interim.push(route);
         }
@@ -145,8 +145,8 @@ fn early_routes(state: &State, service: &Service) -> Vec<RouteSpec> {
 /// Returns the candidate, or the one that it has replaced, if the tasks of no other revision get requests.
 fn only_release<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let serving = service.serving().filter(|_| service.stable().is_none())?;
-    if service.reserve_traffic == ReserveTraffic::Alone {
-        return service.reserve.as_deref().filter(|it| it.spec_version > serving.spec_version).map(|it| &it.spec);
+    if let Some(lone) = service.lone_revision() {
+        return (lone.spec_version > serving.spec_version).then_some(&lone.spec);
     }
 
     let live = state.tasks_of(service.id).filter(|task| task.is_live());

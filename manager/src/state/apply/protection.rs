@@ -33,8 +33,8 @@ impl Draft<'_> {
             self.protect_serving_revision(before, id);
             self.record_held_routes(before, id);
             self.guard_candidate(id);
-            self.record_unfit_versions(before, id);
-            self.choose_reserve_traffic(id);
+            self.record_leftovers(before, id);
+            self.fit_displaced_revisions(id);
             self.choose_interim_rules(before, id);
         }
 

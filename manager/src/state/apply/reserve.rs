@@ -3,66 +3,80 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::route_lookup::{find_route, matching_names};
-use model::{
-    NodeState, ReserveTraffic, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, ServiceSpec, StandIn, Task,
-};
+use model::{NodeState, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, ServiceSpec, StandIn, Task};
 
 use super::Draft;
 use crate::state::{Event, State};
 
-/// A reserve with this many routes gains no more.
+/// A revision with this many routes gains no more.
 const ROUTES_MAX: usize = 256;
 
 impl Draft<'_> {
-    /// Computes [`Service::reserve_traffic`].
-    pub(super) fn choose_reserve_traffic(&mut self, id: ServiceId) {
-        let Some(service) = self.state.services.get(&id) else { return };
-        let traffic = service.reserve.as_deref().map(|it| traffic(&self.state, service, it)).unwrap_or_default();
-
-        if traffic != service.reserve_traffic {
-            self.amend_service(id, |it| it.reserve_traffic = traffic);
-        }
-    }
-
-    /// Computes [`Service::unfit_versions`]. The entry that ends a revision is the last chance to compare its routes.
-    pub(super) fn record_unfit_versions(&mut self, before: &State, id: ServiceId) {
+    /// Computes [`Service::leftovers`]. The entry that ends a revision is the last chance to keep its routes.
+    pub(super) fn record_leftovers(&mut self, before: &State, id: ServiceId) {
         let Some((was, service)) = before.services.get(&id).zip(self.state.services.get(&id)) else { return };
         // Most entries only report on tasks, of which a service may have thousands.
-        if service.unfit_versions.is_empty() && !self.events.contains(&Event::Service(id)) {
+        if !service.spec.is_swarm() || service.leftovers.is_empty() && !self.events.contains(&Event::Service(id)) {
             return;
         }
 
-        let earlier_routes = || Vec::from_iter(was.active_routes().cloned());
-        let has_become_unfit = |version| match running_spec(was, version) {
-            Some(spec) => !fits(service, &spec.routes),
-            // A revision that ended earlier has fitted the routes until now.
-            None => was.active_routes().ne(service.active_routes()) && !fits(service, &earlier_routes()),
-        };
-        let is_unfit = |&version: &u64| {
-            let has_ended = service.spec.is_swarm() && running_spec(service, version).is_none();
-            let is_known = service.unfit_versions.contains(&version) && !service.has_revision(version);
-            is_known || has_ended && has_become_unfit(version)
-        };
-
         let tasks = self.state.tasks_of(id).filter(|task| task.spec_version != service.spec_version);
         let may_serve = tasks.filter(|task| task.is_live() || !task.status.state.is_terminal());
-        let mut versions = BTreeSet::from_iter(may_serve.map(|task| task.spec_version));
-        versions.retain(is_unfit);
+        let versions = BTreeSet::from_iter(may_serve.map(|task| task.spec_version));
 
-        if versions != service.unfit_versions {
-            self.amend_service(id, |it| it.unfit_versions = versions);
+        let ended = versions.into_iter().filter_map(|version| leftover(was, service, version));
+        let leftovers = Vec::from_iter(ended.filter(|it| service.active_routes().ne(&it.spec.routes)));
+        if leftovers != service.leftovers {
+            self.amend_service(id, |it| it.leftovers = leftovers);
+        }
+    }
+
+    /// Computes [`Service::unfit_versions`], and then [`Service::lone_version`].
+    pub(super) fn fit_displaced_revisions(&mut self, id: ServiceId) {
+        let Some(service) = self.state.services.get(&id) else { return };
+        let unfit = unfit_versions(&self.state, service);
+        if unfit != service.unfit_versions {
+            self.amend_service(id, |it| it.unfit_versions = unfit);
+        }
+
+        let Some(service) = self.state.services.get(&id) else { return };
+        let lone = lone_version(&self.state, service).unwrap_or(0);
+        if lone != service.lone_version {
+            self.amend_service(id, |it| it.lone_version = lone);
         }
     }
 }
 
-/// Returns the spec of `version`, unless its tasks are left over from an update that has finished or been replaced.
-fn running_spec(service: &Service, version: u64) -> Option<&ServiceSpec> {
-    let is_rolling = service.has_candidate() || service.update.as_ref().is_some_and(|it| !it.state.is_finished());
-    let earlier = service.previous.iter().filter(|_| is_rolling).chain(&service.reserve);
+/// Returns the routes and ports of the tasks of `version`, if their update has finished or been replaced.
+fn leftover(was: &Service, service: &Service, version: u64) -> Option<Revision> {
+    let is_reserve = service.reserve.as_ref().is_some_and(|it| it.spec_version == version);
+    if let Some(known) = service.leftovers.iter().find(|it| it.spec_version == version) {
+        return (!service.has_revision(version) && !is_reserve).then(|| known.clone());
+    }
+    if running_revision(service, version).is_some() {
+        return None;
+    }
 
-    let mut specs =
-        [(service.spec_version, &service.spec)].into_iter().chain(earlier.map(|it| (it.spec_version, &it.spec)));
-    specs.find(|(own, _)| *own == version).map(|(_, spec)| spec)
+    let record = |routes, spec: &ServiceSpec, outcome| {
+        let spec = ServiceSpec { routes, ports: spec.ports.clone(), ..ServiceSpec::default() };
+        Revision { spec, spec_version: version, outcome }
+    };
+    Some(match running_revision(was, version) {
+        Some((spec, outcome)) => record(spec.routes.clone(), spec, outcome),
+        // A revision that ended earlier without a record has had the active routes until now.
+        None => record(was.active_routes().cloned().collect(), was.serving_spec(), RevisionOutcome::Replaced),
+    })
+}
+
+/// Returns the spec and the outcome of `version`, unless its update has finished or been replaced.
+fn running_revision(service: &Service, version: u64) -> Option<(&ServiceSpec, RevisionOutcome)> {
+    if version == service.spec_version {
+        return Some((&service.spec, RevisionOutcome::Replaced));
+    }
+
+    let is_rolling = service.has_candidate() || service.update.as_ref().is_some_and(|it| !it.state.is_finished());
+    let mut earlier = service.previous.iter().filter(|_| is_rolling).chain(&service.reserve);
+    earlier.find(|it| it.spec_version == version).map(|it| (&it.spec, it.outcome))
 }
 
 /// Returns whether the active routes of `service` reach a task only on the ports and paths, and with the rules, of its
@@ -82,50 +96,73 @@ fn fits(service: &Service, own: &[RouteSpec]) -> bool {
     in_force.is_empty() || answers_checks && !is_stricter && changes.routes.iter().all(is_forwarded_alike)
 }
 
-fn traffic(state: &State, service: &Service, reserve: &Revision) -> ReserveTraffic {
-    let live = state.tasks_of(service.id).filter(|task| task.is_live());
-    let (own, others): (Vec<&Task>, Vec<&Task>) = live.partition(|task| task.spec_version == reserve.spec_version);
-    let is_current = [service.spec_version, service.serving_version()].contains(&reserve.spec_version);
-    if own.is_empty() || is_current || !service.is_routed() && service.endpoint.ports.is_empty() {
-        return ReserveTraffic::Shared;
+/// Returns the reserve if it has tasks that clients could reach, and no other role.
+fn running_reserve<'a>(state: &State, service: &'a Service) -> Option<&'a Revision> {
+    service.reserve.as_deref().filter(|reserve| {
+        ![service.spec_version, service.serving_version()].contains(&reserve.spec_version)
+            && (service.is_routed() || !service.endpoint.ports.is_empty())
+            && state.tasks_of(service.id).any(|task| task.is_live() && task.spec_version == reserve.spec_version)
+    })
+}
+
+fn unfit_versions(state: &State, service: &Service) -> BTreeSet<u64> {
+    // Other ports make the routes follow the revision with more tasks, except during a canary release.
+    let reserve = running_reserve(state, service).filter(|reserve| {
+        stand_in(reserve, &service.guarded_routes()).is_stricter
+            || service.stable().is_some() && !fits(service, &reserve.spec.routes)
+    });
+    let leftovers = service.leftovers.iter().filter(|it| !fits(service, &it.spec.routes));
+    reserve.into_iter().chain(leftovers).map(|it| it.spec_version).collect()
+}
+
+/// Returns the reserve if no other revision works, or else the leftover with the most tasks if none at all does.
+fn lone_version(state: &State, service: &Service) -> Option<u64> {
+    let reserve = running_reserve(state, service).map(|it| it.spec_version);
+    if reserve.is_none() && service.leftovers.is_empty() {
+        return None;
     }
 
     let serves = |task: &&Task| {
         let node = task.node.and_then(|id| state.nodes.get(&id));
-        task.status.is_serving() && node.is_some_and(|it| it.state != NodeState::Down)
+        task.is_live() && task.status.is_serving() && node.is_some_and(|it| it.state != NodeState::Down)
     };
+    let serving = Vec::from_iter(state.tasks_of(service.id).filter(serves));
+    let count = |version| serving.iter().filter(|task| task.spec_version == version).count();
+
     // A revision that keeps crashing serves for moments, and must not take all requests each time.
     let is_down = service.is_paused() && service.is_serving_down();
-    let works = |version| !(service.withholds_requests(version) || is_down && version == service.serving_version());
-
+    let works = |version| !(service.is_unfit(version) || is_down && version == service.serving_version());
     let has_share = |task: &Task| !task.is_canary() || service.traffic_split().is_none_or(|split| split.weight > 0);
-    // During a canary release, the routes keep their ports whichever revision has more tasks.
-    let has_other_ports = || service.stable().is_some() && !fits(service, &reserve.spec.routes);
-
-    if own.iter().any(serves) && !others.iter().any(|task| serves(task) && works(task.spec_version) && has_share(task))
-    {
-        ReserveTraffic::Alone
-    } else if stand_in(reserve, &service.guarded_routes()).is_stricter || has_other_ports() {
-        ReserveTraffic::Withheld
-    } else {
-        ReserveTraffic::Shared
+    if serving.iter().any(|task| Some(task.spec_version) != reserve && works(task.spec_version) && has_share(task)) {
+        return None;
     }
+
+    let leftovers = service.leftovers.iter().filter(|it| has_any_route(service, it)).map(|it| it.spec_version);
+    let is_serving = |version: &u64| count(*version) > 0;
+    reserve.filter(is_serving).or_else(|| leftovers.filter(is_serving).max_by_key(|version| count(*version)))
 }
 
-/// Returns the routes that replace or narrow those `in_force` while the reserve is [alone](ReserveTraffic::Alone).
-pub(super) fn reserve_routes(state: &State, service: &Service, in_force: &[RouteSpec]) -> Vec<RouteSpec> {
-    let reserve = service.reserve.as_deref().filter(|_| service.reserve_traffic == ReserveTraffic::Alone);
-    let Some(reserve) = reserve else { return Vec::new() };
+/// Returns whether any request would reach `revision` if it served alone. An outage must not look like a denial.
+fn has_any_route(service: &Service, revision: &Revision) -> bool {
+    let in_force = service.guarded_routes();
+    let changed = stand_in(revision, &in_force).routes;
+    let kept = in_force.iter().filter(|it| changed.iter().all(|new| !new.has_same_name(it)));
+    kept.chain(&changed).any(|it| it.redirect.is_none() && !it.is_closed())
+}
 
-    let routes = stand_in(reserve, in_force).routes;
+/// Returns the routes that replace or narrow those `in_force` while a revision is [alone](Service::lone_version).
+pub(super) fn lone_routes(state: &State, service: &Service, in_force: &[RouteSpec]) -> Vec<RouteSpec> {
+    let Some(lone) = service.lone_revision() else { return Vec::new() };
+
+    let routes = stand_in(lone, in_force).routes;
     routes.into_iter().filter(|route| state.takes_no_foreign_requests(service, in_force, route)).collect()
 }
 
-fn stand_in(reserve: &Revision, in_force: &[RouteSpec]) -> StandIn {
-    let mut changes = StandIn::new(in_force, &reserve.spec.routes, reserve.outcome == RevisionOutcome::Rejected);
+fn stand_in(revision: &Revision, in_force: &[RouteSpec]) -> StandIn {
+    let mut changes = StandIn::new(in_force, &revision.spec.routes, revision.outcome == RevisionOutcome::Rejected);
 
-    // The reserve trusts these on all its routes, also if the one that lists them is not in force.
-    let trusted = identity_headers(&reserve.spec.routes);
+    // The revision trusts these on all its routes, also if the one that lists them is not in force.
+    let trusted = identity_headers(&revision.spec.routes);
     if !trusted.is_empty() {
         changes.is_stricter |= !trusted.is_subset(&identity_headers(in_force));
         let is_kept =
@@ -143,15 +180,27 @@ fn identity_headers(routes: &[RouteSpec]) -> BTreeSet<String> {
     routes.iter().flat_map(|route| &route.options.forward_auth_headers).cloned().collect()
 }
 
-/// Gives a rejected reserve the access rules that a submission changes, because its own would otherwise replace them.
+/// Gives the rejected revisions the access rules that a submission changes, because their own would replace them.
 pub(super) fn update_rules(before: &Service, after: &mut Service) {
-    let Some(mut reserve) = after.reserve.clone().filter(|it| it.outcome == RevisionOutcome::Rejected) else { return };
-    let changed = after.spec.routes.iter().filter_map(|it| added_rules(before, after, &it.name()));
-    let is_alias = |host: &String| after.spec.routes.iter().all(|it| it.host != *host);
-    let mut own = BTreeMap::from_iter(reserve.spec.routes.iter().map(|it| (it.name(), it.clone())));
+    if after.displaced_revisions().all(|it| it.outcome != RevisionOutcome::Rejected) {
+        return;
+    }
 
-    for rules in changed.filter(RouteSpec::is_protected) {
-        let aliases = reserve.spec.routes.iter().map(|it| &it.host).filter(|host| is_alias(host));
+    let changed = after.spec.routes.iter().filter_map(|it| added_rules(before, after, &it.name()));
+    let changed = Vec::from_iter(changed.filter(RouteSpec::is_protected));
+    let displaced = after.reserve.as_deref_mut().into_iter().chain(&mut after.leftovers);
+    for revision in displaced.filter(|it| it.outcome == RevisionOutcome::Rejected) {
+        apply_rules(revision, &changed, &after.spec.routes);
+    }
+}
+
+/// Copies the `changed` rules of the `declared` routes to the routes of `revision` that get the same requests.
+fn apply_rules(revision: &mut Revision, changed: &[RouteSpec], declared: &[RouteSpec]) {
+    let is_alias = |host: &String| declared.iter().all(|it| it.host != *host);
+    let mut own = BTreeMap::from_iter(revision.spec.routes.iter().map(|it| (it.name(), it.clone())));
+
+    for rules in changed {
+        let aliases = revision.spec.routes.iter().map(|it| &it.host).filter(|host| is_alias(host));
         for host in BTreeSet::from_iter(aliases.chain([&rules.host])) {
             let name = format!("{host}{}", rules.path);
             let wider = find_route(&own, &name).filter(|it| it.name() != name && it.is_protected()).cloned();
@@ -161,14 +210,14 @@ pub(super) fn update_rules(before: &Service, after: &mut Service) {
             }
 
             let governed = own.iter_mut().filter(|(it, _)| matching_names(it).contains(&name));
-            governed.for_each(|(_, route)| replace_rules(route, &rules));
+            governed.for_each(|(_, route)| replace_rules(route, rules));
         }
     }
 
-    if reserve.spec.routes.len() != own.len() || reserve.spec.routes.iter().any(|it| own.get(&it.name()) != Some(it)) {
-        reserve.spec.routes = own.into_values().collect();
-        reserve.spec.drop_stale_route_labels();
-        after.reserve = Some(reserve);
+    if revision.spec.routes.len() != own.len() || revision.spec.routes.iter().any(|it| own.get(&it.name()) != Some(it))
+    {
+        revision.spec.routes = own.into_values().collect();
+        revision.spec.drop_stale_route_labels();
     }
 }
 
@@ -194,7 +243,7 @@ pub(super) fn added_rules(was: &Service, service: &Service, name: &str) -> Optio
     Some(added)
 }
 
-/// Replaces each kind of rule that both routes have. The other kinds in force apply to the reserve anyway.
+/// Replaces each kind of rule that both routes have. The other kinds in force apply to the revision anyway.
 fn replace_rules(route: &mut RouteSpec, new: &RouteSpec) {
     if !route.allow.is_empty() && !new.allow.is_empty() {
         route.allow.clone_from(&new.allow);

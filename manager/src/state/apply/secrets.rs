@@ -100,9 +100,9 @@ macro_rules! contents {
                     files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
                 };
                 let by_route = |it: &model::Service| {
-                    let running = it.reserve.iter().filter(|_| it.reserve_traffic != model::ReserveTraffic::Shared);
-                    let of_reserve = running.flat_map(|reserve| &reserve.spec.routes);
-                    let routes = it.claimed_routes().chain(&it.interim_routes).chain(of_reserve);
+                    let unfit = it.displaced_revisions().filter(|own| it.unfit_versions.contains(&own.spec_version));
+                    let of_unfit = unfit.flat_map(|revision| &revision.spec.routes);
+                    let routes = it.claimed_routes().chain(&it.interim_routes).chain(of_unfit);
                     is_route_secret(routes, $kind, &object.spec.name)
                 };
                 let services = self.state.services.values();

@@ -108,7 +108,8 @@ prop_compose! {
             has_old_rules: retiring,
             unfit_versions: [spec_version].into(),
             awaits_first_handshake: !retiring,
-            reserve_traffic: if retiring { model::ReserveTraffic::Alone } else { model::ReserveTraffic::Withheld },
+            lone_version: started_version / 3,
+            leftovers: vec![model::Revision::new(spec.clone(), 2)],
             held_routes: spec.routes.iter()
                 .map(|it| (it.name(), model::HeldRoute { spec_version, destination: retiring.then(|| it.clone()) }))
                 .collect(),
