@@ -61,20 +61,20 @@ impl Draft<'_> {
 
         let is_displaced = service.stable().is_some_and(|stable| stable.spec_version != was.spec_version);
         let is_blue_green = |it: &Service| it.spec.canary().is_some_and(|config| config.is_blue_green());
-        let is_silenced = is_displaced && is_blue_green(service) && !is_blue_green(was);
+        let loses_requests = is_displaced && is_blue_green(service) && !is_blue_green(was);
 
         let reason = if was.is_promoting() {
             format!(
                 "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
                  `orca service rollback {name}`, and deploy again"
             )
-        } else if is_displaced && has_candidate_most_tasks(before, was, self.now) {
+        } else if is_displaced && candidate_has_half_of_tasks(before, was, self.now) {
             format!(
                 "its last release is unfinished but has many of the requests, and a canary would return them to the \
                  version before it. Deploy this change without a canary, or first finish that release with \
                  `orca service update {name}` or undo it with `orca service rollback {name}`"
             )
-        } else if is_silenced && was.stable().is_some() && depends_on_canary(before, was, self.now) {
+        } else if loses_requests && was.stable().is_some() && depends_on_canary(before, was, self.now) {
             format!(
                 "only its canary works, and a blue-green release would stop that without taking its requests. Deploy \
                  this change with a weight above 0, or first run `orca service promote {name}`"
@@ -143,7 +143,7 @@ pub(super) fn depends_on_canary(state: &State, service: &Service, now: Timestamp
 }
 
 /// Returns whether a candidate that gets requests like any replica has as many working tasks as the serving revision.
-fn has_candidate_most_tasks(state: &State, service: &Service, now: Timestamp) -> bool {
+fn candidate_has_half_of_tasks(state: &State, service: &Service, now: Timestamp) -> bool {
     let working = |version| {
         let own = state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == version);
         own.filter(|task| state.is_steady(task, now)).count()
