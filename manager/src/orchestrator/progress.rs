@@ -125,7 +125,7 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
             format!("{}task {} keeps restarting", member.unwrap_or_default(), task.name)
         }
         Some(task) => not_serving_reason(task),
-        None if stalled.is_empty() => "none of its nodes is ready".into(),
+        None if stalled.is_empty() => "all of its nodes are down, drained or paused".into(),
         None => "the old task has not stopped".into(),
     }
 }
