@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use compose_spec::{FileError, Files, LoadOptions};
-use model::SecretData;
-use model::one_off::JOB_DIGEST_LABEL;
+use model::{SecretData, job_label};
 use serde_json::Value;
 
 use crate::diagnostic::{Diagnostic, Errors};
@@ -37,8 +36,8 @@ pub struct Conversion {
     pub origins: Origins,
     /// The keys of the services that must succeed before the others change.
     pub pre_hooks: Vec<String>,
-    /// The digests of the specs of the jobs that are not hooks and have no schedule, by key.
-    jobs: BTreeMap<String, String>,
+    /// The labels for [`Self::pin_jobs`], by the key of the service.
+    job_labels: BTreeMap<String, Vec<(&'static str, String)>>,
 }
 
 /// Converts manifests to a Compose document.
@@ -96,17 +95,34 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
     let hook_keys = workloads.iter().filter(|it| it.phase != workload::Phase::Main).map(|it| it.key.clone()).collect();
     let pre_hooks =
         workloads.iter().filter(|it| it.phase == workload::Phase::PreHook).map(|it| it.key.clone()).collect();
-    let jobs =
-        workloads.iter().filter(|it| it.runs_once()).map(|it| (it.key.clone(), it.object.spec_digest())).collect();
-    Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks, jobs }, hook_keys))
+    let job_labels = workloads.iter().map(|it| (it.key.clone(), job_labels(it))).collect();
+    Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks, job_labels }, hook_keys))
+}
+
+/// Returns the labels that keep a Job or an install hook from succeeding twice. Helm repeats the hooks of upgrades.
+fn job_labels(workload: &workload::Workload) -> Vec<(&'static str, String)> {
+    let is_repeated = workload.object.hook_events().iter().any(|event| event.ends_with("-upgrade"));
+    if !workload.is_job() || workload.kind == workload::Kind::CronJob || is_repeated {
+        return Vec::new();
+    }
+    if workload.phase != workload::Phase::Main {
+        return vec![(job_label::DIGEST, "install".into())];
+    }
+
+    // Kubernetes would have deleted such a Job, so its manifest may describe the next one.
+    let expires = workload.spec.get("ttlSecondsAfterFinished").exists();
+    let replaceable = expires.then(|| (job_label::REPLACEABLE, "true".into()));
+    [(job_label::DIGEST, workload.pod.digest())].into_iter().chain(replaceable).collect()
 }
 
 impl Conversion {
-    /// Keeps each completed Job from running again until its own spec changes, as in Kubernetes. A document that people
-    /// will edit must not get this, because their edits would have no effect.
+    /// Keeps the Jobs and install hooks that have succeeded from running again. A document that people will edit must
+    /// not get this, because their edits would have no effect.
     pub fn pin_jobs(&mut self) {
-        for (key, digest) in &self.jobs {
-            self.document["services"][key]["deploy"]["labels"][JOB_DIGEST_LABEL] = digest.as_str().into();
+        for (key, labels) in &self.job_labels {
+            for (name, value) in labels {
+                self.document["services"][key]["deploy"]["labels"][name] = value.as_str().into();
+            }
         }
     }
 

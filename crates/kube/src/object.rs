@@ -81,12 +81,6 @@ impl Object {
         self.node.get_path(&["metadata", "annotations", key])?.as_str()
     }
 
-    /// Returns a hash of the object's `spec`, without recording its use.
-    pub fn spec_digest(&self) -> String {
-        let spec = self.node.get("spec").map(Node::to_json).unwrap_or_default();
-        compose_spec::sha256_hex(spec.to_string().as_bytes())
-    }
-
     /// Returns the events for which this object is a Helm hook.
     pub fn hook_events(&self) -> Vec<&str> {
         self.annotation("helm.sh/hook").into_iter().flat_map(|events| events.split(',')).map(str::trim).collect()
@@ -149,6 +143,12 @@ impl<'a> Field<'a> {
 
     pub fn exists(&self) -> bool {
         self.node.is_some()
+    }
+
+    /// Returns a hash of the field's content, without recording its use.
+    pub fn digest(&self) -> String {
+        let content = self.node.map(Node::to_json).unwrap_or_default();
+        compose_spec::sha256_hex(content.to_string().as_bytes())
     }
 
     pub fn is_root(&self) -> bool {

@@ -146,11 +146,6 @@ impl<'a> Workload<'a> {
         Some(Self { object, kind, key: String::new(), phase, spec, metadata, pod, labels, autoscaler, has_service })
     }
 
-    /// Returns whether this is a job that is not a hook, and has no schedule.
-    pub fn runs_once(&self) -> bool {
-        self.phase == Phase::Main && self.kind != Kind::CronJob && self.is_job()
-    }
-
     /// Returns whether the pods run to completion. A deployment waits for that, so a Pod that receives traffic is a
     /// server even if it never restarts.
     pub fn is_job(&self) -> bool {

@@ -62,6 +62,7 @@ mod health;
 mod htpasswd;
 mod id;
 pub mod ipam;
+pub mod job_label;
 mod job_run;
 mod join_token;
 pub mod link_alias;

@@ -10,9 +10,6 @@ use crate::{
 /// The container label of a one-off task. Its value is the ID of the service that the task is derived from.
 pub const ORIGIN_LABEL: &str = "io.orca.one-off";
 
-/// The service label of a job that has completed for good: it runs again only when the label's value changes.
-pub const JOB_DIGEST_LABEL: &str = "orca.job.digest";
-
 /// The container label of a one-off task that runs only while its client is attached.
 pub const CLIENT_LABEL: &str = "io.orca.one-off.client";
 

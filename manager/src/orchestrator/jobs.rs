@@ -19,8 +19,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let mut migration = None;
     for task in state.tasks_of(service.id) {
         let done = task.status.state == TaskState::Complete;
-        // Keep a completed task of a global job, even if its node is no longer eligible.
-        let stays = done && task.pinned_node.is_some();
+        // The slot returns when the node of a global job is eligible again, or when a suspended Job resumes.
+        let stays = done && (task.pinned_node.is_some() || service.spec.job_digest().is_some());
         if is_earlier_migration(state, service, task) {
             migration = Some(task);
         } else if !(stays || desired.keeps(task.slot_key())) {

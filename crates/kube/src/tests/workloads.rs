@@ -1,21 +1,41 @@
 //! Strategies, jobs, hooks and placement.
 
+use model::job_label;
+
 use super::*;
 
 #[test]
-fn digest_of_a_job_follows_only_its_own_spec() {
-    let digest = |level: &str, command: &str| {
+fn digest_of_a_job_follows_only_its_pod_spec() {
+    let labels = |level: &str, spec: &str, command: &str| {
         let container = format!("command: [{command}], envFrom: [{{configMapRef: {{name: settings}}}}]");
-        let job = workload("Job", "seed", ["", "restartPolicy: Never", &container]);
+        let job = workload("Job", "seed", [spec, "restartPolicy: Never", &container]);
         let mut conversion =
             converted(&(job + &object("v1", "ConfigMap", "settings", &format!("data: {{LOG: {level}}}"))));
 
         conversion.pin_jobs();
-        load(&conversion).services[0].labels[model::one_off::JOB_DIGEST_LABEL].clone()
+        load(&conversion).services[0].labels.clone()
     };
 
-    assert_eq!(digest("info", "seed"), digest("debug", "seed"));
-    assert_ne!(digest("info", "seed"), digest("info", "reset"));
+    let first = labels("info", "", "seed");
+    for (level, spec) in [("debug", ""), ("info", "backoffLimit: 1"), ("info", "suspend: true")] {
+        assert_eq!(labels(level, spec, "seed"), first);
+    }
+    assert_ne!(labels("info", "", "reset")[job_label::DIGEST], first[job_label::DIGEST]);
+    assert!(!first.contains_key(job_label::REPLACEABLE));
+    assert!(labels("info", "ttlSecondsAfterFinished: 60", "seed").contains_key(job_label::REPLACEABLE));
+}
+
+#[test]
+fn only_hooks_that_no_upgrade_repeats_have_a_digest() {
+    for (events, digest) in [("post-install", Some("install")), ("pre-install, pre-upgrade", None)] {
+        let hook = format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: seed, annotations: {{helm.sh/hook: '{events}'}}}}\n\
+             spec: {{restartPolicy: Never, containers: [{{name: seed, image: seed}}]}}\n"
+        );
+        let mut conversion = converted(&hook);
+        conversion.pin_jobs();
+        assert_eq!(load(&conversion).services[0].job_digest(), digest);
+    }
 }
 
 #[test]

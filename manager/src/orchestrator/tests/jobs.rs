@@ -1,12 +1,12 @@
 //! Tests for jobs.
 
-use model::{Availability, NodeState, RestartCondition, ServiceMode, ServiceSpec, Task, TaskState};
+use model::{Availability, NodeState, RestartCondition, ServiceMode, ServiceSpec, Task, TaskState, job_label};
 use proptest::prelude::*;
 
 use super::placement::set_availability;
 use crate::orchestrator::jobs::completed;
-use crate::state::Command;
-use crate::test_fixture::{TestCluster, description, node, rolling, stack};
+use crate::state::{Command, IdSource};
+use crate::test_fixture::{STACK, TestCluster, description, node, rolling, stack};
 
 fn job(mode: ServiceMode) -> ServiceSpec {
     let mut spec = ServiceSpec { mode, ..rolling("job", |_| ()) };
@@ -23,28 +23,6 @@ fn start(nodes: u128, mode: ServiceMode) -> TestCluster {
 
 fn running(world: &TestCluster) -> Vec<Task> {
     world.live("job").into_iter().filter(|task| task.status.state == TaskState::Running).collect()
-}
-
-#[test]
-fn completed_job_with_a_digest_runs_again_only_for_another_one() {
-    let mut world = TestCluster::new(1);
-    let deploy = |world: &mut TestCluster, digest: &str, level: &str| {
-        let mut spec = job(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
-        spec.labels.insert(model::one_off::JOB_DIGEST_LABEL.into(), digest.into());
-        spec.container.env.insert("LOG".into(), level.into());
-        world.up(stack([spec])).unwrap();
-        world.converge();
-        world.live("job")[0].clone()
-    };
-
-    let unfinished = deploy(&mut world, "one", "wrong");
-    world.exit(&unfinished, TaskState::Failed, 1);
-    let first = deploy(&mut world, "one", "info");
-    assert_eq!(first.spec.container.env["LOG"], "info");
-
-    world.exit(&first, TaskState::Complete, 0);
-    assert_eq!(deploy(&mut world, "one", "debug").id, first.id);
-    assert_ne!(deploy(&mut world, "two", "trace").id, first.id);
 }
 
 fn done(world: &TestCluster) -> usize {
@@ -114,6 +92,118 @@ fn job_with_restart_always_is_rejected() {
 }
 
 const ONCE: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+
+/// Returns a job with a digest, whose container has the setting `level`.
+fn pinned(digest: &str, level: &str, total_completions: u32) -> ServiceSpec {
+    let mut spec = job(ServiceMode::ReplicatedJob { max_concurrent: total_completions, total_completions });
+    spec.labels.insert(job_label::DIGEST.into(), digest.into());
+    spec.container.env.insert("LOG".into(), level.into());
+    spec
+}
+
+/// Deploys the job, and returns the slot and the setting of each task that runs.
+fn deploy(world: &mut TestCluster, spec: ServiceSpec) -> Vec<(u32, String)> {
+    world.up(stack([spec])).unwrap();
+    world.converge();
+    running(world).iter().map(|task| (task.slot, task.spec.container.env["LOG"].clone())).collect()
+}
+
+fn end(world: &mut TestCluster, slot: u32, state: TaskState) {
+    let task = running(world).into_iter().find(|task| task.slot == slot).unwrap();
+    world.exit(&task, state, (state != TaskState::Complete).into());
+    world.converge();
+}
+
+#[test]
+fn job_with_a_digest_repeats_only_the_slots_that_have_failed() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, pinned("seed", "wrong", 2));
+    end(&mut world, 1, TaskState::Complete);
+    end(&mut world, 2, TaskState::Failed);
+
+    assert_eq!(deploy(&mut world, pinned("seed", "wrong", 0)), []);
+    assert_eq!(deploy(&mut world, pinned("seed", "info", 2)), [(2, "info".into())]);
+    end(&mut world, 2, TaskState::Complete);
+
+    for (level, completions) in [("debug", 2), ("debug", 0), ("info", 2)] {
+        assert_eq!(deploy(&mut world, pinned("seed", level, completions)), []);
+        assert_eq!(done(&world), 2);
+    }
+}
+
+#[test]
+fn job_with_a_digest_that_changes_while_it_runs_is_repeated_only_if_it_fails() {
+    for (result, repeated) in [(TaskState::Complete, vec![]), (TaskState::Failed, vec![(1, "debug".to_owned())])] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, pinned("seed", "info", 1));
+        assert_eq!(deploy(&mut world, pinned("seed", "debug", 1)), [(1, "info".into())]);
+
+        end(&mut world, 1, result);
+        assert_eq!(deploy(&mut world, pinned("seed", "debug", 1)), repeated);
+        assert!(world.service("job").update.as_ref().is_none_or(|update| update.state.is_finished()));
+    }
+}
+
+#[test]
+fn another_digest_is_refused_unless_the_job_has_failed_or_is_replaceable() {
+    for (is_replaceable, result, refusal) in [
+        (false, None, Some("is still running")),
+        (true, None, Some("is still running")),
+        (false, Some(TaskState::Complete), Some("has already run")),
+        (true, Some(TaskState::Complete), None),
+        (false, Some(TaskState::Failed), None),
+    ] {
+        let mut first = pinned("seed", "info", 1);
+        first.labels.extend(is_replaceable.then(|| (job_label::REPLACEABLE.into(), "true".into())));
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, first);
+        result.into_iter().for_each(|state| end(&mut world, 1, state));
+
+        let other = pinned("reset", "debug", 1);
+        match refusal {
+            Some(text) => assert!(world.up(stack([other])).unwrap_err().to_string().contains(text)),
+            None => assert_eq!(deploy(&mut world, other), [(1, "debug".into())]),
+        }
+    }
+}
+
+#[test]
+fn job_with_a_digest_runs_again_once_after_its_removal_or_a_forced_update() {
+    for is_removed in [false, true] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, pinned("seed", "info", 1));
+        end(&mut world, 1, TaskState::Complete);
+
+        let job = world.service("job").clone();
+        if is_removed {
+            world.apply([Command::WithdrawService { service: job.id, expected_version: job.meta.version }]);
+            deploy(&mut world, pinned("seed", "info", 1));
+        } else {
+            world.update("job", |spec| spec.force_update += 1);
+            world.converge();
+        }
+
+        end(&mut world, 1, TaskState::Complete);
+        assert_eq!(deploy(&mut world, pinned("seed", "info", 1)), []);
+    }
+}
+
+#[test]
+fn job_that_a_rollback_has_restored_is_not_repeated_by_the_next_deployment() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, pinned("seed", "info", 1));
+    end(&mut world, 1, TaskState::Complete);
+    world.up_with(stack([rolling("web", |_| ())]), |apply| apply.remove_orphans = true).unwrap();
+    world.finish();
+
+    world.apply([Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(9) }]);
+    world.finish();
+    assert_eq!(done(&world), 0);
+    for level in ["info", "debug"] {
+        assert_eq!(deploy(&mut world, pinned("seed", level, 1)), []);
+    }
+    assert!(world.up(stack([pinned("reset", "debug", 1)])).is_err());
+}
 
 fn running_nodes(world: &TestCluster) -> Vec<model::NodeId> {
     running(world).iter().filter_map(|task| task.node).collect()

@@ -16,6 +16,7 @@ mod grants;
 mod handover;
 mod interim_rules;
 mod ipam;
+mod jobs;
 mod maintenance;
 mod moves;
 mod networks;
@@ -107,6 +108,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
         draft.apply_command(before, command)?;
     }
 
+    draft.keep_completed_tasks(before);
     draft.settle_places();
     draft.inherit_hosts(before);
     draft.keep_protection(before);

@@ -190,7 +190,12 @@ impl Draft<'_> {
             }
             mode => mode.scaled(0).unwrap_or(mode),
         };
-        ServiceSpec { mode, ..spec.clone() }
+
+        let mut restored = ServiceSpec { mode, ..spec.clone() };
+        if mode != spec.mode && spec.job_digest().is_some() {
+            restored.labels.insert(model::job_label::SUCCEEDED.into(), "true".into());
+        }
+        restored
     }
 
     /// Marks the updates started by this entry as rollbacks.

@@ -111,6 +111,11 @@ impl Draft<'_> {
             && before.spec.container_images().eq(spec.container_images())
             && spec.stack.as_ref().is_some_and(|member| !self.state.has_converged(&member.stack));
 
+        // As in Swarm, an update of the job itself runs it again.
+        if needs_recreate && spec.job_digest().is_some() {
+            self.forget_completed_tasks(&before);
+        }
+
         let mut after = self.with_new_spec(before, spec, recreate);
         if skips_dependencies && after.is_candidate && !after.is_scheduled() {
             after.started_version = after.spec_version;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use model::one_off::JOB_DIGEST_LABEL;
 use model::{
     ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskId,
     TaskState, compose_label,
@@ -254,7 +253,6 @@ impl Draft<'_> {
         let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
         let (current, outdated) = self.partition_tasks(&before, &spec, &apply.stale_tasks);
         let recreate = match apply.recreate {
-            Recreate::Changed if self.has_run_for_good(&before, &spec) => false,
             Recreate::Changed => is_forced || before.spec.needs_recreate(&spec) || !outdated.is_empty(),
             Recreate::Force => true,
             Recreate::Never => false,
@@ -267,6 +265,8 @@ impl Draft<'_> {
         if recreate {
             spec.containers_mut().zip(declared_labels).for_each(|(container, labels)| container.labels = labels);
         }
+
+        self.redeploy_job(&before, &mut spec, recreate)?;
 
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
@@ -291,12 +291,6 @@ impl Draft<'_> {
             self.put_service(Service { volumes_since, removing: false, retiring: false, create_only, ..after });
         }
         Ok((recreate && !keeps_all).then_some(id))
-    }
-
-    /// Returns whether the job has completed, and `next` has the same [`JOB_DIGEST_LABEL`].
-    fn has_run_for_good(&self, job: &Service, next: &ServiceSpec) -> bool {
-        let digest = job.spec.labels.get(JOB_DIGEST_LABEL).filter(|_| !job.removing && job.spec.mode == next.mode);
-        digest.is_some() && digest == next.labels.get(JOB_DIGEST_LABEL) && self.state.is_completed_one_off(job)
     }
 
     /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
@@ -335,7 +329,6 @@ impl Draft<'_> {
             !declared.contains(service.spec.name.as_str())
                 && !service.retiring
                 && !service.spec.is_derived()
-                && !self.has_run_for_good(service, &service.spec)
                 && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
                 && (changed.affects(&service.spec) || changed.affects_backend_ca(&service.spec))
         };
