@@ -7,8 +7,8 @@ use std::time::Duration;
 use manager::state::Command;
 use model::route_lookup::{find_route, loses_protection};
 use model::{
-    CanaryConfig, FailureAction, IpSubnet, Promotion, RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode,
-    ServiceSpec, Task, UpdateConfig, UpdateOrder,
+    Availability, CanaryConfig, FailureAction, IpSubnet, Promotion, RestartCondition, RouteSpec, RouteTls, ServiceKind,
+    ServiceMode, ServiceSpec, Task, UpdateConfig, UpdateOrder,
 };
 use testkit::Random;
 
@@ -39,6 +39,50 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
 pub fn run_with_canary(seed: u64) -> Result<(), String> {
     let weight = if seed.is_multiple_of(2) { 0 } else { 50 };
     simulate(seed, None, Some(CanaryConfig { weight, promote: Promotion::Manual, ..CanaryConfig::default() }))
+}
+
+/// A task of a global service outlasts an update on a paused node. The other node is then cut off, and returns.
+///
+/// # Errors
+/// Like [`run`].
+pub fn run_with_leftover(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    let mut world = World::new(RunConfig { seed, nodes: Some(2), mutant });
+    world.disable_chaos();
+    world.run_until(Duration::from_secs(1));
+    outlast(&mut world, &mut Random::new(seed)).map_err(|what| format!("seed {seed}: {what}"))
+}
+
+fn outlast(world: &mut World, random: &mut Random) -> Result<(), String> {
+    let kind = ServiceKind::Swarm(UpdateConfig { monitor: Duration::from_secs(2), ..UpdateConfig::default() });
+    let mut old = ServiceSpec { name: NAME.into(), mode: ServiceMode::Global, kind, ..ServiceSpec::default() };
+    old.container.restart.condition = RestartCondition::Always;
+    old.routes = random_routes(random);
+    let mut new = ServiceSpec { routes: random_routes(random), ..old.clone() };
+    new.container.image = "new".into();
+
+    // The newer of two rules of one kind would apply.
+    let ranges = old.routes.iter_mut().chain(&mut new.routes).flat_map(|route| &mut route.allow);
+    ranges.for_each(|range| *range = IpSubnet::new([10, 0, 0, 0].into(), 16).unwrap_or(*range));
+
+    deploy(world, &old);
+    converge(world, World::divergence)?;
+    world.set_availability(world.nodes[1].id, Availability::Pause);
+    deploy(world, &new);
+    converge(world, |world| world.state().service_named(NAME)?.has_candidate().then(|| "no update".into()))?;
+
+    let shares_route = old.routes.iter().any(|own| new.routes.iter().any(|it| it.has_same_name(own)));
+    world.invariants.push(Box::new(DeclaredOnly { first: new, second: old }));
+    for (node, must_serve) in [(1, shares_route), (0, true)] {
+        world.toggle_partition(0);
+        world.run_until(world.now() + Duration::from_secs(60));
+        converge(world, |world| {
+            let endpoints = world.manager.sessions.get(&1).into_iter().flat_map(|it| it.sent.endpoints.values());
+            let mut reached = endpoints.flat_map(|it| &it.backends).filter(|it| it.accepts_requests());
+            let serves = reached.any(|it| it.node == world.nodes[node].id);
+            (must_serve && !serves).then(|| format!("the task on node {node} gets no requests"))
+        })?;
+    }
+    Ok(())
 }
 
 fn simulate(seed: u64, mutant: Option<Mutant>, canary: Option<CanaryConfig>) -> Result<(), String> {

@@ -184,6 +184,26 @@ fn release_gets_only_the_requests_that_it_has_declared() {
 }
 
 #[test]
+fn leftover_task_serves_what_it_has_declared_when_no_other_is_left() {
+    let run = chaos_tests::dropped_routes::run_with_leftover;
+    assert_eq!(parallel_filter_map(seeds(150), |seed| run(seed, None).err()), [""; 0]);
+
+    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::ExposesLeftovers);
+    let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
+    assert!(violations.any(|violation| violation.contains("has not declared")), "the mutant was not detected");
+}
+
+#[test]
+fn job_with_a_digest_succeeds_once_in_each_slot() {
+    let run = chaos_tests::job_digest::run;
+    assert_eq!(parallel_filter_map(seeds(100), |seed| run(seed, None).err()), [""; 0]);
+
+    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::RepeatsJobs);
+    let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
+    assert!(violations.any(|violation| violation.contains("repeats work")), "the mutant was not detected");
+}
+
+#[test]
 fn promotion_gives_no_task_requests_that_its_release_has_not_declared() {
     let run = chaos_tests::dropped_routes::run_with_canary;
     assert_eq!(parallel_filter_map(seeds(260), |seed| run(seed).err()), [""; 0]);

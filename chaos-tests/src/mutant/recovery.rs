@@ -37,6 +37,10 @@ pub enum Bug {
     KeepsDroppedRoutes,
     /// The checks of `forward_auth` reach the first route. Only [`crate::auth_port`] detects this.
     AsksFirstRoute,
+    /// The proxies use the tasks of every leftover. Only [`crate::dropped_routes`] detects this.
+    ExposesLeftovers,
+    /// A job's completed tasks count only for the spec that they ran with. Only [`crate::job_digest`] detects this.
+    RepeatsJobs,
 }
 
 impl Bug {
@@ -76,7 +80,16 @@ impl Bug {
             | Self::RoutesToUnready
             | Self::RestartsUnready
             | Self::KeepsDroppedRoutes
-            | Self::AsksFirstRoute => {}
+            | Self::AsksFirstRoute
+            | Self::ExposesLeftovers => {}
+            Self::RepeatsJobs => {
+                let is_outdated = |task: &&Task| {
+                    let job = state.services.get(&task.service);
+                    task.status.state == TaskState::Complete
+                        && job.is_some_and(|it| it.spec.container.env != task.spec.container.env)
+                };
+                super::stop_first(state.tasks.in_order().filter(is_outdated), TaskState::Shutdown, commands);
+            }
             Self::ReplacesUnready => {
                 let unready = state.tasks.in_order().filter(|task| has_health(task, Health::Unready));
                 super::stop_first(unready, TaskState::Shutdown, commands);
@@ -114,6 +127,9 @@ impl Bug {
                 let path = endpoint.routes.iter_mut().find_map(|route| route.options.answers_forward_auth.take());
                 endpoint.routes.iter_mut().take(1).for_each(|route| route.options.answers_forward_auth = path.clone());
             }
+        }
+        if self == Self::ExposesLeftovers {
+            assigned.endpoints.values_mut().flat_map(|it| &mut it.backends).for_each(|it| it.is_unready = false);
         }
         if self != Self::RoutesToUnready {
             return;
