@@ -26,7 +26,7 @@ fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
         (Some(url), ..) => format!("redirects to {url}"),
         (None, 0, _) if route.is_idle => "holds the next request until a task has started".to_owned(),
         (None, _, 0) => "responds with 503, because the service has no tasks".to_owned(),
-        (None, 0, _) => "responds with 503, because no task is running and healthy".to_owned(),
+        (None, 0, _) => "responds with 503, because no task is ready for its requests".to_owned(),
         (None, ready, all) => format!("forwards to port {} of {ready}/{all} tasks", route.spec.target),
     };
 

@@ -41,7 +41,8 @@ impl Explainer<'_> {
         let spec = &service.spec;
         let serves = |task: &&Task| task.service == service.id && task.is_available(state.node_of(task));
         let mut lines = schedule::explain(service, self.now).unwrap_or_else(|| {
-            let serving = state.tasks_of(service.id).filter(serves).filter(|task| !task.is_canary()).count();
+            let gets_share = |task: &&Task| !task.is_canary() && !service.withholds_requests(task.spec_version);
+            let serving = state.tasks_of(service.id).filter(serves).filter(gets_share).count();
             let desired = spec.mode.slots().map_or_else(|| "one per eligible node".into(), |slots| slots.to_string());
             let name = &spec.name;
             let mode = spec.mode.as_str();
@@ -178,10 +179,11 @@ impl Explainer<'_> {
         };
 
         if version == service.lone_version {
-            return Some(format!("{which} all requests. Routes and ports admit only what that revision has declared."));
+            return Some(format!("{which} all requests. Routes and ports are narrowed to those of that revision."));
         }
         let is_withheld = service.withholds_requests(version);
-        is_withheld.then(|| format!("{which} requests only if no other works, because the routes have changed."))
+        let outlook = "If no other task works, that revision serves those of its own paths that are still routed.";
+        is_withheld.then(|| format!("{which} no requests, because the routes have changed. {outlook}"))
     }
 }
 

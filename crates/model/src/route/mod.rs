@@ -166,6 +166,18 @@ impl RouteSpec {
         self.options.forward_auth_headers.extend(new.options.forward_auth_headers.iter().cloned());
     }
 
+    /// Returns the ranges that are in the `allow` lists of both routes, or `None` if there are none.
+    pub fn common_clients(&self, other: &Self) -> Option<Vec<IpSubnet>> {
+        let within = |own: &[IpSubnet], wider: &[IpSubnet]| {
+            Vec::from_iter(own.iter().copied().filter(|range| wider.iter().any(|it| it.covers(range))))
+        };
+
+        let mut common = within(&other.allow, &self.allow);
+        let narrower = within(&self.allow, &other.allow).into_iter();
+        common.extend(Vec::from_iter(narrower.filter(|range| common.iter().all(|it| !it.covers(range)))));
+        (!common.is_empty()).then_some(common)
+    }
+
     /// Returns whether both routes connect to tasks in the same way.
     pub fn has_same_target(&self, other: &Self) -> bool {
         self.target == other.target

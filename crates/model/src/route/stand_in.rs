@@ -23,7 +23,8 @@ impl StandIn {
     /// Returns the changes to the routes `in_force` that give each request the target and the access rules of `own`,
     /// and close the paths that `own` does not forward. Such a path counts as an alias of the same path on a new host,
     /// as it does while an update renames it. A host that `own` lacks is also an alias of the others on its port. Of
-    /// two rules of one kind, that of `own` applies only if it `is_newest`.
+    /// two rules of one kind, that of `own` applies only if it `is_newest`, except that it still narrows an `allow`
+    /// list with which it overlaps.
     pub fn new(in_force: &[RouteSpec], own: &[RouteSpec], is_newest: bool) -> Self {
         let in_force = Table::from_iter(in_force.iter().map(|it| (it.name(), it)));
         let own = Table::from_iter(own.iter().filter(|it| it.redirect.is_none()).map(|it| (it.name(), it)));
@@ -80,6 +81,7 @@ fn fit(wider: &RouteSpec, declared: &RouteSpec, name: &str, is_newest: bool) -> 
     route.add_protection(declared);
     if !is_newest {
         route.add_protection(wider);
+        route.allow = declared.common_clients(wider).unwrap_or(route.allow);
     }
     route.copy_target(declared);
     route

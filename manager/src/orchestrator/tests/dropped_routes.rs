@@ -94,11 +94,11 @@ fn dropped_route_keeps_its_tasks_while_they_are_the_majority_and_after_a_failure
 
 #[test]
 fn tasks_of_a_reverted_release_get_no_requests_that_it_has_not_declared() {
-    for new in ["a.test/api:80", "a.test:81"] {
+    for (new, alone) in [("a.test/api:80", "v2 a.test- a.test/api:80"), ("a.test:81", "v2 a.test:81")] {
         let mut world = running(1, web("v1", "a.test:80"));
         release(&mut world, web("v2", new));
         world.up(stack([web("v1", "a.test:80")])).unwrap();
-        assert_eq!(served(&world), "a.test:80");
+        assert_eq!(served(&world), alone);
 
         world.finish();
         assert_eq!(served(&world), "v1 a.test:80");

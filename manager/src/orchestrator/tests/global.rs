@@ -107,11 +107,12 @@ fn served(world: &TestCluster) -> Vec<RouteSpec> {
 #[test]
 fn task_that_outlasts_an_update_serves_with_its_own_limits_when_no_other_is_left() {
     let first = RouteSpec { target: 80, allow: vec!["10.0.0.0/8".parse().unwrap()], ..RouteSpec::named("a.test/app") };
-    let narrower = RouteSpec { allow: vec!["10.1.0.0/16".parse().unwrap()], ..first.clone() };
+    let moved = RouteSpec { allow: vec!["192.0.2.0/24".parse().unwrap()], ..first.clone() };
     let wider = RouteSpec { path: String::new(), ..first.clone() };
 
     for (changed, alone) in [
-        (narrower.clone(), vec![narrower]),
+        (RouteSpec { allow: vec!["0.0.0.0/0".parse().unwrap()], ..first.clone() }, vec![first.clone()]),
+        (moved.clone(), vec![moved]),
         (RouteSpec { allow: Vec::new(), ..first.clone() }, vec![first.clone()]),
         (RouteSpec { target: 81, ..first.clone() }, vec![first.clone()]),
         (wider.clone(), vec![wider.closed("a.test"), first.clone()]),
@@ -124,8 +125,8 @@ fn task_that_outlasts_an_update_serves_with_its_own_limits_when_no_other_is_left
         let usual = served(&world);
 
         world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+        assert_eq!(reached(&world), ["first".to_owned()].into(), "the lost task need not be orphaned first");
         world.finish();
-        assert_eq!(reached(&world), ["first".to_owned()].into());
         assert_eq!(served(&world), alone);
 
         world.apply([Command::RegisterNode { node: node(1), description: description() }]);
@@ -147,6 +148,47 @@ fn task_that_outlasts_an_update_gets_requests_again_when_its_routes_return() {
     release(&mut world, "second", &first);
     assert!(reached(&world).contains("first"));
     assert_eq!(world.service("web").leftovers, []);
+}
+
+/// Deploys `first`, and then `second` with the same routes while node 2 is paused.
+fn with_leftover(route: &RouteSpec) -> TestCluster {
+    let mut world = TestCluster::new(2);
+    release(&mut world, "first", route);
+    update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
+    release(&mut world, "second", route);
+    world
+}
+
+#[test]
+fn task_that_outlasts_an_update_keeps_a_rule_that_was_added_later() {
+    let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
+    let admin = RouteSpec { path: "/admin".into(), allow: vec!["10.0.0.0/8".parse().unwrap()], ..open.clone() };
+    let mut world = with_leftover(&open);
+    let set_routes = |world: &mut TestCluster, routes: [&RouteSpec; 2]| {
+        world.update("web", |spec| spec.routes = routes.map(RouteSpec::clone).into());
+        world.finish();
+    };
+
+    set_routes(&mut world, [&open, &admin]);
+    assert!(reached(&world).contains("first"));
+    let narrower = RouteSpec { allow: vec!["10.1.0.0/16".parse().unwrap()], ..admin.clone() };
+    set_routes(&mut world, [&open, &narrower]);
+    assert!(reached(&world).contains("first"));
+
+    set_routes(&mut world, [&open, &RouteSpec { allow: Vec::new(), ..admin }]);
+    assert!(!reached(&world).contains("first"));
+    update_node(&mut world, 1, |spec| spec.availability = Availability::Drain);
+    assert_eq!(served(&world), [open, narrower]);
+}
+
+#[test]
+fn task_that_outlasts_an_update_follows_the_renaming_of_a_stripped_path() {
+    for strip_path in [false, true] {
+        let old = RouteSpec { target: 80, strip_path, ..RouteSpec::named("a.test/api") };
+        let mut world = with_leftover(&old);
+        release(&mut world, "second", &RouteSpec { path: "/v2".into(), ..old });
+        assert_eq!(reached(&world).contains("first"), strip_path);
+    }
 }
 
 #[test]

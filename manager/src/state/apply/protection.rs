@@ -25,8 +25,13 @@ pub(super) type Entry<'a> = (&'a Service, RouteSpec);
 impl Draft<'_> {
     /// Call this once, after the commands of an entry.
     pub(super) fn keep_protection(&mut self, before: &State) {
-        let waiting =
-            self.state.routed_services().filter(|it| !it.outgoing.routes.is_empty() || !it.interim_routes.is_empty());
+        // The tasks of a node that is down stop counting before they are orphaned.
+        let has_node_changed = self.events.iter().any(|event| matches!(event, Event::Node(_)));
+        let waiting = self.state.routed_services().filter(|it| {
+            !it.outgoing.routes.is_empty()
+                || !it.interim_routes.is_empty()
+                || has_node_changed && it.displaced_revisions().next().is_some()
+        });
         let mut ids = self.changed_services(before);
         ids.extend(waiting.map(|it| it.id));
         for id in ids {

@@ -24,8 +24,12 @@ impl Draft<'_> {
         let may_serve = tasks.filter(|task| task.is_live() || !task.status.state.is_terminal());
         let versions = BTreeSet::from_iter(may_serve.map(|task| task.spec_version));
 
-        let ended = versions.into_iter().filter_map(|version| leftover(was, service, version));
-        let leftovers = Vec::from_iter(ended.filter(|it| service.active_routes().ne(&it.spec.routes)));
+        let active = Vec::from_iter(service.active_routes().cloned());
+        let mut leftovers = Vec::from_iter(versions.into_iter().filter_map(|version| leftover(was, service, version)));
+        leftovers.iter_mut().for_each(|it| adopt_routes(it, &active));
+        leftovers.retain(|it| {
+            it.spec.routes.len() != active.len() || it.spec.routes.iter().any(|own| !active.contains(own))
+        });
         if leftovers != service.leftovers {
             self.amend_service(id, |it| it.leftovers = leftovers);
         }
@@ -66,6 +70,52 @@ fn leftover(was: &Service, service: &Service, version: u64) -> Option<Revision> 
         // A revision that ended earlier without a record has had the active routes until now.
         None => record(was.active_routes().cloned().collect(), was.serving_spec(), RevisionOutcome::Replaced),
     })
+}
+
+/// Adds to a leftover the routes and rules under which it would now serve. A change that replaces no task is meant for
+/// its tasks too, so a rule that is added must still protect them when a later release drops it.
+fn adopt_routes(leftover: &mut Revision, active: &[RouteSpec]) {
+    let renamed = Vec::from_iter(active.iter().filter_map(|it| renamed_prefix(&leftover.spec.routes, active, it)));
+    leftover.spec.routes.extend(renamed);
+
+    let served = routes_when_alone(leftover, active);
+    let own = &mut leftover.spec.routes;
+    if own.len() > ROUTES_MAX {
+        own.retain(|it| served.iter().any(|route| route.has_same_name(it)));
+    }
+
+    for mut route in served {
+        match own.iter_mut().find(|it| it.has_same_name(&route)) {
+            Some(known) => {
+                let earlier = known.clone();
+                known.add_protection(&route);
+                known.add_protection(&earlier);
+                known.allow = earlier.common_clients(&route).unwrap_or_else(|| known.allow.clone());
+            }
+            None => {
+                route.options.answers_forward_auth = None;
+                own.push(route);
+            }
+        }
+    }
+}
+
+/// Returns one of the `own` routes under the name of `route`, if that has replaced it and both strip their paths. A
+/// task cannot tell them apart.
+fn renamed_prefix(own: &[RouteSpec], active: &[RouteSpec], route: &RouteSpec) -> Option<RouteSpec> {
+    let is_below = |it: &RouteSpec, wider: &RouteSpec| matching_names(&it.name()).contains(&wider.name());
+    if !route.strip_path || own.iter().any(|it| is_below(route, it)) {
+        return None;
+    }
+
+    let is_replaced = |old: &&RouteSpec| {
+        old.strip_path
+            && old.leads_to(route.target)
+            && active.iter().all(|it| !it.has_same_name(old))
+            && own.iter().all(|it| it.has_same_name(old) || !is_below(it, old))
+    };
+    let old = own.iter().filter(is_replaced).max_by_key(|it| it.is_protected())?;
+    Some(RouteSpec { host: route.host.clone(), path: route.path.clone(), ..old.clone() })
 }
 
 /// Returns the spec and the outcome of `version`, unless its update has finished or been replaced.
@@ -129,25 +179,28 @@ fn lone_version(state: &State, service: &Service) -> Option<u64> {
     let serving = Vec::from_iter(state.tasks_of(service.id).filter(serves));
     let count = |version| serving.iter().filter(|task| task.spec_version == version).count();
 
-    // A revision that keeps crashing serves for moments, and must not take all requests each time.
-    let is_down = service.is_paused() && service.is_serving_down();
-    let works = |version| !(service.is_unfit(version) || is_down && version == service.serving_version());
     let has_share = |task: &Task| !task.is_canary() || service.traffic_split().is_none_or(|split| split.weight > 0);
-    if serving.iter().any(|task| Some(task.spec_version) != reserve && works(task.spec_version) && has_share(task)) {
-        return None;
+    let reached = serving.iter().filter(|task| has_share(task) && !service.is_unfit(task.spec_version));
+    let reached = BTreeSet::from_iter(reached.map(|task| task.spec_version));
+
+    // A revision that keeps crashing serves for moments, and must not take all requests from the reserve each time.
+    let is_down = |version| version == service.serving_version() && service.is_paused() && service.is_serving_down();
+    if let Some(reserve) = reserve.filter(|version| count(*version) > 0) {
+        return reached.iter().all(|version| *version == reserve || is_down(*version)).then_some(reserve);
     }
 
-    let leftovers = service.leftovers.iter().filter(|it| has_any_route(service, it)).map(|it| it.spec_version);
-    let is_serving = |version: &u64| count(*version) > 0;
-    reserve.filter(is_serving).or_else(|| leftovers.filter(is_serving).max_by_key(|version| count(*version)))
+    // An outage must not look like a denial.
+    let can_serve = |it: &&Revision| {
+        reached.is_empty() && count(it.spec_version) > 0 && !routes_when_alone(it, &service.guarded_routes()).is_empty()
+    };
+    service.leftovers.iter().filter(can_serve).map(|it| it.spec_version).max_by_key(|version| count(*version))
 }
 
-/// Returns whether any request would reach `revision` if it served alone. An outage must not look like a denial.
-fn has_any_route(service: &Service, revision: &Revision) -> bool {
-    let in_force = service.guarded_routes();
-    let changed = stand_in(revision, &in_force).routes;
+/// Returns the routes through which requests would reach `revision` if it served alone.
+fn routes_when_alone(revision: &Revision, in_force: &[RouteSpec]) -> Vec<RouteSpec> {
+    let changed = stand_in(revision, in_force).routes;
     let kept = in_force.iter().filter(|it| changed.iter().all(|new| !new.has_same_name(it)));
-    kept.chain(&changed).any(|it| it.redirect.is_none() && !it.is_closed())
+    kept.chain(&changed).filter(|it| it.redirect.is_none() && !it.is_closed()).cloned().collect()
 }
 
 /// Returns the routes that replace or narrow those `in_force` while a revision is [alone](Service::lone_version).
