@@ -13,13 +13,20 @@ pub fn order(workloads: &[Workload], document: &mut Document) {
     }
 
     if let Some(last) = hooks.iter().rfind(|hook| hook.phase == Phase::PreHook) {
-        main.iter().for_each(|workload| depend(document.service(&workload.key), &last.key, COMPLETED));
+        for workload in main.iter().filter(|workload| !is_needed_by_hooks(workload)) {
+            depend(document.service(&workload.key), &last.key, COMPLETED);
+        }
     }
     if let Some(first) = hooks.iter().find(|hook| hook.phase == Phase::PostHook) {
         for workload in main.iter().filter(|workload| !workload.is_job() && !may_await_hook(workload)) {
             depend(document.service(&first.key), &workload.key, STARTED);
         }
     }
+}
+
+/// A chart makes its database a `pre-` hook so that it exists for the migration.
+fn is_needed_by_hooks(workload: &Workload) -> bool {
+    workload.object.hook_events().iter().any(|event| matches!(*event, "pre-install" | "pre-upgrade"))
 }
 
 /// As in Helm, an invalid weight is 0.

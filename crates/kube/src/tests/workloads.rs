@@ -118,6 +118,13 @@ fn hooks_of_the_release_run_by_weight() {
 }
 
 #[test]
+fn server_that_is_a_pre_hook_does_not_wait_for_the_others() {
+    let text = workload("Deployment", "db, annotations: {helm.sh/hook: pre-install}", [""; 3])
+        + &workload("Job", "migrate, annotations: {helm.sh/hook: pre-install}", [""; 3]);
+    assert_eq!(service(&text, "db")["depends_on"], Value::Null);
+}
+
+#[test]
 fn selectors_become_placement_rules() {
     let pod = "nodeSelector: {disk: ssd, kubernetes.io/arch: arm64}, topologySpreadConstraints: [{topologyKey: zone}], \
         affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack, \
