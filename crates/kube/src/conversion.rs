@@ -99,14 +99,16 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
     Ok((Conversion { document, files, warnings: manifests.warnings(), origins, pre_hooks, job_labels }, hook_keys))
 }
 
-/// Returns the labels that keep a Job or an install hook from succeeding twice. Helm repeats the hooks of upgrades.
+/// Returns the labels that keep a job from running twice. Helm repeats only the hooks of upgrades.
 fn job_labels(workload: &workload::Workload) -> Vec<(&'static str, String)> {
-    let is_repeated = workload.object.hook_events().iter().any(|event| event.ends_with("-upgrade"));
-    if !workload.is_job() || workload.kind == workload::Kind::CronJob || is_repeated {
+    if !workload.is_job() || workload.kind == workload::Kind::CronJob {
         return Vec::new();
     }
     if workload.phase != workload::Phase::Main {
-        return vec![(job_label::DIGEST, "install".into())];
+        let is_repeated = workload.object.hook_events().iter().any(|event| event.ends_with("-upgrade"));
+        let digest = (!is_repeated).then(|| (job_label::DIGEST, "install".into()));
+        let awaited = (workload.phase == workload::Phase::PreHook).then(|| (job_label::AWAITED, "true".into()));
+        return digest.into_iter().chain(awaited).collect();
     }
 
     // Kubernetes would have deleted such a Job, so its manifest may describe the next one.

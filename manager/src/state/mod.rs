@@ -39,9 +39,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, MoveId, Network,
-    NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task,
-    TaskId, VolumeMove,
+    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, MoveId, Network, NetworkId, Node, NodeId,
+    Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task, TaskId, VolumeMove,
 };
 
 pub use apply::{
@@ -420,11 +419,7 @@ impl State {
     /// migration.
     pub fn has_completion_dependents(&self, service: &Service) -> bool {
         let Some(member) = &service.spec.stack else { return false };
-        let waits = |other: &Service| {
-            let dependency = other.spec.depends_on.get(&member.key);
-            dependency.is_some_and(|on| on.condition == DependencyCondition::ServiceCompletedSuccessfully)
-        };
-        self.services_of_stack(&member.stack).any(waits)
+        service.spec.is_awaited(self.services_of_stack(&member.stack).map(|other| &other.spec))
     }
 
     /// Returns whether the service is a job, or a swarm service that others expect to complete.

@@ -9,7 +9,7 @@ use api::control::control_client::ControlClient;
 use api::control::{StackState, WatchStackRequest};
 use api::node::Container;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use model::{DependencyCondition, Service, ServiceId, SlotKey, Task, TaskId};
+use model::{Service, ServiceId, SlotKey, Task, TaskId};
 use tonic::{Status, Streaming};
 
 use super::containers;
@@ -177,11 +177,7 @@ impl ProjectState {
     /// Returns whether `service` is expected to exit, because another service depends on it with
     /// `service_completed_successfully`.
     pub fn is_awaited_to_complete(&self, service: &Service) -> bool {
-        let waits = |other: &Service| {
-            let dependency = other.spec.depends_on.get(service.spec.key());
-            dependency.is_some_and(|on| on.condition == DependencyCondition::ServiceCompletedSuccessfully)
-        };
-        self.services.iter().any(waits)
+        service.spec.is_awaited(self.services.iter().map(|other| &other.spec))
     }
 }
 

@@ -34,7 +34,9 @@ fn only_hooks_that_no_upgrade_repeats_have_a_digest() {
         );
         let mut conversion = converted(&hook);
         conversion.pin_jobs();
-        assert_eq!(load(&conversion).services[0].job_digest(), digest);
+        let spec = &load(&conversion).services[0];
+        assert_eq!(spec.job_digest(), digest);
+        assert_eq!(spec.is_awaited([].iter()), events.starts_with("pre-"));
     }
 }
 

@@ -149,7 +149,7 @@ fn another_digest_is_refused_unless_the_job_has_failed_or_is_replaceable() {
     for (is_replaceable, result, refusal) in [
         (false, None, Some("is still running")),
         (true, None, Some("is still running")),
-        (false, Some(TaskState::Complete), Some("has already run")),
+        (false, Some(TaskState::Complete), Some("has already succeeded")),
         (true, Some(TaskState::Complete), None),
         (false, Some(TaskState::Failed), None),
     ] {
@@ -191,18 +191,55 @@ fn job_with_a_digest_runs_again_once_after_its_removal_or_a_forced_update() {
 #[test]
 fn job_that_a_rollback_has_restored_is_not_repeated_by_the_next_deployment() {
     let mut world = TestCluster::new(1);
+    deploy(&mut world, pinned("seed", "wrong", 1));
+    end(&mut world, 1, TaskState::Failed);
     deploy(&mut world, pinned("seed", "info", 1));
     end(&mut world, 1, TaskState::Complete);
     world.up_with(stack([rolling("web", |_| ())]), |apply| apply.remove_orphans = true).unwrap();
     world.finish();
 
-    world.apply([Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(9) }]);
+    world.apply([Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }]);
     world.finish();
     assert_eq!(done(&world), 0);
     for level in ["info", "debug"] {
         assert_eq!(deploy(&mut world, pinned("seed", level, 1)), []);
     }
     assert!(world.up(stack([pinned("reset", "debug", 1)])).is_err());
+}
+
+#[test]
+fn lost_job_that_is_awaited_or_has_no_retries_is_not_repeated_by_a_waiting_deployment() {
+    for is_awaited in [false, true] {
+        let version = |level| {
+            let mut spec = pinned("seed", level, 1);
+            match is_awaited {
+                true => drop(spec.labels.insert(job_label::AWAITED.into(), "true".into())),
+                false => spec.container.restart.condition = RestartCondition::No,
+            }
+            spec
+        };
+        let mut world = TestCluster::new(2);
+        deploy(&mut world, version("info"));
+        deploy(&mut world, version("debug"));
+
+        let lost = running_nodes(&world)[0];
+        world.apply([Command::SetNodeState { node: lost, state: NodeState::Down }]);
+        world.finish();
+        assert_eq!(running(&world), []);
+        assert_eq!(world.task("job").status.state, TaskState::Orphaned);
+        assert_eq!(world.task("job").spec_version, world.service("job").spec_version);
+    }
+}
+
+#[test]
+fn suspending_a_failed_job_does_not_start_it() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, pinned("seed", "info", 1));
+    end(&mut world, 1, TaskState::Failed);
+
+    let failed = world.live("job");
+    world.up_with(stack([pinned("seed", "info", 0)]), |apply| apply.start_stopped = true).unwrap();
+    assert_eq!(world.live("job"), failed);
 }
 
 fn running_nodes(world: &TestCluster) -> Vec<model::NodeId> {

@@ -16,8 +16,14 @@ impl Draft<'_> {
             let Some(job) = self.state.services.get(&id).filter(|it| it.spec.job_digest().is_some()) else { continue };
             let spec_version = job.spec_version;
 
-            let earlier = completed_tasks(&self.state, job).filter(|task| task.spec_version != spec_version);
-            for task in Vec::from_iter(earlier.cloned()) {
+            // A task that the deployment was waiting for may have succeeded on its lost node.
+            let is_lost = |task: &&Task| {
+                task.is_live()
+                    && task.status.state == TaskState::Orphaned
+                    && before.tasks.get(&task.id).is_some_and(|was| is_running_migration(before, job, was))
+            };
+            let ended = completed_tasks(&self.state, job).chain(self.state.tasks_of(id).filter(is_lost));
+            for task in Vec::from_iter(ended.filter(|task| task.spec_version != spec_version).cloned()) {
                 self.put_task(Task { spec_version, ..task });
             }
         }
@@ -69,7 +75,7 @@ fn check_replaceable(state: &State, job: &Service) -> Result<(), ApplyError> {
     let status = if state.tasks_of(job.id).any(|task| is_running_migration(state, job, task)) {
         "is still running"
     } else if has_succeeded && has_label(job_label::DIGEST) && !has_label(job_label::REPLACEABLE) {
-        "has already run"
+        "has already succeeded, at least in part,"
     } else {
         return Ok(());
     };

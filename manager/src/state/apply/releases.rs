@@ -175,12 +175,14 @@ impl Draft<'_> {
     /// Returns `spec`, scaled to zero if it is a migration that has already run for `release` and would now run again.
     /// A later one may have changed the schema since, even if it failed.
     fn without_repeated_migration(&self, release: &Release, spec: &ServiceSpec) -> ServiceSpec {
-        let awaits = |other: &ServiceSpec| {
-            let condition = other.depends_on.get(spec.key()).map(|dependency| dependency.condition);
-            condition == Some(model::DependencyCondition::ServiceCompletedSuccessfully)
+        let ends = spec.mode.is_job() || spec.is_awaited(release.services.iter());
+        // A later release may have completed the same work.
+        let is_same_job = |other: &ServiceSpec| {
+            other.name == spec.name && other.job_digest() == spec.job_digest() && other.mode.slots() != Some(0)
         };
-        let ends = spec.mode.is_job() || release.services.iter().any(awaits);
-        let has_run = release.converged && ends && spec.schedule.is_none() && spec.step_of.is_none();
+        let converged = self.state.releases.get(&release.stack).into_iter().flatten().filter(|it| it.converged);
+        let has_succeeded = spec.job_digest().is_some() && converged.flat_map(|it| &it.services).any(is_same_job);
+        let has_run = (release.converged || has_succeeded) && ends && spec.schedule.is_none() && spec.step_of.is_none();
         let is_complete = self.state.service_named(&spec.name).is_some_and(|now| self.state.is_completed_one_off(now));
 
         let mode = match spec.mode {

@@ -406,13 +406,13 @@ impl Draft<'_> {
             // A completed `pre_start` step or deployment task runs only once per spec version.
             let once = service.spec.step_of.is_some() || service.spec.is_swarm();
             let passed = once && task.status.state == TaskState::Complete;
-            if service.spec_version != task.spec_version || passed {
+            if service.spec_version != task.spec_version || passed || !service.has_slot(task.slot) {
                 continue;
             }
 
             if !task.is_compose_container() || service.is_scheduled() {
                 self.set_run_request(task, IntentAction::Start, ids);
-            } else if service.has_slot(task.slot) {
+            } else {
                 self.start_in_order(task, ids);
             }
         }
