@@ -107,12 +107,10 @@ fn served(world: &TestCluster) -> Vec<RouteSpec> {
 #[test]
 fn task_that_outlasts_an_update_serves_with_its_own_limits_when_no_other_is_left() {
     let first = RouteSpec { target: 80, allow: vec!["10.0.0.0/8".parse().unwrap()], ..RouteSpec::named("a.test/app") };
-    let moved = RouteSpec { allow: vec!["192.0.2.0/24".parse().unwrap()], ..first.clone() };
     let wider = RouteSpec { path: String::new(), ..first.clone() };
 
     for (changed, alone) in [
         (RouteSpec { allow: vec!["0.0.0.0/0".parse().unwrap()], ..first.clone() }, vec![first.clone()]),
-        (moved.clone(), vec![moved]),
         (RouteSpec { allow: Vec::new(), ..first.clone() }, vec![first.clone()]),
         (RouteSpec { target: 81, ..first.clone() }, vec![first.clone()]),
         (wider.clone(), vec![wider.closed("a.test"), first.clone()]),
@@ -160,7 +158,7 @@ fn with_leftover(route: &RouteSpec) -> TestCluster {
 }
 
 #[test]
-fn task_that_outlasts_an_update_keeps_a_rule_that_was_added_later() {
+fn task_that_outlasts_an_update_keeps_the_latest_rule_that_it_has_had() {
     let open = RouteSpec { target: 80, ..RouteSpec::named("a.test") };
     let admin = RouteSpec { path: "/admin".into(), allow: vec!["10.0.0.0/8".parse().unwrap()], ..open.clone() };
     let mut world = with_leftover(&open);
@@ -171,14 +169,17 @@ fn task_that_outlasts_an_update_keeps_a_rule_that_was_added_later() {
 
     set_routes(&mut world, [&open, &admin]);
     assert!(reached(&world).contains("first"));
-    let narrower = RouteSpec { allow: vec!["10.1.0.0/16".parse().unwrap()], ..admin.clone() };
-    set_routes(&mut world, [&open, &narrower]);
-    assert!(reached(&world).contains("first"));
+    let [narrower, moved] =
+        ["10.1.0.0/16", "192.0.2.0/24"].map(|it| RouteSpec { allow: vec![it.parse().unwrap()], ..admin.clone() });
+    for changed in [&narrower, &moved] {
+        set_routes(&mut world, [&open, changed]);
+        assert!(reached(&world).contains("first"));
+    }
 
     set_routes(&mut world, [&open, &RouteSpec { allow: Vec::new(), ..admin }]);
     assert!(!reached(&world).contains("first"));
     update_node(&mut world, 1, |spec| spec.availability = Availability::Drain);
-    assert_eq!(served(&world), [open, narrower]);
+    assert_eq!(served(&world), [open, moved]);
 }
 
 #[test]

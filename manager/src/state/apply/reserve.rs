@@ -73,7 +73,7 @@ fn leftover(was: &Service, service: &Service, version: u64) -> Option<Revision> 
 }
 
 /// Adds to a leftover the routes and rules under which it would now serve. A change that replaces no task is meant for
-/// its tasks too, so a rule that is added must still protect them when a later release drops it.
+/// its tasks too, so the latest rule must still protect them when a later release drops it.
 fn adopt_routes(leftover: &mut Revision, active: &[RouteSpec]) {
     let renamed = Vec::from_iter(active.iter().filter_map(|it| renamed_prefix(&leftover.spec.routes, active, it)));
     leftover.spec.routes.extend(renamed);
@@ -86,12 +86,7 @@ fn adopt_routes(leftover: &mut Revision, active: &[RouteSpec]) {
 
     for mut route in served {
         match own.iter_mut().find(|it| it.has_same_name(&route)) {
-            Some(known) => {
-                let earlier = known.clone();
-                known.add_protection(&route);
-                known.add_protection(&earlier);
-                known.allow = earlier.common_clients(&route).unwrap_or_else(|| known.allow.clone());
-            }
+            Some(known) => known.add_protection(&route),
             None => {
                 route.options.answers_forward_auth = None;
                 own.push(route);
