@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::placement::set_availability;
 use crate::orchestrator::jobs::completed;
 use crate::state::{Command, IdSource};
-use crate::test_fixture::{STACK, TestCluster, description, node, rolling, stack};
+use crate::test_fixture::{STACK, TestCluster, dependency, description, node, rolling, stack};
 
 fn job(mode: ServiceMode) -> ServiceSpec {
     let mut spec = ServiceSpec { mode, ..rolling("job", |_| ()) };
@@ -240,6 +240,34 @@ fn suspending_a_failed_job_does_not_start_it() {
     let failed = world.live("job");
     world.up_with(stack([pinned("seed", "info", 0)]), |apply| apply.start_stopped = true).unwrap();
     assert_eq!(world.live("job"), failed);
+}
+
+#[test]
+fn rollout_whose_hook_has_succeeded_does_not_fail_with_the_next_hook() {
+    let release = |image: &str| {
+        let mut web = rolling("web", |update| update.order = model::UpdateOrder::StopFirst);
+        web.depends_on.insert("job".into(), dependency(model::DependencyCondition::ServiceCompletedSuccessfully));
+        let mut services = [job(ONCE), web];
+        services.iter_mut().for_each(|spec| spec.container.image = image.into());
+        services
+    };
+    let mut world = TestCluster::new(1);
+    world.up(stack(release("v1"))).unwrap();
+    world.converge();
+    end(&mut world, 1, TaskState::Complete);
+    world.finish();
+
+    world.up(stack(release("v2"))).unwrap();
+    world.converge();
+    world.exit(&running(&world)[0], TaskState::Complete, 0);
+    let [hook, _] = release("v3");
+    world.up_with(stack([hook]), |apply| apply.deferred.push("web".into())).unwrap();
+    world.converge();
+    end(&mut world, 1, TaskState::Failed);
+
+    world.finish();
+    assert!(world.live("web").iter().map(|task| &task.spec.container.image).eq(["v2"]));
+    assert!(!world.service("web").has_candidate());
 }
 
 fn running_nodes(world: &TestCluster) -> Vec<model::NodeId> {

@@ -110,6 +110,7 @@ impl Draft<'_> {
             return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });
         }
 
+        self.record_passed_hooks(&before, apply);
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
@@ -130,6 +131,19 @@ impl Draft<'_> {
 
         self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
         Ok(())
+    }
+
+    /// Lets the deferred services whose hooks have succeeded finish their rollout. They would otherwise wait for the
+    /// hooks of the next release, and fail with them.
+    fn record_passed_hooks(&mut self, before: &State, apply: &ApplyStack) {
+        let find = |key: &String| before.service_of_stack(&apply.stack.name, key);
+        let has_passed = |service: &&Service| {
+            let mut hooks = service.spec.depends_on.keys().map(find).peekable();
+            hooks.peek().is_some() && hooks.all(|hook| hook.is_some_and(|it| before.is_completed_one_off(it)))
+        };
+        for service in apply.deferred.iter().filter_map(find).filter(has_passed) {
+            self.record_start(service.id, service.spec_version);
+        }
     }
 
     /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
