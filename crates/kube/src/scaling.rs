@@ -13,7 +13,9 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
     for object in manifests.of_kind("HorizontalPodAutoscaler") {
         match workloads.iter().find(|workload| workload.autoscaler.is_some_and(|it| std::ptr::eq(it, object))) {
             Some(it) => set(document.service(&it.key), "deploy.x-orca-autoscale", autoscale(&object.get("spec"), it)),
-            None => object.root().no_effect("its target is not in the input, or has another autoscaler"),
+            None => {
+                object.root().no_effect("its target is not in the input, has 0 replicas, or has another autoscaler")
+            }
         }
     }
 

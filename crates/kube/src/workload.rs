@@ -137,8 +137,10 @@ impl<'a> Workload<'a> {
             spec.get("selector").error("does not match the labels of the template");
         }
 
+        // As in Kubernetes, a workload without replicas is stopped, and its autoscaler is suspended.
         let autoscaler = manifests.of_kind("HorizontalPodAutoscaler").find(|autoscaler| {
             matches!(kind, Kind::Deployment | Kind::StatefulSet)
+                && spec.get("replicas").number() != Some(0)
                 && resolve(&autoscaler.get("spec.scaleTargetRef")).is_some_and(|target| std::ptr::eq(target, object))
         });
         let pod = template.get("spec");

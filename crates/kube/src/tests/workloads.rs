@@ -84,6 +84,16 @@ fn a_budget_leaves_room_for_updates_at_the_smallest_scale() {
 }
 
 #[test]
+fn zero_replicas_suspend_an_autoscaler() {
+    let scaler = "spec: {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: 5}";
+    let text = workload("Deployment", "web", ["replicas: 0", "", ""])
+        + &object("autoscaling/v1", "HorizontalPodAutoscaler", "web", scaler);
+
+    let deploy = &service(&text, "web")["deploy"];
+    assert_eq!((&deploy["replicas"], &deploy["x-orca-autoscale"]), (&json!(0), &Value::Null));
+}
+
+#[test]
 fn a_cron_job_keeps_its_limits() {
     let body = "spec: {schedule: '@midnight', concurrencyPolicy: Forbid, suspend: true, jobTemplate: {spec: {\
         backoffLimit: 0, activeDeadlineSeconds: 9, template: {spec: {containers: [{name: a, image: a}]}}}}}";
