@@ -183,6 +183,35 @@ fn task_that_outlasts_an_update_keeps_the_latest_rule_that_it_has_had() {
 }
 
 #[test]
+fn task_that_outlasts_an_update_keeps_a_later_rule_under_any_name() {
+    let parse = |text: &str| {
+        let route = |word: &str| RouteSpec {
+            target: 80,
+            strip_path: word.contains("/v"),
+            allow: Vec::from_iter(word.ends_with('!').then(|| "10.0.0.0/8".parse().unwrap())),
+            ..RouteSpec::named(word.trim_end_matches('!'))
+        };
+        Vec::from_iter(text.split_whitespace().map(route))
+    };
+
+    for (first, second, third) in [
+        ("a.test", "b.test b.test/admin!", "c.test"),
+        ("a.test", "b.test b.test/admin!", "b.test b.test/admin! c.test"),
+        ("a.test", "b.test b.test/admin!", "a.test"),
+        ("a.test", "b.test!", "a.test"),
+        ("a.test/v1", "a.test/v2!", "a.test/v1"),
+        ("a.test/v1", "a.test/v2 a.test/v2/admin!", "a.test/v3"),
+    ] {
+        let mut world = with_leftover(&parse(first)[0]);
+        for routes in [second, third] {
+            world.update("web", |spec| spec.routes = parse(routes));
+            world.finish();
+        }
+        assert_eq!(reached(&world), ["second".to_owned()].into(), "{second} and {third}");
+    }
+}
+
+#[test]
 fn task_that_outlasts_an_update_follows_the_renaming_of_a_stripped_path() {
     for strip_path in [false, true] {
         let old = RouteSpec { target: 80, strip_path, ..RouteSpec::named("a.test/api") };

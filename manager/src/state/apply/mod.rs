@@ -17,6 +17,7 @@ mod handover;
 mod interim_rules;
 mod ipam;
 mod jobs;
+mod leftover_routes;
 mod maintenance;
 mod moves;
 mod networks;

@@ -6,10 +6,8 @@ use model::route_lookup::{find_route, matching_names};
 use model::{NodeState, Revision, RevisionOutcome, RouteSpec, Service, ServiceId, ServiceSpec, StandIn, Task};
 
 use super::Draft;
+use super::leftover_routes::{ROUTES_MAX, adopt_routes, follow_renamed_prefixes};
 use crate::state::{Event, State};
-
-/// A revision with this many routes gains no more.
-const ROUTES_MAX: usize = 256;
 
 impl Draft<'_> {
     /// Computes [`Service::leftovers`]. The entry that ends a revision is the last chance to keep its routes.
@@ -26,7 +24,11 @@ impl Draft<'_> {
 
         let active = Vec::from_iter(service.active_routes().cloned());
         let mut leftovers = Vec::from_iter(versions.into_iter().filter_map(|version| leftover(was, service, version)));
-        leftovers.iter_mut().for_each(|it| adopt_routes(it, &active));
+        for leftover in &mut leftovers {
+            follow_renamed_prefixes(&mut leftover.spec.routes, &active);
+            let served = routes_when_alone(leftover, &active);
+            adopt_routes(&mut leftover.spec.routes, &served, &active);
+        }
         leftovers.retain(|it| {
             it.spec.routes.len() != active.len() || it.spec.routes.iter().any(|own| !active.contains(own))
         });
@@ -70,47 +72,6 @@ fn leftover(was: &Service, service: &Service, version: u64) -> Option<Revision> 
         // A revision that ended earlier without a record has had the active routes until now.
         None => record(was.active_routes().cloned().collect(), was.serving_spec(), RevisionOutcome::Replaced),
     })
-}
-
-/// Adds to a leftover the routes and rules under which it would now serve. A change that replaces no task is meant for
-/// its tasks too, so the latest rule must still protect them when a later release drops it.
-fn adopt_routes(leftover: &mut Revision, active: &[RouteSpec]) {
-    let renamed = Vec::from_iter(active.iter().filter_map(|it| renamed_prefix(&leftover.spec.routes, active, it)));
-    leftover.spec.routes.extend(renamed);
-
-    let served = routes_when_alone(leftover, active);
-    let own = &mut leftover.spec.routes;
-    if own.len() > ROUTES_MAX {
-        own.retain(|it| served.iter().any(|route| route.has_same_name(it)));
-    }
-
-    for mut route in served {
-        match own.iter_mut().find(|it| it.has_same_name(&route)) {
-            Some(known) => known.add_protection(&route),
-            None => {
-                route.options.answers_forward_auth = None;
-                own.push(route);
-            }
-        }
-    }
-}
-
-/// Returns one of the `own` routes under the name of `route`, if that has replaced it and both strip their paths. A
-/// task cannot tell them apart.
-fn renamed_prefix(own: &[RouteSpec], active: &[RouteSpec], route: &RouteSpec) -> Option<RouteSpec> {
-    let is_below = |it: &RouteSpec, wider: &RouteSpec| matching_names(&it.name()).contains(&wider.name());
-    if !route.strip_path || own.iter().any(|it| is_below(route, it)) {
-        return None;
-    }
-
-    let is_replaced = |old: &&RouteSpec| {
-        old.strip_path
-            && old.leads_to(route.target)
-            && active.iter().all(|it| !it.has_same_name(old))
-            && own.iter().all(|it| it.has_same_name(old) || !is_below(it, old))
-    };
-    let old = own.iter().filter(is_replaced).max_by_key(|it| it.is_protected())?;
-    Some(RouteSpec { host: route.host.clone(), path: route.path.clone(), ..old.clone() })
 }
 
 /// Returns the spec and the outcome of `version`, unless its update has finished or been replaced.
