@@ -116,8 +116,8 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
     let of_routes = state.service_specs().chain(state.release_specs()).flat_map(|spec| spec.route_secrets());
     let held = state.routed_services().flat_map(|it| it.outgoing.routes.iter().chain(&it.interim_routes));
     let leftovers = state.routed_services().flat_map(|it| &it.leftovers).flat_map(|it| &it.spec.routes);
-    let outgoing = held.chain(leftovers).flat_map(|route| route.secrets());
-    used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
+    let of_undeclared = held.chain(leftovers).flat_map(|route| route.secrets());
+    used.secrets.extend(of_routes.chain(of_undeclared).filter_map(|name| Some(state.secret_named(name)?.id)));
     used.secrets.extend(state.service_specs().flat_map(|spec| spec.backend_ca_ids()));
 
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be

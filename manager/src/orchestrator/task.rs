@@ -179,7 +179,7 @@ pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
     let is_crashing = service.has_candidate() && task.status.restart_count() > 0 && !task.status.is_serving();
     let has_failed = is_crashing || task.status.state.is_terminal() && !is_complete(service, task);
-    // The update of a job with a digest has only waited for this task.
+    // A job with a digest has an update only while it waits for an earlier task, and that is no request to retry.
     has_failed && service.update.as_ref().is_some_and(is_older) && service.spec.job_digest().is_none()
 }
 

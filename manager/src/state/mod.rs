@@ -416,7 +416,7 @@ impl State {
     }
 
     /// Returns whether another service in the stack waits for this one to complete successfully, as with a database
-    /// migration.
+    /// migration. A client that waits for a Helm hook counts too.
     pub fn has_completion_dependents(&self, service: &Service) -> bool {
         let Some(member) = &service.spec.stack else { return false };
         service.spec.is_awaited(self.services_of_stack(&member.stack).map(|other| &other.spec))

@@ -182,7 +182,7 @@ impl Explainer<'_> {
             return Some(format!("{which} all requests. Routes and ports are narrowed to those of that revision."));
         }
         let is_withheld = service.withholds_requests(version);
-        let outlook = "If no other task works, that revision serves those of its own paths that are still routed.";
+        let outlook = "If no other task works, that revision serves the paths that it had, if they are still routed.";
         is_withheld.then(|| format!("{which} no requests, because the routes have changed. {outlook}"))
     }
 }

@@ -10,7 +10,8 @@ use crate::state::State;
 use crate::state::running::is_running_migration;
 
 impl Draft<'_> {
-    /// Call this once, after the commands of an entry. It includes a task that has just ended under an earlier version.
+    /// Moves the completed and lost tasks of each changed job to its current spec version, so that their slots do not
+    /// run again. Call this once, after the commands of an entry.
     pub(super) fn keep_completed_tasks(&mut self, before: &State) {
         for id in self.changed_services(before) {
             let Some(job) = self.state.services.get(&id).filter(|it| it.spec.job_digest().is_some()) else { continue };

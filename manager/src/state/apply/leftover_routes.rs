@@ -45,8 +45,8 @@ fn adopt(own: &mut Vec<RouteSpec>, route: &RouteSpec) {
     }
 }
 
-/// Renames each of the `own` routes that an `active` one has replaced, if both strip their paths. A task cannot tell
-/// them apart.
+/// Renames each of the `own` routes that an `active` one has replaced, if both strip their paths. A task receives the
+/// same requests from either.
 pub(super) fn follow_renamed_prefixes(own: &mut [RouteSpec], active: &[RouteSpec]) {
     let is_within = |it: &RouteSpec, wider: &RouteSpec| matching_names(&it.name()).contains(&wider.name());
 
