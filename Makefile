@@ -29,7 +29,7 @@ PROFILE := release
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
@@ -40,6 +40,10 @@ web: ## Bundle the dashboard's web UI, which the binary embeds. DASHBOARD=no ski
 
 web-check: web ## Check the types, lints and format of the web UI
 	@$(if $(filter no,$(DASHBOARD)),:,tools/scripts/web check)
+
+lint: ## Check shell files with shellcheck, and Python files with ruff and mypy: make lint [ARGS=--fix]
+	@tools/scripts/lint $(filter --fix,$(ARGS))
+	@python3 -B tools/scripts/test_lint.py --quiet
 
 build: web ## Build the optimized release binary
 	@tools/scripts/need $(BUILD_PACKAGES)
@@ -64,7 +68,7 @@ demo: quick ## Start the daemon and an example application
 demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
-check: web-check ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
+check: web-check lint ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
 	@tools/scripts/need $(BUILD_PACKAGES) curl perl python3 wget
 	@$(CLIPPY) tools/scripts/test check $(ARGS)
 
@@ -72,7 +76,7 @@ check-cross: ## Type-check the client for macOS and the whole binary for ARM Lin
 	@tools/scripts/need $(BUILD_PACKAGES)
 	@tools/scripts/check-cross
 
-test: web-check ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
+test: web-check lint ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(IMAGE_PACKAGES)
 	@$(CLIPPY) tools/scripts/test test $(ARGS)
 
