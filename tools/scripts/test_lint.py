@@ -4,6 +4,7 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 
 LINT = Path(__file__).resolve().with_name("lint")
 UNQUOTED = "cat $1\n"
@@ -18,7 +19,7 @@ def lint(files, exempt=""):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
 
-        return subprocess.run([LINT], cwd=root, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        return subprocess.run([LINT], cwd=root, check=False, text=True, stdout=PIPE, stderr=STDOUT)
 
 
 class LintTest(unittest.TestCase):
