@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use image::Unpacker;
@@ -38,7 +39,7 @@ use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::session::{ManagerUpdates, ReverseTunnel, Session, Source};
 use crate::task::DesiredState;
 use crate::volume_mover::VolumeMover;
-use crate::{Reexec, Result};
+use crate::{Reexec, Result, executable};
 
 /// The configuration for starting an [`Agent`].
 pub struct AgentConfig {
@@ -52,8 +53,8 @@ pub struct AgentConfig {
     pub session: watch::Sender<SessionStatus>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
-    /// Builds the commands that start helper processes.
-    pub programs: Arc<dyn Reexec>,
+    /// Returns the builder of the commands that start helper processes, given this executable on a read-only overlay.
+    pub programs: fn(OwnedFd) -> Arc<dyn Reexec>,
     /// The address pools of local networks, and the settings of the default network.
     pub networks: LocalNetworkConfig,
     /// The node's logging configuration.
@@ -166,6 +167,10 @@ impl Agent {
             let kernel = host.kernel;
             blocking("trying overlayfs", move || crate::mounts::check_overlay(&dir, kernel)).await?;
         }
+
+        let sealing = paths.clone();
+        let seal = move || executable::seal(Path::new(executable::OWN), &sealing);
+        let programs = programs(blocking("protecting the executable", seal).await?);
 
         if let Some(users) = users {
             let dir = paths.data().to_path_buf();
@@ -413,6 +418,7 @@ impl Agent {
     /// containers are removed.
     pub fn clean_up(&self) {
         let _ = std::fs::remove_file(self.paths.init());
+        let _ = std::fs::remove_dir_all(self.paths.shim_executable());
         let _ = std::fs::remove_file(self.paths.crashes());
         let _ = std::fs::remove_file(self.paths.metrics());
         let _ = std::fs::remove_file(self.paths.closed_ports());

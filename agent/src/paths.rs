@@ -174,6 +174,11 @@ impl Paths {
         self.data.join("init")
     }
 
+    /// Returns the directory for the copy of the binary that shims run, if an overlay cannot show the binary itself.
+    pub fn shim_executable(&self) -> PathBuf {
+        self.data.join("shim-executable")
+    }
+
     /// Returns the tmpfs that holds the secrets of all containers.
     pub fn secrets(&self) -> PathBuf {
         self.run.join("secrets")

@@ -93,7 +93,6 @@ impl Reexec for TestReexec {
 
 struct Node {
     dir: PathBuf,
-    programs: Arc<TestReexec>,
     managers: tokio::sync::watch::Sender<ManagerEndpoints>,
 }
 
@@ -102,7 +101,7 @@ impl Node {
         let dir = std::env::temp_dir().join(format!("orca-t{}-agent", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let managers = tokio::sync::watch::channel(ManagerEndpoints::local(dir.join("manager.sock"))).0;
-        Self { dir, programs: Arc::new(TestReexec { binary: SealedBinary::from_current_exe().unwrap() }), managers }
+        Self { dir, managers }
     }
 
     async fn start(&self) -> Agent {
@@ -114,7 +113,7 @@ impl Node {
             managers: self.managers.subscribe(),
             session: tokio::sync::watch::channel(SessionStatus::default()).0,
             unpacker: Unpacker::InProcess,
-            programs: self.programs.clone(),
+            programs: |sealed| Arc::new(TestReexec { binary: SealedBinary(sealed) }),
             networks: Default::default(),
             logging: agent::Logging { default: model::LogConfig::default(), journal: "/nonexistent/journal".into() },
             runtimes: Default::default(),

@@ -1,7 +1,9 @@
 //! Commands that re-execute this binary as helper processes, such as the shims and netd, which outlive the daemon.
 
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use shim::SealedBinary;
 
@@ -10,15 +12,14 @@ pub const NETD_LOG: &str = "netd.log";
 
 /// A factory for the commands that start helper processes.
 pub struct SelfExec {
-    /// A sealed in-memory copy of the binary. Shims run from this copy, so a container that escapes its namespaces has
-    /// no executable file to overwrite.
+    /// The binary for the helpers that a container can reach.
     sealed: SealedBinary,
 }
 
 impl SelfExec {
-    /// Creates the factory from a sealed copy of this binary.
-    pub fn new(sealed: SealedBinary) -> Self {
-        Self { sealed }
+    /// Creates the factory from this binary on a read-only overlay.
+    pub fn shared(sealed: OwnedFd) -> Arc<dyn agent::Reexec> {
+        Arc::new(Self { sealed: SealedBinary(sealed) })
     }
 }
 

@@ -8,7 +8,6 @@ use agent::server::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig};
 use builder::BuilderService;
 use image::Unpacker;
-use shim::SealedBinary;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::UnixListenerStream;
@@ -109,7 +108,6 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let manager_socket = run_dir.join("manager.sock");
     // Adopt existing containers first, because they do not need a manager.
     let channels = node::Channels::new(&manager_socket, &data_dir);
-    let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
     let (api_sockets, container_sockets) = mpsc::channel(1);
     let agent_config = AgentConfig {
         data_dir: data_dir.clone(),
@@ -117,7 +115,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         managers: channels.managers.subscribe(),
         session: channels.status.clone(),
         unpacker: Unpacker::Child(program.clone()),
-        programs: Arc::new(SelfExec::new(sealed)),
+        programs: SelfExec::shared,
         networks,
         logging,
         runtimes,

@@ -2,11 +2,15 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
+use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
+
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use rustix::io::Errno;
 
 use crate::args::PROGRAM;
 use crate::error::{Error, Result};
@@ -22,13 +26,28 @@ pub fn execute_again(store: &Store, args: &[OsString], log: &Log) -> Result<Infa
 
     let own = Path::new("/proc/self/exe");
     let root = store.create_root()?;
-    let cause = match fs::read_link(own).and_then(|path| sys::sealed::overlay(&path, root)) {
+    let cause = match sys::sealed::overlay(own, root) {
         Ok(overlay) => execute(overlay),
         Err(error) => error,
     };
     log.debug(format_args!("copying the executable, because an overlay failed: {cause}"));
 
-    let copy = File::open(own).and_then(|mut file| sys::sealed::copy(c"orca-runtime", &mut file));
-    let copy = copy.map_err(Error::io("copy", own))?.ok_or(Error::Unsealed(cause))?;
+    let copy = private_copy(own).map_err(Error::io("copy", own))?.ok_or(Error::Unsealed(cause))?;
     Err(Error::io("execute a copy of", own)(execute(copy)))
+}
+
+/// Copies `executable` into a sealed memfd, which needs no privileges. Only one container can reach the copy, and it
+/// ends with the command. Returns `None` if the host forbids executable memfds (`vm.memfd_noexec=2`).
+fn private_copy(executable: &Path) -> io::Result<Option<OwnedFd>> {
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let mut copy = File::from(match memfd_create(PROGRAM, flags | MemfdFlags::EXEC) {
+        Err(Errno::ACCESS) => return Ok(None),
+        // Before Linux 6.3, the flag is unknown and every memfd is executable.
+        Err(Errno::INVAL) => memfd_create(PROGRAM, flags)?,
+        created => created?,
+    });
+
+    io::copy(&mut File::open(executable)?, &mut copy)?;
+    fcntl_add_seals(&copy, SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL)?;
+    Ok(Some(copy.into()))
 }

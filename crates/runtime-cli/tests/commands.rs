@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use cgroup::Cgroup;
+use rustix::fs::SealFlags;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use testkit::{Wait, stdout_of};
@@ -293,7 +294,8 @@ fn executable_is_a_sealed_copy_if_an_overlay_is_impossible() {
     stdout_of(Command::new("sh").args(["-c", script]).current_dir(bundle.0.path()));
 
     let executable = File::open(format!("/proc/{}/exe", bundle.read("pid"))).unwrap();
-    assert!(rustix::fs::fcntl_get_seals(executable).unwrap().contains(sys::sealed::SEALS));
+    let seals = rustix::fs::fcntl_get_seals(executable).unwrap();
+    assert!(seals.contains(SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! `orca shim`: one small process per container that outlives the daemon.
 //!
 //! The shim is single-threaded, because the runtime forks and the child of a multi-threaded process must not allocate.
-//! It must therefore start before any async runtime exists. The daemon executes the shim from a [`sealed`] copy of the
-//! binary and talks to it using the plain data types in [`model::shim`]. The daemon needs nothing else from this crate.
+//! It must therefore start before any async runtime exists. The daemon executes the shim from the [`sealed`] binary
+//! and talks to it using the plain data types in [`model::shim`]. The daemon needs nothing else from this crate.
 //!
 //! Modules, from the outside in:
 //! - [`main`] parses the arguments, [`run`] drives the shim's lifecycle, and [`cleanup`] cleans up after a killed shim

@@ -79,10 +79,13 @@ fn runtime_files_and_privileges_stay_out_of_the_container() {
     // Looking up HOME through NSS would block on the FIFO, or load the image's libraries (as in CVE-2019-14271).
     assert_eq!(node.ok(&["run", "--rm", "odd:1", "sh", "-c", "echo $HOME"]), "/root\n");
 
-    // CVE-2019-5736: the container can run the runtime's executable, but only gets a sealed in-memory copy.
-    let keep = "exec 3</proc/1/exe; readlink /proc/1/exe; ! echo x 2>/dev/null >>/proc/self/fd/3";
-    let exe = node.ok(&["run", "--rm", "odd:1", "/proc/self/exe", "init", "sh", "-c", keep]);
-    assert_eq!(exe, "/memfd:orca-shim (deleted)\n");
+    // CVE-2019-5736: the container can run the shims' executable, but can change neither its content nor its mode.
+    let change = "exec 3</proc/1/exe; stat -fLc %t /proc/1/exe; chmod u+x /proc/self/fd/3 2>&1; \
+                  ! true 2>/dev/null >>/proc/self/fd/3";
+    let exe = node.ok(&["run", "--rm", "odd:1", "/proc/self/exe", "init", "sh", "-c", change]);
+    assert!(exe.starts_with(&format!("{:x}\n", libc::OVERLAYFS_SUPER_MAGIC)), "{exe}");
+    assert!(exe.contains("Read-only file system"), "{exe}");
+
     let init = node.ok(&["run", "--rm", "--init", "odd:1", "sh", "-c", "chmod u+w /proc/1/exe 2>&1; true"]);
     assert!(init.contains("Read-only file system"), "{init}");
 
