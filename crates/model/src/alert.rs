@@ -200,6 +200,19 @@ impl AlertTarget {
         }
     }
 
+    /// Checks that the scheme suits the port. Unlike [`Self::validate`], it does not apply to entries of the log.
+    ///
+    /// # Errors
+    /// Returns what to use instead.
+    pub fn check_port(&self) -> Result<(), &'static str> {
+        match self.url_parts() {
+            Some(("smtp" | "smtp+insecure", authority, _)) if authority.ends_with(":465") => {
+                Err("port 465 expects TLS from the start: use smtps://")
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn validate_smtp(&self, scheme: &str, path: &str) -> Result<(), &'static str> {
         let has_password = !self.password.reveal().is_empty();
         match scheme {

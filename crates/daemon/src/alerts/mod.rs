@@ -2,9 +2,10 @@
 //!
 //! - `sender`: the loop that runs on each manager while there are targets
 //! - `observer`, `projects`: find the problems of the cluster and of its nodes' Compose projects
-//! - `tracker`: decides what to send. Pure
+//! - `tracker`, `backlog`: decide what to send. Pure
 //! - `outbox`, `message`, `transport`: format and deliver it
 
+mod backlog;
 mod message;
 mod observer;
 mod outbox;

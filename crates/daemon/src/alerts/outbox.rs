@@ -9,6 +9,7 @@ use registry::Proxies;
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use super::backlog::{Refusals, summarize};
 use super::message::Message;
 use super::tracker::{Delivery, Round, Tracker};
 use super::transport;
@@ -18,7 +19,7 @@ use crate::node::ClusterNode;
 #[derive(Default)]
 pub struct Outbox {
     pub tracker: Tracker,
-    sending: JoinSet<(Delivery, Result<(), String>)>,
+    sending: JoinSet<(Delivery, Result<Refusals, String>)>,
 }
 
 impl Outbox {
@@ -33,14 +34,18 @@ impl Outbox {
             let Some(target) = round.settings.targets.get(&delivery.target).cloned() else { continue };
             let message = message(store, delivery.records.clone());
             let proxies = proxies.clone();
-            self.sending.spawn(async move { (delivery, transport::send(&target, &message, proxies).await) });
+            self.sending.spawn(async move {
+                let result = transport::send(&target, delivery.recipient.as_deref(), &message, proxies).await;
+                (delivery, result)
+            });
         }
     }
 
     /// Waits until a delivery ends, and records its result. It is safe to cancel.
     pub async fn finish_one(&mut self) {
         let Some(Ok((delivery, result))) = self.sending.join_next().await else { return std::future::pending().await };
-        if let Err(error) = &result {
+        let error = result.as_ref().map_or_else(String::clone, summarize);
+        if !error.is_empty() {
             tracing::warn!(alert_target = %delivery.target, %error, "failed to reach an alert target; retrying");
         }
         self.tracker.finish(delivery, result, now());
@@ -54,7 +59,8 @@ pub async fn send_test(cluster: &ClusterNode, request: NamedAlertTarget) -> Resu
     let stored = manager.store().snapshot().alerts.targets.get(&name).cloned();
     let target = target.map(AlertTarget::try_from).transpose()?.or(stored);
     let target = target.ok_or_else(|| Status::not_found(format!("no such alert target: {name}")))?;
-    target.validate().map_err(|reason| Status::invalid_argument(format!("alert target {name}: {reason}")))?;
+    let checked = target.validate().and(target.check_port());
+    checked.map_err(|reason| Status::invalid_argument(format!("alert target {name}: {reason}")))?;
 
     let title = format!("Test of alert target {name}");
     let record = AlertRecord {
@@ -68,13 +74,13 @@ pub async fn send_test(cluster: &ClusterNode, request: NamedAlertTarget) -> Resu
     let message = message(manager.store(), vec![record]);
     drop(manager);
 
-    transport::send(&target, &message, cluster.proxies()).await.map_err(|error| {
-        Status::failed_precondition(format!(
-            "node {} failed to send a test to {}: {error}; check the URL, the type and the credentials",
-            message.sender,
-            target.origin()
-        ))
-    })
+    let problem = match transport::send(&target, None, &message, cluster.proxies()).await {
+        Ok(refusals) if refusals.is_empty() => return Ok(()),
+        Ok(refusals) => format!("{}; the other recipients got it", summarize(&refusals)),
+        Err(error) => format!("{error}; check the URL, the type and the credentials"),
+    };
+    let origin = target.origin();
+    Err(Status::failed_precondition(format!("node {} failed to send a test to {origin}: {problem}", message.sender)))
 }
 
 fn message(store: &Store, records: Vec<AlertRecord>) -> Message {

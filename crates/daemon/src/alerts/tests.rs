@@ -6,7 +6,9 @@ use model::{
     Alert, AlertFilter, AlertKind, AlertRecord, AlertSilence, AlertTarget, AlertTargetKind, Alerts, Timestamp,
 };
 use proptest::prelude::*;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
+use super::backlog::Refusals;
 use super::message::{CHAT_MAX, Message};
 use super::tracker::{Delivery, PER_KIND_MAX, PER_OWNER_MAX, Round, Tracker};
 use super::transport;
@@ -47,7 +49,7 @@ impl World {
                     self.tracker.finish(delivery, Err("refused".into()), self.now);
                 } else {
                     self.received.push(delivery.clone());
-                    self.tracker.finish(delivery, Ok(()), self.now);
+                    self.tracker.finish(delivery, Ok(Refusals::new()), self.now);
                 }
             }
         }
@@ -149,6 +151,89 @@ fn failing_target_is_recorded_and_learns_what_it_missed() {
 }
 
 #[test]
+fn refused_recipient_is_reported_and_catches_up_without_duplicates() {
+    let mut world = World::default();
+    world.settings.targets.insert("mail".into(), AlertTarget::new(AlertTargetKind::Smtp, "smtp://a"));
+    let mut inboxes = BTreeMap::<&str, Vec<String>>::new();
+    let mut run = |world: &mut World, found: &[Alert], is_bob_refused: bool| {
+        for _ in 0..HOUR / STEP.as_secs() {
+            for delivery in world.step(found) {
+                let mut reached = vec!["alice", "bob"];
+                reached.retain(|name| delivery.recipient.as_deref().is_none_or(|only| only == *name));
+                reached.retain(|name| !is_bob_refused || *name != "bob");
+                for name in &reached {
+                    inboxes.entry(*name).or_default().extend(delivery.records.iter().map(|it| it.alert.title.clone()));
+                }
+
+                let refusals = Refusals::from_iter(is_bob_refused.then(|| ("bob".into(), "550".into())));
+                let result = if reached.is_empty() { Err("550".into()) } else { Ok(refusals) };
+                world.tracker.finish(delivery, result, world.now);
+            }
+        }
+    };
+
+    let both = [web(), service("shop", 1)];
+    run(&mut world, &both[..1], true);
+    run(&mut world, &both, true);
+    assert_eq!(world.tracker.log.failures["mail"].error, "cannot send to bob: 550");
+    assert!(world.tracker.log.records.iter().all(|record| record.pending.is_empty()));
+
+    run(&mut world, &both, false);
+    assert!(world.tracker.log.failures.is_empty());
+    assert_eq!(inboxes["alice"], ["shop_0", "shop_1"]);
+    assert_eq!(inboxes["bob"], ["shop_0", "shop_1"]);
+}
+
+/// Serves SMTP sessions, refuses `bob`, and reports the recipient of each mail that it accepts.
+async fn serve_mail(listener: tokio::net::TcpListener, accepted: std::sync::mpsc::Sender<String>) {
+    loop {
+        let mut socket = BufReader::new(listener.accept().await.unwrap().0);
+        let mut reply = "220 mail\r\n";
+        let mut recipient = String::new();
+        let mut line = String::new();
+        while socket.write_all(reply.as_bytes()).await.is_ok() && socket.read_line(&mut line).await.unwrap_or(0) > 0 {
+            reply = match line.trim_end() {
+                "RCPT TO:<bob@example.com>" => "550 unknown user\r\n",
+                "DATA" => "354 go on\r\n",
+                "." => accepted.send(recipient.clone()).map(|()| "250 ok\r\n").unwrap(),
+                _ if reply.starts_with("354") || reply.is_empty() => "",
+                other => {
+                    recipient = other.strip_prefix("RCPT TO:").map_or(recipient, str::to_owned);
+                    "250 ok\r\n"
+                }
+            };
+            line.clear();
+        }
+    }
+}
+
+#[tokio::test]
+async fn mail_reaches_the_recipients_that_the_server_accepts() {
+    let listener = tokio::net::TcpListener::bind(std::net::SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+    let url = format!("smtp+insecure://{}", listener.local_addr().unwrap());
+    let (sender, accepted) = std::sync::mpsc::channel();
+    tokio::spawn(serve_mail(listener, sender));
+
+    let to = ["alice@example.com", "bob@example.com", "broken", "carol@example.com"].map(String::from).to_vec();
+    let target = AlertTarget { from: "orca@example.com".into(), to, ..AlertTarget::new(AlertTargetKind::Smtp, &url) };
+    let message = Message { cluster: "c".into(), sender: "n".into(), now: Timestamp(1), records: Vec::new() };
+    let send = |only| transport::send(&target, only, &message, Default::default());
+
+    let refusals = send(None).await.unwrap();
+    assert_eq!(Vec::from_iter(refusals.keys()), ["bob@example.com", "broken"]);
+    assert!(send(Some("bob@example.com")).await.unwrap_err().contains("unknown user"));
+    assert_eq!(Vec::from_iter(accepted.try_iter()), ["<alice@example.com>", "<carol@example.com>"]);
+}
+
+#[test]
+fn port_465_needs_smtps() {
+    let check = |url| AlertTarget::new(AlertTargetKind::Smtp, url).check_port();
+
+    assert!(check("smtp://mail:465").unwrap_err().contains("smtps://"));
+    assert_eq!(["smtps://mail:465", "smtp://mail:2465"].map(check), [Ok(()), Ok(())]);
+}
+
+#[test]
 fn recovery_during_a_slow_delivery_is_still_sent() {
     let mut world = World::new();
     let slow = world.step(&[Alert { kind: AlertKind::Job, ..web() }]);
@@ -156,7 +241,7 @@ fn recovery_during_a_slow_delivery_is_still_sent() {
     assert!(world.received.is_empty());
 
     for delivery in slow {
-        world.tracker.finish(delivery, Ok(()), world.now);
+        world.tracker.finish(delivery, Ok(Refusals::new()), world.now);
     }
     world.run(120, &[]);
     assert_eq!(world.statuses("webhook"), ["resolved"]);

@@ -9,6 +9,8 @@ use std::time::Duration;
 use model::backoff::exponential;
 use model::{Alert, AlertFailure, AlertKind, AlertLog, AlertRecord, AlertTargetKind, Alerts, Timestamp};
 
+use super::backlog::{Backlog, Refusals};
+
 /// For how many delays a problem is remembered after it was last seen.
 const MEMORY: u32 = 5;
 /// How often a problem must appear to be reported, however briefly it lasts each time.
@@ -42,6 +44,8 @@ pub struct Round<'a> {
 #[derive(Debug, Clone)]
 pub struct Delivery {
     pub target: String,
+    /// The only recipient, who has missed the records. `None` for all.
+    pub recipient: Option<String>,
     pub records: Vec<AlertRecord>,
 }
 
@@ -71,6 +75,7 @@ struct Queue {
     is_busy: bool,
     last_attempt: Option<Duration>,
     failures: u32,
+    backlog: Backlog,
 }
 
 impl Tracker {
@@ -109,29 +114,48 @@ impl Tracker {
     }
 
     /// Records the result of a delivery.
-    pub fn finish(&mut self, delivery: Delivery, result: Result<(), String>, now: Timestamp) {
-        let Delivery { target, records } = delivery;
+    pub fn finish(&mut self, delivery: Delivery, result: Result<Refusals, String>, now: Timestamp) {
+        let Delivery { target, recipient, records } = delivery;
         let Some(queue) = self.queues.get_mut(&target) else { return };
         queue.is_busy = false;
 
-        if let Err(error) = result {
-            queue.failures = queue.failures.saturating_add(1);
-            let since = self.log.failures.get(&target).map_or(now, |failure| failure.since);
-            self.log.failures.insert(target, AlertFailure { since, error });
-            return;
+        match (recipient, result) {
+            (None, Err(error)) => {
+                queue.failures = queue.failures.saturating_add(1);
+                return self.set_failure(target, Some(error), now);
+            }
+            (None, Ok(refusals)) => {
+                queue.failures = 0;
+                queue.backlog.settle(&records, |recipient| !refusals.contains_key(recipient));
+                for (recipient, error) in refusals {
+                    queue.backlog.add(recipient, error, &records, self.clock);
+                }
+                self.mark_sent(&target, &records);
+            }
+            (Some(recipient), Err(error)) => queue.backlog.add(recipient, error, &records, self.clock),
+            (Some(recipient), Ok(_)) => queue.backlog.settle(&records, |other| other == recipient),
         }
 
-        queue.failures = 0;
-        self.log.failures.remove(&target);
+        let error = self.queues.get(&target).and_then(|queue| queue.backlog.error());
+        self.set_failure(target, error, now);
+    }
+
+    fn set_failure(&mut self, target: String, error: Option<String>, now: Timestamp) {
+        let earlier = self.log.failures.remove(&target);
+        let since = earlier.map_or(now, |failure| failure.since);
+        self.log.failures.extend(error.map(|error| (target, AlertFailure { since, error })));
+    }
+
+    fn mark_sent(&mut self, target: &str, records: &[AlertRecord]) {
         for record in &mut self.log.records {
             let sent = records.iter().find(|it| it.alert.key == record.alert.key && it.since == record.since);
             let Some(sent) = sent else { continue };
 
-            record.notified.insert(target.clone());
+            record.notified.insert(target.to_owned());
             if sent.resolved_at == record.resolved_at && sent.alert.is_critical == record.alert.is_critical {
-                record.pending.remove(&target);
+                record.pending.remove(target);
             } else {
-                record.pending.insert(target.clone());
+                record.pending.insert(target.to_owned());
             }
         }
     }
@@ -244,6 +268,7 @@ impl Tracker {
                 !is_dropped
             });
         }
+        self.queues.values_mut().for_each(|queue| queue.backlog.trim(&self.log.records));
     }
 
     fn deliver(&mut self, round: Round<'_>, name: &str, kind: AlertTargetKind) -> Option<Delivery> {
@@ -254,7 +279,7 @@ impl Tracker {
             0 => usual,
             failures => exponential(usual / 8, if is_heartbeat { usual } else { usual * 5 }, failures),
         };
-        if queue.is_busy || queue.last_attempt.is_some_and(|at| self.clock - at < pause) {
+        if queue.is_busy {
             return None;
         }
 
@@ -264,13 +289,16 @@ impl Tracker {
         let due = self.log.records.iter().filter(|it| it.pending.contains(name) || needs_refresh(it));
         let records = Vec::from_iter(due.cloned());
         let is_due = if is_heartbeat { round.is_working } else { !records.is_empty() };
-        if !is_due {
-            return None;
+        if is_due && queue.last_attempt.is_none_or(|at| self.clock - at >= pause) {
+            queue.is_busy = true;
+            queue.last_attempt = Some(self.clock);
+            return Some(Delivery { target: name.to_owned(), recipient: None, records });
         }
 
+        // The next delivery to all would repeat the records that are pending.
+        let (recipient, records) = queue.backlog.due(&self.log.records, usual, self.clock).filter(|_| !is_due)?;
         queue.is_busy = true;
-        queue.last_attempt = Some(self.clock);
-        Some(Delivery { target: name.to_owned(), records })
+        Some(Delivery { target: name.to_owned(), recipient: Some(recipient), records })
     }
 }
 

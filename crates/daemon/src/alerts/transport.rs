@@ -1,5 +1,6 @@
 //! Sends a message over HTTP or SMTP.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{Request, Uri};
+use lettre::address::Envelope;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
@@ -20,6 +22,7 @@ use serde_json::Value;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::backlog::{Refusals, summarize};
 use super::message::{CHAT_MAX, Message, TEXT_MAX};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,16 +33,32 @@ const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Sends `message`. The error does not contain the URL's path or the password.
-pub async fn send(target: &AlertTarget, message: &Message, proxies: Proxies) -> Result<(), String> {
-    let sent = if target.kind == AlertTargetKind::Smtp {
-        timeout(TIMEOUT, send_mail(target, message)).await
-    } else {
-        timeout(TIMEOUT, send_request(target, message, proxies)).await
-    };
+/// Sends `message` to the target, or only to its recipient `only`. Fails if nobody has received it.
+///
+/// No error contains the URL's path or the password.
+pub async fn send(
+    target: &AlertTarget,
+    only: Option<&str>,
+    message: &Message,
+    proxies: Proxies,
+) -> Result<Refusals, String> {
+    if target.kind != AlertTargetKind::Smtp {
+        return in_time(send_request(target, message, proxies)).await.map(|()| Refusals::new());
+    }
 
-    let sent = sent.map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?;
-    sent.map_err(|error| sanitize_line(&error.to_string(), ERROR_MAX))
+    let recipients = BTreeSet::from_iter(target.to.iter().filter(|it| only.is_none_or(|only| only == it.as_str())));
+    let refusals = send_mails(target, &recipients, message).await;
+    if refusals.len() < recipients.len() {
+        return Ok(refusals);
+    }
+
+    let errors = BTreeSet::from_iter(refusals.values());
+    Err(errors.first().filter(|_| errors.len() == 1).map_or_else(|| summarize(&refusals), ToString::to_string))
+}
+
+async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, String> {
+    let result = timeout(TIMEOUT, work).await.map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?;
+    result.map_err(|error| sanitize_line(&error.to_string(), ERROR_MAX))
 }
 
 async fn send_request(target: &AlertTarget, message: &Message, proxies: Proxies) -> Result<(), Failure> {
@@ -86,14 +105,42 @@ pub fn request(target: &AlertTarget, message: &Message) -> Result<Request<Bytes>
     Ok(builder.header(USER_AGENT, concat!("orca/", env!("CARGO_PKG_VERSION"))).body(Bytes::from(body))?)
 }
 
-async fn send_mail(target: &AlertTarget, message: &Message) -> Result<(), Failure> {
-    let mail = mail(target, message)?;
+/// Uses one session for each recipient, because some servers answer one bad address by refusing the whole mail.
+async fn send_mails(target: &AlertTarget, recipients: &BTreeSet<&String>, message: &Message) -> Refusals {
+    let mut refusals = Refusals::new();
+    for (index, recipient) in recipients.iter().enumerate() {
+        match in_time(log_in(target)).await {
+            Ok(connection) => {
+                let error = in_time(send_mail(connection, target, recipient, message)).await.err();
+                refusals.extend(error.map(|error| (String::clone(recipient), error)));
+            }
+            // Repeating a rejected password could lock the account.
+            Err(error) => {
+                refusals.extend(recipients.iter().skip(index).map(|rest| (String::clone(rest), error.clone())));
+                break;
+            }
+        }
+    }
+    refusals
+}
+
+async fn log_in(target: &AlertTarget) -> Result<AsyncSmtpConnection, Failure> {
     let mut connection = connect(target).await?;
     if !target.user.is_empty() {
         let password = std::str::from_utf8(target.password.reveal())?.to_owned();
         connection.auth(DEFAULT_MECHANISMS, &Credentials::new(target.user.clone(), password)).await?;
     }
-    connection.send(mail.envelope(), &mail.formatted()).await?;
+    Ok(connection)
+}
+
+async fn send_mail(
+    mut connection: AsyncSmtpConnection,
+    target: &AlertTarget,
+    recipient: &str,
+    message: &Message,
+) -> Result<(), Failure> {
+    let envelope = Envelope::new(Some(mailbox(&target.from)?.email), vec![mailbox(recipient)?.email])?;
+    connection.send(&envelope, &mail(target, message)?.formatted()).await?;
 
     // The server has accepted the mail, so a failure from here on must not cause another one.
     tokio::spawn(async move { timeout(SMTP_STEP_TIMEOUT, connection.abort()).await });
@@ -106,8 +153,8 @@ pub fn mail(target: &AlertTarget, message: &Message) -> Result<lettre::Message, 
     let id = format!("<{}.{}@{}>", message.now.0, message.cluster, from.email.domain());
 
     let mut builder = lettre::Message::builder().from(from).message_id(Some(id)).subject(message.subject());
-    for address in &target.to {
-        builder = builder.to(mailbox(address)?);
+    for recipient in target.to.iter().filter_map(|address| mailbox(address).ok()) {
+        builder = builder.to(recipient);
     }
     Ok(builder.header(ContentType::TEXT_PLAIN).body(message.text(TEXT_MAX))?)
 }
