@@ -1,7 +1,8 @@
 //! A simulation of a year of ACME orders. The real planner and state machine run against a model of the server, while
 //! leaders change, routes come and go, and the server fails. The invariants are checked against the server's records:
 //!
-//! - a host gets no second certificate in the first two thirds of a lifetime
+//! - a host gets no second certificate in the first two thirds of a lifetime, unless the server has revoked the first
+//! - a revoked certificate is replaced once the faults have ended
 //! - no request is sent before a `Retry-After` has passed
 //! - a host keeps its certificate in service until that expires
 //! - every host has a valid certificate once the faults have ended
@@ -10,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use manager::certificates::advice::{Advice, Answer};
 use manager::certificates::plan::{FailureKind, after_failure, after_success, plan};
 use manager::state::certificates::{AcmeOrder, CertificateChange, DnsRecord, HostCertificate, Issued};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
@@ -21,6 +23,8 @@ const STEP: Duration = Duration::from_secs(4 * 3600);
 const FAULTY_STEPS: u32 = 6 * 365;
 /// Longer than a lifetime, so that every certificate must be renewed.
 const HEALTHY_STEPS: u32 = 6 * 31;
+/// Two days.
+const REVOCATION_STEPS: u32 = 12;
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 const HOSTS: u32 = 12;
 
@@ -35,6 +39,8 @@ pub enum Mutant {
     /// A certificate is deleted with its route.
     DeletesUnused,
     NeverRenews,
+    /// Only the certificate's lifetime decides when it is renewed.
+    IgnoresRenewalInformation,
     /// A new leader does not know its predecessor's DNS records.
     ForgetsDnsRecords,
 }
@@ -44,6 +50,8 @@ pub enum Mutant {
 struct ServerRecord {
     /// The URL of the last finalized order, and the time of issue.
     finalized: Option<(String, Timestamp)>,
+    /// The URL of the order whose certificate was revoked last.
+    revoked: Option<String>,
     limited_until: Timestamp,
     /// The expiry time of the last downloaded certificate.
     valid_until: Timestamp,
@@ -56,6 +64,7 @@ struct Simulation {
     state: State,
     /// The hosts that the current leader is working on.
     active: BTreeSet<String>,
+    advice: Advice,
     server: BTreeMap<String, ServerRecord>,
     /// The values of the TXT records in the zone.
     published: BTreeSet<String>,
@@ -66,15 +75,24 @@ struct Simulation {
 /// # Errors
 /// Returns the first violated invariant.
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
-    let (state, active, server, published) = Default::default();
-    let mut world =
-        Simulation { mutant, random: Random::new(seed), now: Timestamp(1), state, active, server, published };
+    let mut world = Simulation {
+        mutant,
+        random: Random::new(seed),
+        now: Timestamp(1),
+        state: State::default(),
+        active: BTreeSet::new(),
+        advice: Advice::default(),
+        server: BTreeMap::new(),
+        published: BTreeSet::new(),
+    };
     world.commit(Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) })?;
     world.commit(Command::SetLevel { level: manager::LEVEL })?;
     world.deploy()?;
     (0..FAULTY_STEPS + HEALTHY_STEPS).try_for_each(|step| world.step(step < FAULTY_STEPS))?;
     let expired = world.state.route_hosts().find(|host| world.expiry(host) <= world.now);
     expired.map_or(Ok(()), |host| Err(format!("{host} has no valid certificate")))?;
+
+    world.check_revocation()?;
 
     world.active.clear();
     world.remove_dns_records()?;
@@ -91,11 +109,16 @@ impl Simulation {
             self.change_leader()?;
         }
 
+        if has_faults && self.random.chance(1) {
+            self.revoke_all();
+        }
+
         self.remove_dns_records()?;
-        let mut due = plan(&self.state, &self.active, self.now);
+        let mut due = plan(&self.state, &self.active, &self.advice, self.now);
         let hosts = &self.state.certificates.hosts;
         match self.mutant {
             Some(Mutant::NeverRenews) => due.order.retain(|host| !self.expiry(host).is_set()),
+            Some(Mutant::IgnoresRenewalInformation) => due.ask.clear(),
             Some(Mutant::DeletesUnused) => {
                 due.delete =
                     hosts.keys().filter(|host| self.state.certificate_source(host).is_none()).cloned().collect();
@@ -103,6 +126,7 @@ impl Simulation {
             _ => {}
         }
 
+        due.ask.iter().for_each(|host| self.ask(host, has_faults));
         due.delete.iter().try_for_each(|host| self.put(host, None))?;
         self.active.extend(due.order);
         self.active.clone().iter().try_for_each(|host| self.request(host, has_faults))?;
@@ -115,9 +139,46 @@ impl Simulation {
         Ok(())
     }
 
+    /// Revokes the certificates that the hosts have now.
+    fn revoke_all(&mut self) {
+        for (host, record) in &self.state.certificates.hosts {
+            if let Some(issued) = &record.issued {
+                self.server.entry(host.clone()).or_default().revoked = Some(issued.pair.chain.clone());
+            }
+        }
+    }
+
+    /// Checks that a leader with a working server replaces revoked certificates in time.
+    fn check_revocation(&mut self) -> Result<(), String> {
+        self.revoke_all();
+        (0..REVOCATION_STEPS).try_for_each(|_| self.step(false))?;
+
+        let serves_revoked =
+            |host: &&str| self.record(host).issued.is_some_and(|it| self.is_revoked(host, &it.pair.chain));
+        let late = self.state.route_hosts().find(serves_revoked);
+        late.map_or(Ok(()), |host| Err(format!("{host} still serves a revoked certificate")))
+    }
+
+    fn is_revoked(&self, host: &str, certificate: &str) -> bool {
+        self.server.get(host).is_some_and(|known| known.revoked.as_deref() == Some(certificate))
+    }
+
+    /// Requests the renewal information of a host's certificate.
+    fn ask(&mut self, host: &str, has_faults: bool) {
+        let Some(issued) = self.record(host).issued else { return };
+        let start = if self.is_revoked(host, &issued.pair.chain) { Timestamp(1) } else { issued.renew_at() };
+
+        let answer = if has_faults && self.random.chance(15) {
+            Answer::Failed { retry_after: Duration::ZERO }
+        } else {
+            Answer::Window { window: start..start.plus(STEP), retry_after: None }
+        };
+        self.advice.record(host, &issued, answer, self.now);
+    }
+
     fn remove_dns_records(&mut self) -> Result<(), String> {
         while !self.published.is_empty()
-            && let Some(host) = plan(&self.state, &self.active, self.now).clean.pop()
+            && let Some(host) = plan(&self.state, &self.active, &self.advice, self.now).clean.pop()
         {
             let mut record = self.record(&host);
             for removed in std::mem::take(&mut record.dns_records) {
@@ -131,6 +192,7 @@ impl Simulation {
     /// Replaces the leader with one that has only a snapshot of the state.
     fn change_leader(&mut self) -> Result<(), String> {
         self.state = codec::decode_state(&codec::encode_state(&self.state)).map_err(|error| error.to_string())?;
+        self.advice = Advice::default();
         for host in std::mem::take(&mut self.active) {
             if self.mutant == Some(Mutant::ForgetsDnsRecords) {
                 self.put(&host, Some(HostCertificate { dns_records: Vec::new(), ..self.record(&host) }))?;
@@ -195,7 +257,9 @@ impl Simulation {
                 self.active.remove(host);
                 self.put(host, Some(after_success(&record, issued)))
             }
-            Some((_, at)) if now.since(at) < LIFETIME / 3 * 2 => Err(format!("{host} was certified twice")),
+            Some((url, at)) if now.since(at) < LIFETIME / 3 * 2 && known.revoked.as_ref() != Some(&url) => {
+                Err(format!("{host} was certified twice"))
+            }
             _ if has_faults && self.random.chance(20) => self.fail(host, FailureKind::Validation),
             _ => {
                 known.finalized = Some((order.url.clone(), now));

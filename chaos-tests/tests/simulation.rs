@@ -78,6 +78,7 @@ fn route_certificates_are_ordered_once_and_stay_in_service() {
         (Mutant::DropsCertificate, "lost its certificate"),
         (Mutant::DeletesUnused, "lost its certificate"),
         (Mutant::NeverRenews, "no valid certificate"),
+        (Mutant::IgnoresRenewalInformation, "revoked"),
         (Mutant::ForgetsDnsRecords, "left behind"),
     ] {
         let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());

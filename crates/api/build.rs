@@ -89,6 +89,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.swarm.v1.RebuildRequest",
         "orca.swarm.v1.UnlockRequest",
         "orca.control.v1.BackupRequest",
+        "orca.control.v1.BindAcmeAccountRequest",
         "orca.control.v1.DnsZone",
         "orca.control.v1.UnlockKeyResponse",
         "orca.swarm.v1.IssueNodeCertificateRequest",

@@ -73,6 +73,7 @@ pub struct Manager {
     autolock: Autolock,
     swarm: SwarmStore,
     signers: OptionalSigner,
+    acme: Option<Arc<dyn certificates::Connect>>,
 }
 
 impl Manager {
@@ -90,7 +91,7 @@ impl Manager {
         let node_proxy = Arc::new(NodeProxy::new(store.clone()));
         let backups = backups.map(|proxies| Runner::new(store.clone(), node_proxy.clone(), proxies));
         let scheduled_backups = futures::future::OptionFuture::from(backups.clone().map(Runner::run));
-        let certificates = certificates::run(store.clone(), acks.clone(), acme);
+        let certificates = certificates::run(store.clone(), acks.clone(), acme.clone());
         let loops = leader::run(store.clone(), nodes.clone());
         let leader = tokio::spawn(async move {
             if safe_mode {
@@ -111,6 +112,7 @@ impl Manager {
             autolock,
             swarm: Arc::default(),
             signers,
+            acme,
         };
 
         // A swarm member does not wait: there may be no leader yet, and the node must serve requests regardless.
@@ -230,7 +232,8 @@ impl Manager {
             self.signers.clone(),
             self.swarm.clone(),
         );
-        ControlServer::new(control.with_backup_targets(self.backups.is_some())).max_decoding_message_size(MESSAGE_MAX)
+        let control = control.with_backup_targets(self.backups.is_some()).with_acme(self.acme.clone());
+        ControlServer::new(control).max_decoding_message_size(MESSAGE_MAX)
     }
 
     /// Returns the gRPC service for agents. Requires a tokio runtime.

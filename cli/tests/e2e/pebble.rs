@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
 use testkit::{Host, TIMEOUT};
 
 const START: &str = r#"
@@ -18,6 +19,9 @@ get() { curl -sf --noproxy '*' --max-time 10 --cacert server.pem "$@"; }
 get https://127.0.0.1:14001/dir && get -o root.pem https://127.0.0.1:15000/roots/0 && dig -p 8053 @127.0.0.1 example.com
 "#;
 
+/// The HMAC key of the external account `orca`.
+pub const HMAC_KEY: &str = "aG1hYy1rZXktb2YtdGhlLWV4dGVybmFsLWFjY291bnQ";
+
 /// How the server treats requests.
 #[derive(Debug, Clone, Copy)]
 pub enum Fault {
@@ -28,6 +32,12 @@ pub enum Fault {
     RateLimited,
     /// Certificates are issued, but requests to download them hang.
     StalledDownloads,
+    /// Every order's first download gets status 404.
+    LaggingReplica,
+    /// The server offers renewal information, and calls every certificate due.
+    Revocation,
+    /// The account that sends the next request is treated as deactivated, in Boulder's way.
+    DeactivatedAccount,
 }
 
 /// An ACME server on a simulated host. Its processes end with the host's PID namespace.
@@ -44,27 +54,35 @@ impl Pebble {
 
     /// Starts a server whose certificates are valid for `lifetime`.
     pub fn with_lifetime(host: &Host, resolves_to: &str, lifetime: Duration) -> Self {
-        Self::launch(host, resolves_to, lifetime, "127.0.0.1:8053")
+        Self::launch(host, resolves_to, "127.0.0.1:8053", json!({ "certificateValidityPeriod": lifetime.as_secs() }))
+    }
+
+    /// Starts a server that registers only accounts that are bound with [`HMAC_KEY`].
+    pub fn with_external_account(host: &Host) -> Self {
+        let settings =
+            json!({ "externalAccountBindingRequired": true, "externalAccountMACKeys": { "orca": HMAC_KEY } });
+        Self::launch(host, &host.address(), "127.0.0.1:8053", settings)
     }
 
     /// Starts a server that looks up names at the name server on `host`.
     pub fn with_name_server(host: &Host) -> Self {
-        Self::launch(host, "127.0.0.1", Duration::from_secs(90 * 24 * 3600), &format!("{}:53", host.address()))
+        Self::launch(host, "127.0.0.1", &format!("{}:53", host.address()), json!({}))
     }
 
-    fn launch(host: &Host, resolves_to: &str, lifetime: Duration, name_server: &str) -> Self {
+    fn launch(host: &Host, resolves_to: &str, name_server: &str, mut settings: Value) -> Self {
         let pebble =
             Self { dir: tempfile::tempdir().unwrap(), directory: format!("https://{}:14001/dir", host.address()) };
         let server = rcgen::generate_simple_self_signed([host.address(), "127.0.0.1".into()]).unwrap();
-        let config = serde_json::json!({ "pebble": {
+        let common = json!({
             "listenAddress": "127.0.0.1:14000",
             "managementListenAddress": "127.0.0.1:15000",
             "certificate": "server.pem",
             "privateKey": "server.key",
             "httpPort": 80,
             "tlsPort": 443,
-            "certificateValidityPeriod": lifetime.as_secs(),
-        }});
+        });
+        settings.as_object_mut().unwrap().extend(common.as_object().unwrap().clone());
+        let config = json!({ "pebble": settings });
 
         pebble.write("server.pem", &server.cert.pem());
         pebble.write("server.key", &server.signing_key.serialize_pem());
@@ -97,6 +115,11 @@ impl Pebble {
     /// Returns the number of certificates that the server has issued.
     pub fn issued(&self) -> usize {
         self.log().matches("Issued certificate serial").count()
+    }
+
+    /// Returns the number of orders that named the certificate that they replace.
+    pub fn replacements(&self) -> usize {
+        self.log().matches("order with replaces").count()
     }
 
     pub fn inject(&self, fault: Fault) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::{Cluster, Host};
 
 use crate::cluster::{start, with_busybox};
-use crate::pebble::{Fault, Pebble};
+use crate::pebble::{Fault, HMAC_KEY, Pebble};
 
 const SHOP: &str = "shop.example.com";
 const BLOG: &str = "blog.example.com";
@@ -134,6 +134,53 @@ fn outage_rate_limit_and_renewal_lose_no_request() {
         std::thread::scope(|clients| (0..3).for_each(|_| drop(clients.spawn(client))));
     });
     assert_eq!((pebble.issued(), status(host, SHOP, "Error")), (2, String::new()));
+}
+
+#[test]
+fn lagging_replica_revocation_and_deactivation_each_cost_one_certificate() {
+    let cluster = swarm(1, 0);
+    let host = cluster.host(1);
+    let pebble = Pebble::start(host, &host.address());
+    pebble.configure(host);
+
+    pebble.inject(Fault::LaggingReplica);
+    deploy(host, &[SHOP]);
+    let serial = wait_for_https(&cluster, 1, SHOP, &pebble.root());
+    assert_eq!(pebble.issued(), 1);
+
+    pebble.inject(Fault::Revocation);
+    // New settings make the leader ask again, in case it has already found no renewal information.
+    host.ok(&["swarm", "update", "--acme-email=other@example.com"]);
+    cluster.wait_for("the certificate is replaced", || fetch(host, SHOP, &pebble.root()).unwrap() != serial);
+    assert_eq!(pebble.replacements(), 1);
+
+    pebble.inject(Fault::DeactivatedAccount);
+    host.ok(&["route", "renew", SHOP]);
+    assert_eq!(pebble.issued(), 3);
+}
+
+#[test]
+fn external_account_is_bound_for_the_swarm_and_its_projects() {
+    let cluster = swarm(1, 0);
+    let host = cluster.host(1);
+    let pebble = Pebble::with_external_account(host);
+    pebble.configure(host);
+    deploy(host, &[SHOP]);
+    cluster.wait_for("the binding is asked for", || status(host, SHOP, "Error").contains("--acme-eab-kid"));
+
+    let bind = |key| host.orca_with(&["swarm", "update", "--acme-eab-kid=orca", "--acme-eab-key-file=-"], key);
+    let refused = bind("d3Jvbmc");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot register an account"), "{refused:?}");
+
+    let accepted = bind(HMAC_KEY);
+    assert!(accepted.status.success(), "{accepted:?}");
+    wait_for_https(&cluster, 1, SHOP, &pebble.root());
+
+    let project = with_routes(host, &["up", "-d", "-f", "-"], &format!("'{BLOG}:80'"), "name: blog\n");
+    assert!(project.status.success(), "{project:?}");
+    wait_for_https(&cluster, 1, BLOG, &pebble.root());
+    assert_eq!(host.daemon_log().matches("registered an ACME account").count(), 1);
+    assert!(!host.daemon_log().contains(HMAC_KEY));
 }
 
 #[test]

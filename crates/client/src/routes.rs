@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{
-    DnsZone, GetCertificateRequest, ListDnsZonesRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure,
-    RenewCertificateRequest, RouteBackend, ServiceRoutes, SetMaintenanceRequest, TlsNode, UpdateAcmeRequest,
-    UpdateDnsZoneRequest,
+    BindAcmeAccountRequest, DnsZone, GetCertificateRequest, ListDnsZonesRequest, ListRoutesRequest, ListRoutesResponse,
+    ProxyFailure, RenewCertificateRequest, RouteBackend, ServiceRoutes, SetMaintenanceRequest, TlsNode,
+    UpdateAcmeRequest, UpdateDnsZoneRequest,
 };
 use api::node::PreflightRequest;
 use api::swarm::GetSwarmRequest;
@@ -205,6 +205,19 @@ pub async fn update_acme(client: &mut Connection, request: UpdateAcmeRequest) ->
     let (managers, warning) = acme_managers(client).await?;
     for mut manager in managers {
         manager.control.update_acme(request.clone()).await?;
+    }
+    Ok(warning)
+}
+
+/// Works like [`update_acme`], and registers an account with an external account binding, which the projects share.
+pub async fn bind_acme_account(
+    client: &mut Connection,
+    mut request: BindAcmeAccountRequest,
+) -> Result<Option<&'static str>, Status> {
+    let (managers, warning) = acme_managers(client).await?;
+    for mut manager in managers {
+        let response = manager.control.bind_acme_account(request.clone()).await?;
+        request.swarm_account = Some(response.into_inner().account);
     }
     Ok(warning)
 }

@@ -1,50 +1,82 @@
 //! Registers and loads the cluster's ACME account.
 
-use instant_acme::{Account, AccountBuilder, NewAccount};
+use std::sync::Arc;
+
+use instant_acme::{Account, ExternalAccountKey, NewAccount};
 use model::SecretData;
 
 use super::Context;
-use super::client::Client;
-use super::failure::Failure;
+use super::client::{Client, Connect};
+use super::failure::{BINDING_REQUIRED, Failure};
 use crate::state::Command;
 use crate::state::certificates::{AcmeAccount, AcmeSettings, CertificateChange};
+use crate::worker_input::sanitize_line;
 
-/// Returns the account at the configured server, and registers one if there is none.
-pub(super) async fn open(context: &Context, settings: &AcmeSettings) -> Result<Account, Failure> {
-    let builder = builder(context, settings.ca.clone()).await?;
-    let directory = settings.directory_url().to_owned();
-    let email = settings.email.clone();
-    let mailto = format!("mailto:{email}");
-    let contact = Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
+const REASON_MAX: usize = 500;
+
+/// Returns the account at the configured server. Registers one if there is none, or if its URL is `lost`.
+///
+/// A lost account stays stored until it has a successor, because one with a binding cannot be registered again.
+pub(super) async fn open(context: &Context, settings: &AcmeSettings, lost: Option<&str>) -> Result<Account, Failure> {
+    let client = Client::connect(context.connect.as_ref(), settings).await?;
+    let directory = settings.directory_url();
     let save =
         |account| context.store.propose(vec![Command::ChangeCertificates(CertificateChange::SetAccount(account))]);
 
     let registration = context.registration.lock().await;
     let stored = context.store.snapshot().certificates.account.clone();
-    let Some(stored) = stored.filter(|account| account.directory == directory) else {
-        let request = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = builder.create(&request, directory.clone(), None).await?;
-        let key = SecretData::new(credentials.private_key().secret_pkcs8_der().to_vec());
-        tracing::info!(directory, "registered an ACME account and agreed to the server's terms of service");
-        save(AcmeAccount { directory, url: account.id().to_owned(), email, key }).await?;
+    let Some(stored) = stored.filter(|it| it.directory == directory && Some(it.url.as_str()) != lost) else {
+        if client.directory(directory).await?.requires_binding {
+            return Err(Failure::rejected(BINDING_REQUIRED));
+        }
+
+        let (account, stored) = register(client, settings, None).await?;
+        save(stored).await?;
         return Ok(account);
     };
     drop(registration);
 
-    let account = builder.from_parts(stored.url.clone(), stored.key.reveal().into(), directory).await?;
-    if stored.email != email {
+    let builder = Account::builder_with_http(Box::new(client));
+    let account = builder.from_parts(stored.url.clone(), stored.key.reveal().into(), directory.to_owned()).await?;
+    if stored.email != settings.email {
         // A rejected address must not prevent a renewal.
-        match account.update_contacts(&contact).await {
-            Ok(()) => drop(save(AcmeAccount { email, ..AcmeAccount::clone(&stored) }).await?),
+        match account.update_contacts(contact(settings).as_deref().as_slice()).await {
+            Ok(()) => drop(save(AcmeAccount { email: settings.email.clone(), ..AcmeAccount::clone(&stored) }).await?),
             Err(error) => tracing::warn!(?error, "failed to update the email address of the ACME account"),
         }
     }
     Ok(account)
 }
 
-async fn builder(context: &Context, ca: String) -> Result<AccountBuilder, Failure> {
-    let connector = context.connect.clone().ok_or_else(|| Failure::unavailable("this manager has no HTTPS client"))?;
-    let transport = tokio::task::spawn_blocking(move || connector.connect(&ca)).await;
-    let transport = transport.unwrap_or_else(|error| Err(error.to_string())).map_err(Failure::unavailable)?;
-    Ok(Account::builder_with_http(Box::new(Client(transport))))
+/// Registers an account that is bound to an external one. The error is a message for the user.
+pub(crate) async fn register_account(
+    connect: Option<&Arc<dyn Connect>>,
+    settings: &AcmeSettings,
+    binding: &ExternalAccountKey,
+) -> Result<AcmeAccount, String> {
+    let registered = async { register(Client::connect(connect, settings).await?, settings, Some(binding)).await };
+    registered.await.map(|(_, stored)| stored).map_err(|failure| sanitize_line(&failure.to_string(), REASON_MAX))
+}
+
+async fn register(
+    client: Client,
+    settings: &AcmeSettings,
+    binding: Option<&ExternalAccountKey>,
+) -> Result<(Account, AcmeAccount), Failure> {
+    let directory = settings.directory_url().to_owned();
+    let mailto = contact(settings);
+    let mailto = mailto.as_deref();
+    let request = NewAccount { contact: mailto.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
+
+    let builder = Account::builder_with_http(Box::new(client));
+    let (account, credentials) = builder.create(&request, directory.clone(), binding).await?;
+    tracing::info!(directory, "registered an ACME account and agreed to the server's terms of service");
+
+    let key = SecretData::new(credentials.private_key().secret_pkcs8_der().to_vec());
+    let stored = AcmeAccount { directory, url: account.id().to_owned(), email: settings.email.clone(), key };
+    Ok((account, stored))
+}
+
+fn contact(settings: &AcmeSettings) -> Option<String> {
+    (!settings.email.is_empty()).then(|| format!("mailto:{}", settings.email))
 }

@@ -1,6 +1,8 @@
 //! Obtains and renews the certificates of routes. Only the leader does this (ADR 70).
 //!
 //! - [`plan`]: what is due, and when to retry. Pure
+//! - [`advice`]: what follows from the server's renewal information. Pure
+//! - `renewal_info`: the requests for it
 //! - `order`: one attempt to complete an ACME order
 //! - `account`: the cluster's ACME account
 //! - `challenge`: the responses to challenges
@@ -9,12 +11,14 @@
 //! - `failure`: the classification of errors
 
 mod account;
+pub mod advice;
 mod challenge;
 mod client;
 mod dns;
 mod failure;
 mod order;
 pub mod plan;
+mod renewal_info;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +36,8 @@ use crate::raft::Leadership;
 use crate::state::certificates::{CertificateChange, HostCertificate};
 use crate::state::{Command, State};
 use crate::store::{Store, now};
+pub(crate) use account::register_account;
+use advice::Advice;
 pub use client::{Connect, Transport};
 pub(crate) use dns::check_zone;
 use plan::Plan;
@@ -77,15 +83,24 @@ async fn lead(context: &Arc<Context>) {
     let store = &*context.store;
     let mut attempts = JoinSet::new();
     let mut active = BTreeSet::new();
+    let mut questions = JoinSet::new();
+    let mut advice = Advice::default();
     let mut state = store.snapshot();
     let settings = state.certificates.acme.version;
 
     while state.certificates.acme.version == settings {
-        let plan = plan::plan(&state, &active, now());
+        let plan = plan::plan(&state, &active, &advice, now());
         let cleanups = plan.clean.iter().map(|host| (host, order::Work::Clean));
         for (host, work) in cleanups.chain(plan.order.iter().map(|host| (host, order::Work::Order))) {
             active.insert(host.clone());
             attempts.spawn(order::attempt(context.clone(), state.clone(), host.clone(), work));
+        }
+
+        if questions.is_empty() && !plan.ask.is_empty() {
+            let with_certificate =
+                |host: &String| Some((host.clone(), state.certificates.hosts.get(host)?.issued.clone()?));
+            let certificates = plan.ask.iter().filter_map(with_certificate).collect();
+            questions.spawn(renewal_info::ask(context.clone(), state.certificates.acme.clone(), certificates));
         }
 
         let mut delay = plan.wake_at.map_or(RECHECK_INTERVAL, |at| at.since(now()).min(RECHECK_INTERVAL));
@@ -97,6 +112,12 @@ async fn lead(context: &Arc<Context>) {
         tokio::time::sleep(COALESCE_INTERVAL).await;
         tokio::select! {
             Some(Ok(host)) = attempts.join_next() => { active.remove(&host); }
+            Some(Ok(answers)) = questions.join_next() => {
+                for ((host, issued), answer) in answers {
+                    advice.record(&host, &issued, answer, now());
+                }
+                advice.retain(|host| state.certificates.hosts.contains_key(host));
+            }
             () = relevant_change(store, &state) => {}
             () = tokio::time::sleep(delay) => {}
         }

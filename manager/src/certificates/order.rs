@@ -14,7 +14,7 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use super::dns::{Action, Zone};
 use super::failure::Failure;
 use super::plan::{FailureKind, after_failed_removal, after_failure, after_success, is_removal_due};
-use super::{Context, STORE_RETRY, account, challenge};
+use super::{Context, STORE_RETRY, account, challenge, renewal_info};
 use crate::error::Error;
 use crate::state::certificates::{
     AcmeOrder, AcmeSettings, CertificateChange, DnsRecord, HostCertificate, Issued, inspect,
@@ -25,6 +25,8 @@ use crate::store::now;
 /// How long validation waits for the nodes to acknowledge a challenge. One faulty node must not prevent renewals.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
+/// The pauses between the requests for an order that the server does not find. After the last one, it counts as gone.
+const LOOKUP_PAUSES_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 const URL_MAX: usize = 2048;
 /// The number of DNS records that are remembered for a host whose provider fails to remove them.
 const DNS_RECORDS_MAX: usize = 8;
@@ -81,8 +83,9 @@ impl Attempt {
             }
             Err(Failure::Store(error)) => return Err(*error),
             Err(Failure::Acme(kind, reason)) => (kind, reason),
-            Err(lost @ Failure::AccountLost) => {
-                (FailureKind::Unavailable { retry_after: Duration::ZERO }, lost.to_string())
+            // The next attempt finds out whether it lasts.
+            Err(failure @ (Failure::NotFound(_) | Failure::AccountNotFound | Failure::AccountDeactivated)) => {
+                (FailureKind::Unavailable { retry_after: Duration::ZERO }, failure.to_string())
             }
         };
 
@@ -150,21 +153,27 @@ impl Attempt {
             return Err(Failure::rejected(NO_ZONE));
         }
 
-        let account = account::open(&self.context, &self.settings).await?;
-        let result = self.complete_order(&account).await;
-        if matches!(result, Err(Failure::AccountLost)) {
-            let forget = CertificateChange::ForgetAccount(account.id().to_owned());
-            self.context.store.propose(vec![Command::ChangeCertificates(forget)]).await?;
-            self.record.order = None;
+        let account = account::open(&self.context, &self.settings, None).await?;
+        if let Some(stored) = self.record.order.clone().filter(|order| order.account == account.id()) {
+            let lookup = || async { account.order(stored.url.clone()).await.map_err(Failure::from) };
+            if let Some(order) = find(lookup, &LOOKUP_PAUSES_SECONDS).await? {
+                return self.complete_order(order, stored).await;
+            }
         }
-        result
+        self.record.order = None;
+
+        let (order, stored) = match self.create_order(&account).await {
+            Err(lost @ (Failure::AccountNotFound | Failure::AccountDeactivated)) => {
+                tracing::warn!(reason = %lost, "replacing the ACME account");
+                let successor = account::open(&self.context, &self.settings, Some(account.id())).await?;
+                self.create_order(&successor).await?
+            }
+            created => created?,
+        };
+        self.complete_order(order, stored).await
     }
 
-    async fn complete_order(&mut self, account: &Account) -> Result<Issued, Failure> {
-        let (mut order, stored) = match self.record.order.clone().filter(|order| order.account == account.id()) {
-            Some(stored) => (account.order(stored.url.clone()).await?, stored),
-            None => self.create_order(account).await?,
-        };
+    async fn complete_order(&mut self, mut order: Order, stored: AcmeOrder) -> Result<Issued, Failure> {
         if matches!(order.state().status, OrderStatus::Pending | OrderStatus::Invalid) {
             if stored.challenge.is_none()
                 && let Some(value) = challenge::dns_value(&mut order).await?
@@ -177,12 +186,34 @@ impl Attempt {
             order.finalize_csr(&signing_request(&self.host, &stored.key)?).await?;
         }
 
-        let chain = api::tls::certificates_only(&order.poll_certificate(&POLLING).await?);
+        let chain = match order.poll_certificate(&POLLING).await.map_err(Failure::from) {
+            // The certificate may exist, so only the order's own status can end it.
+            Err(Failure::Acme(FailureKind::Rejected, reason)) if order.state().status != OrderStatus::Invalid => {
+                return Err(Failure::unavailable(reason));
+            }
+            chain => api::tls::certificates_only(&chain?),
+        };
         self.accept(KeyedCertificate { chain, key: stored.key })
     }
 
+    /// Sends a new order that names the certificate that it replaces (RFC 9773, section 5), or else a plain one.
+    async fn request_order(&self, account: &Account) -> Result<Order, Failure> {
+        let names = [Identifier::Dns(self.host.clone())];
+        let is_same_server = |it: &&Issued| it.directory.as_deref() == Some(self.settings.directory_url());
+        if let Some(id) = self.record.issued.as_ref().filter(is_same_server).and_then(renewal_info::certificate_id) {
+            match account.new_order(&NewOrder::new(&names).replaces(id)).await.map_err(Failure::from) {
+                Ok(order) => return Ok(order),
+                Err(failure) if !failure.retry_after().is_zero() => return Err(failure),
+                // Servers refuse the field in many ways, or lack it.
+                Err(failure) => tracing::debug!(host = self.host, %failure, "ordering without `replaces`"),
+            }
+        }
+
+        Ok(account.new_order(&NewOrder::new(&names)).await?)
+    }
+
     async fn create_order(&mut self, account: &Account) -> Result<(Order, AcmeOrder), Failure> {
-        let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(self.host.clone())])).await?;
+        let mut order = self.request_order(account).await?;
         if order.url().len().max(account.id().len()) > URL_MAX {
             return Err(Failure::rejected("the ACME server returned a URL that is too long"));
         }
@@ -232,9 +263,48 @@ impl Attempt {
     }
 }
 
+/// Looks up a stored order, and waits for a replica that lags. Returns `None` if the order is out of reach for good.
+async fn find<T, F: Future<Output = Result<T, Failure>>>(
+    lookup: impl Fn() -> F,
+    pauses_seconds: &[u64],
+) -> Result<Option<T>, Failure> {
+    let mut pauses = pauses_seconds.iter().copied();
+    loop {
+        let pause = match lookup().await {
+            Err(Failure::NotFound(_) | Failure::AccountNotFound) => pauses.next(),
+            Err(Failure::AccountDeactivated) => None,
+            found => return found.map(Some),
+        };
+
+        let Some(seconds) = pause else { return Ok(None) };
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+    }
+}
+
 fn signing_request(host: &str, key: &SecretData) -> Result<Vec<u8>, rcgen::Error> {
     let key = KeyPair::from_pem(&String::from_utf8_lossy(key.reveal()))?;
     let mut params = CertificateParams::new([host.to_owned()])?;
     params.distinguished_name = DistinguishedName::new();
     Ok(params.serialize_request(&key)?.der().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn order_is_given_up_only_if_it_stays_missing() {
+        for (misses, expected) in [(6, Some(())), (7, None)] {
+            let requests = Cell::new(0);
+            let lookup = || async {
+                requests.set(requests.get() + 1);
+                if requests.get() > misses { Ok(()) } else { Err(Failure::NotFound(String::new())) }
+            };
+            assert_eq!(find(lookup, &[0; 6]).await.unwrap(), expected);
+        }
+
+        assert!(find(|| async { Err::<(), _>(Failure::unavailable("down")) }, &[0]).await.is_err());
+    }
 }

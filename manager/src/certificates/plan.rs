@@ -6,12 +6,15 @@ use std::time::Duration;
 use model::backoff::exponential;
 use model::{CertificateSource, Timestamp};
 
+use super::advice::Advice;
 use crate::state::State;
 use crate::state::certificates::{DnsRecord, HostCertificate, Issued, OrderFailure};
 use crate::worker_input::sanitize_line;
 
 /// The number of ACME orders that may be in progress.
 pub const ORDERS_MAX: usize = 8;
+/// The number of requests for renewal information that may be in progress.
+const QUESTIONS_MAX: usize = 16;
 /// The number of local certificates in one log entry.
 pub const BATCH_MAX: usize = 100;
 /// The number of records that are kept for hosts without a route.
@@ -34,11 +37,13 @@ pub struct Plan {
     pub order: Vec<String>,
     /// The certificates to issue with the local CA.
     pub issue: Vec<String>,
+    /// The certificates whose renewal information is to be fetched.
+    pub ask: Vec<String>,
     /// The hosts whose DNS records are to be removed.
     pub clean: Vec<String>,
     /// The records to delete.
     pub delete: Vec<String>,
-    /// When the next renewal or retry is due.
+    /// When the next renewal, retry or request for renewal information is due.
     pub wake_at: Option<Timestamp>,
 }
 
@@ -49,9 +54,10 @@ impl Plan {
 }
 
 /// Returns the work that is due. `active` holds the hosts whose orders this leader is working on.
-pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
+pub fn plan(state: &State, active: &BTreeSet<String>, advice: &Advice, now: Timestamp) -> Plan {
     let mut plan = cleanups(state, active, now);
     let mut orders = Vec::new();
+    let mut questions = Vec::new();
     let mut managed = BTreeSet::new();
     let empty = HostCertificate::default();
     for host in state.route_hosts() {
@@ -63,9 +69,15 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
 
         managed.insert(host);
         let record = state.certificates.hosts.get(host).map_or(&empty, AsRef::as_ref);
-        let due_at = due_at(record, directory, now);
+        let due_at = due_at(record, directory, |issued| advice.renew_at(host, issued), now);
         if due_at > now {
             plan.wake(due_at);
+            let in_service = record.issued.as_ref().filter(|_| directory.is_some() && record.failure.is_none());
+            match in_service.map(|issued| advice.ask_at(host, issued)) {
+                Some(ask_at) if ask_at <= now => questions.push((ask_at, host)),
+                Some(ask_at) => plan.wake(ask_at),
+                None => {}
+            }
         } else if directory.is_none() {
             plan.issue.push(host.to_owned());
         } else if !active.contains(host) && !plan.clean.iter().any(|other| other == host) {
@@ -75,6 +87,9 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
     }
 
     plan.issue.truncate(BATCH_MAX);
+    questions.sort_unstable();
+    plan.ask = questions.into_iter().take(QUESTIONS_MAX).map(|(_, host)| host.to_owned()).collect();
+
     orders.sort_unstable();
     let free = ORDERS_MAX.saturating_sub(active.len() + plan.clean.len());
     plan.order = orders.into_iter().take(free).map(|(_, _, host)| host.to_owned()).collect();
@@ -110,7 +125,12 @@ pub fn after_failed_removal(record: &DnsRecord, now: Timestamp) -> Option<DnsRec
 }
 
 /// Returns when a host needs a certificate from `directory`, which is `None` for the local CA.
-fn due_at(record: &HostCertificate, directory: Option<&str>, now: Timestamp) -> Timestamp {
+fn due_at(
+    record: &HostCertificate,
+    directory: Option<&str>,
+    renew_at: impl Fn(&Issued) -> Timestamp,
+    now: Timestamp,
+) -> Timestamp {
     let current =
         record.issued.as_ref().filter(|issued| issued.directory.as_deref() == directory && record.retained.is_none());
     match (&record.failure, current) {
@@ -118,7 +138,7 @@ fn due_at(record: &HostCertificate, directory: Option<&str>, now: Timestamp) -> 
         (Some(failure), _) if failure.retry_at.since(now) > RETRY_AFTER_MAX * 2 => now,
         (Some(failure), _) if directory.is_some() => failure.retry_at,
         (None, Some(issued)) if directory.is_none() && issued.issued_at.since(now) > HOUR * 24 => now,
-        (None, Some(issued)) if record.order.is_none() && !record.is_renewal_requested => issued.renew_at(),
+        (None, Some(issued)) if record.order.is_none() && !record.is_renewal_requested => renew_at(issued),
         _ => now,
     }
 }

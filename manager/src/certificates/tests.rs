@@ -2,9 +2,8 @@ use model::grants::GrantChange;
 use model::proxy::AcmeChallenge;
 use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
 
-use super::plan::{
-    BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failed_removal, after_failure, after_success, plan,
-};
+use super::advice::Answer;
+use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failed_removal, after_failure, after_success};
 use super::*;
 use crate::deployer::{Scope, admit};
 use crate::state::certificates::{
@@ -43,13 +42,81 @@ fn put(host: &str, record: HostCertificate, based_on: u64) -> Command {
     Command::ChangeCertificates(CertificateChange::Put { host: host.into(), record: Some(record.into()), based_on })
 }
 
+/// Plans as a leader that has no renewal information.
+fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
+    plan::plan(state, active, &Advice::default(), now)
+}
+
+fn window(start: Timestamp) -> Answer {
+    Answer::Window { window: start..start.plus(DAY), retry_after: None }
+}
+
+#[test]
+fn advice_brings_a_renewal_forward_and_never_delays_it() {
+    let mut world = cluster([HOST.into()]);
+    let now = world.now;
+    let record = acme_record(now);
+    let issued = record.issued.clone().unwrap();
+    world.apply([put(HOST, record, 0)]);
+    assert_eq!(plan(&world.state, &BTreeSet::new(), now.plus(DAY)).ask, [HOST]);
+
+    for (start, not_due, due) in [(10, 9, 11), (100, 59, 60)] {
+        let mut advice = Advice::default();
+        advice.record(HOST, &issued, window(now.plus(DAY * start)), now);
+        advice.record(HOST, &issued, Answer::Failed { retry_after: Duration::ZERO }, now);
+
+        let orders = |day| plan::plan(&world.state, &BTreeSet::new(), &advice, now.plus(DAY * day)).order.len();
+        assert_eq!([not_due, due].map(orders), [0, 1], "window on day {start}");
+    }
+}
+
+#[test]
+fn requests_for_advice_honor_retry_after_within_bounds_and_back_off() {
+    let now = Timestamp(1);
+    let issued = issue(HOST, now);
+    let after =
+        |seconds| Answer::Window { window: now..now.plus(DAY), retry_after: Some(Duration::from_secs(seconds)) };
+    let failed = |seconds| Answer::Failed { retry_after: Duration::from_secs(seconds) };
+
+    let mut advice = Advice::default();
+    for (answer, minutes) in [
+        (after(0), 1),
+        (after(600), 10),
+        (after(u64::MAX), 24 * 60),
+        (failed(0), 1),
+        (failed(0), 2),
+        (failed(3600), 60),
+        (window(now), 6 * 60),
+        (failed(0), 1),
+        (Answer::NotOffered, 6 * 60),
+    ] {
+        advice.record(HOST, &issued, answer.clone(), now);
+        assert_eq!(advice.ask_at(HOST, &issued).since(now).as_secs(), minutes * 60, "{answer:?}");
+    }
+}
+
+#[test]
+fn server_that_calls_every_certificate_due_causes_no_series_of_orders() {
+    let now = Timestamp(1).plus(DAY * 10);
+    let mut advice = Advice::default();
+    let first = issue(HOST, now);
+    advice.record(HOST, &first, window(Timestamp(1)), now);
+    assert_eq!(advice.renew_at(HOST, &first), now);
+
+    let second = issue(HOST, now.plus(Duration::from_secs(20)));
+    assert_eq!(advice.renew_at(HOST, &second), second.renew_at());
+    advice.record(HOST, &second, window(Timestamp(1)), second.issued_at);
+    assert_eq!(advice.renew_at(HOST, &second), second.issued_at.plus(DAY / 4));
+}
+
 #[test]
 fn renewal_is_due_after_two_thirds_or_a_change_of_directory() {
     let mut world = cluster([HOST.into()]);
     let now = world.now;
     let idle = BTreeSet::new();
     world.apply([put(HOST, acme_record(now), 0)]);
-    assert_eq!(plan(&world.state, &idle, now), Plan { wake_at: Some(now.plus(DAY * 60)), ..Plan::default() });
+    let waiting = Plan { ask: vec![HOST.into()], wake_at: Some(now.plus(DAY * 60)), ..Plan::default() };
+    assert_eq!(plan(&world.state, &idle, now.plus(DAY)), waiting);
     assert_eq!(plan(&world.state, &idle, now.plus(DAY * 60)).order, [HOST]);
 
     let late = put(HOST, acme_record(now), world.state.version);

@@ -1,6 +1,7 @@
 //! The control API, which clients call on the managers. It validates requests, proposes them to Raft and converts the
 //! results to protobuf.
 
+mod acme_binding;
 mod admission;
 mod audit;
 mod backup;
@@ -55,6 +56,7 @@ use api::control::{
     UpdateClusterRequest, UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateServiceRequest,
     UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest, WatchStackRequest,
 };
+use api::control::{BindAcmeAccountRequest, BindAcmeAccountResponse};
 use api::control::{
     CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RenewUserRequest, RevokeUserRequest,
     RevokeUserResponse,
@@ -76,6 +78,7 @@ use tonic::{Request, Response, Status};
 use tracing::Instrument;
 
 use crate::ca::external::OptionalSigner;
+use crate::certificates::Connect;
 use crate::deployer::{Scope, ScopeChecks};
 use crate::dispatcher::AckTracker;
 use crate::error::Error;
@@ -117,6 +120,7 @@ pub struct ControlApi {
     /// Whether the state has the backup targets. That of a project manager does not.
     has_backup_targets: bool,
     signers: OptionalSigner,
+    acme: Option<Arc<dyn Connect>>,
     swarm: SwarmStore,
 }
 
@@ -147,6 +151,7 @@ impl ControlApi {
             plan_slots,
             has_backup_targets: false,
             signers,
+            acme: None,
             swarm,
         }
     }
@@ -154,6 +159,11 @@ impl ControlApi {
     /// Sets whether deployments may name only the backup targets in this manager's state.
     pub(crate) fn with_backup_targets(self, has_backup_targets: bool) -> Self {
         Self { has_backup_targets, ..self }
+    }
+
+    /// Sets the client with which ACME accounts are registered.
+    pub(crate) fn with_acme(self, acme: Option<Arc<dyn Connect>>) -> Self {
+        Self { acme, ..self }
     }
 
     /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC
@@ -341,7 +351,12 @@ impl Control for ControlApi {
 
     async fn change_alerts(&self, request: Request<AlertChange>) -> Result<Response<Alerts>, Status> {
         let api = self.for_request(&request);
-        api.propose(Command::ChangeAlerts(Box::new(request.into_inner().try_into()?))).await?;
+        let change = model::AlertChange::try_from(request.into_inner())?;
+        if let model::AlertChange::CreateTarget { name, target } = &change {
+            target.check_port().map_err(|reason| Status::invalid_argument(format!("alert target {name}: {reason}")))?;
+        }
+
+        api.propose(Command::ChangeAlerts(Box::new(change))).await?;
         self.list_alerts(Request::new(ListAlertsRequest {})).await
     }
 
@@ -369,6 +384,14 @@ impl Control for ControlApi {
     async fn update_acme(&self, request: Request<UpdateAcmeRequest>) -> Result<Response<UpdateAcmeResponse>, Status> {
         self.for_request(&request).propose(certificates::update_command(request.into_inner())?).await?;
         Ok(Response::new(UpdateAcmeResponse {}))
+    }
+
+    async fn bind_acme_account(
+        &self,
+        request: Request<BindAcmeAccountRequest>,
+    ) -> Result<Response<BindAcmeAccountResponse>, Status> {
+        let account = acme_binding::bind(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(BindAcmeAccountResponse { account }))
     }
 
     async fn update_dns_zone(

@@ -1,12 +1,15 @@
 //! The `--acme-*` flags of `orca swarm update`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use api::control::UpdateAcmeRequest;
+use api::control::{BindAcmeAccountRequest, UpdateAcmeRequest};
 
 use crate::client::{Client, read_pem};
+use crate::commands::secret;
 use crate::error::{Error, Result};
 use crate::output::options;
+
+const HMAC_KEY_MAX: usize = 4096;
 
 /// The settings with which the certificates of routes are ordered.
 #[derive(Debug, clap::Args)]
@@ -17,6 +20,12 @@ pub struct AcmeFlags {
     /// Directory URL of the ACME server for routes, whose terms of service you accept (default and "": Let's Encrypt)
     #[arg(long, value_name = "URL")]
     acme_directory: Option<String>,
+    /// File with the HMAC key of an external account binding, as the CA shows it ("-" for STDIN)
+    #[arg(long, value_name = "FILE", requires = "acme_eab_kid")]
+    acme_eab_key_file: Option<PathBuf>,
+    /// Key ID of an external account binding, with which a new ACME account is registered
+    #[arg(long, value_name = "ID", requires = "acme_eab_key_file")]
+    acme_eab_kid: Option<String>,
     /// Contact address for the ACME account ("" removes it)
     #[arg(long, value_name = "ADDRESS")]
     acme_email: Option<String>,
@@ -26,12 +35,21 @@ impl AcmeFlags {
     /// Sends the settings that were given, if any, to the swarm and to the node's projects.
     pub async fn apply(self, client: &mut Client) -> Result<()> {
         let ca = self.acme_ca_file.map(read_certificates).transpose()?;
-        let request = UpdateAcmeRequest { directory: self.acme_directory, email: self.acme_email, ca };
-        if request == UpdateAcmeRequest::default() {
-            return Ok(());
-        }
+        let settings = UpdateAcmeRequest { directory: self.acme_directory, email: self.acme_email, ca };
 
-        if let Some(warning) = client::routes::update_acme(client, request).await? {
+        let warning = match self.acme_eab_kid.zip(self.acme_eab_key_file) {
+            Some((key_id, file)) => {
+                let key = secret::create::read(&file, HMAC_KEY_MAX).await?;
+                let hmac_key = model::text::decode(&key).trim().to_owned();
+                let request =
+                    BindAcmeAccountRequest { settings: Some(settings), key_id, hmac_key, swarm_account: None };
+                client::routes::bind_acme_account(client, request).await?
+            }
+            None if settings == UpdateAcmeRequest::default() => None,
+            None => client::routes::update_acme(client, settings).await?,
+        };
+
+        if let Some(warning) = warning {
             options::warn(warning);
         }
         Ok(())

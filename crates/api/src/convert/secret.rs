@@ -66,6 +66,7 @@ redact_debug!(
     crate::swarm::RebuildRequest,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,
+    crate::control::BindAcmeAccountRequest,
     crate::control::DnsZone,
     crate::control::UnlockKeyResponse
 );

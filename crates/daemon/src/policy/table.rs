@@ -82,6 +82,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
     ("/orca.control.v1.Control/UpdateAcme", ADMIN),
+    ("/orca.control.v1.Control/BindAcmeAccount", ADMIN),
     ("/orca.control.v1.Control/UpdateDnsZone", ADMIN),
     ("/orca.control.v1.Control/ListDnsZones", ADMIN),
     ("/orca.control.v1.Control/RenewCertificate", ADMIN),

@@ -137,7 +137,7 @@ pub enum CertificateChange {
         zone: Option<Box<DnsZone>>,
     },
     SetAccount(AcmeAccount),
-    /// Deletes the account if it has this URL.
+    /// Deletes the account if it has this URL. Only existing logs contain it.
     ForgetAccount(String),
     /// Stores the local CA, unless there is one.
     CreateLocalCa(KeyedCertificate),
