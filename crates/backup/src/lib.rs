@@ -28,5 +28,5 @@ pub use run::{run, run_with_progress};
 pub use store::confined::{Access, Confined};
 pub use store::directory::Directory;
 pub use store::prefix::Prefix;
-pub use store::s3::{S3, S3Config};
+pub use store::s3::{DeletedFiles, S3, S3Config};
 pub use store::{Entry, MAX_FILE_BYTES, SharedStore, Store};

@@ -38,9 +38,8 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
         return data::failing_targets(snapshot).contains_key(name);
     }
     if let Some(id) = alert.key.strip_prefix("backup/").and_then(|id| id.parse::<model::RepositoryId>().ok()) {
-        return snapshot
-            .repositories()
-            .any(|it| it.id == id && (!it.failures.is_empty() || it.is_overdue(snapshot.now)));
+        let has_failed = |it: &model::BackupRepository| !it.failures.iter().all(data::reports_old_versions);
+        return snapshot.repositories().any(|it| it.id == id && (has_failed(it) || it.is_overdue(snapshot.now)));
     }
     if let Some(id) = alert.key.strip_prefix("standby/waiting:").and_then(|id| id.parse::<model::StandbyId>().ok()) {
         return snapshot.standbys().any(|it| it.id == id && !it.waiting.is_empty());
@@ -109,7 +108,7 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
 
     let node = match finding.target {
         Target::Quorum | Target::RootCa | Target::Certificate(_) => None,
-        Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => None,
+        Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => None,
         // Volumes change nodes, so their keys contain none.
         Target::Repository(repository) => {
             alert.node.clone_from(&repository.hostname);

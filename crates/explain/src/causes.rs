@@ -24,6 +24,10 @@ const fn shared(text: &'static str, phrases: &'static [&'static str]) -> Cause {
 /// The text for a node whose backups take all the space that a target allows it.
 pub const NODE_LIMIT: &str = "the node has reached its size limit; remove backups, or raise the target's --node-limit";
 
+/// The text for a bucket in which pruning frees nothing.
+pub const OLD_VERSIONS: &str = "the bucket keeps old versions of deleted files, so pruning frees no space; it needs a \
+                                lifecycle rule that expires noncurrent versions, and the keys must be able to read it";
+
 const UNKNOWN: Cause = own("an error occurred that an admin can read in the dashboard or with `orca backup ls`", &[]);
 const UNKNOWN_OF_STANDBY: Cause =
     own("an error occurred that an admin can read in the dashboard or with `orca why SERVICE`", &[]);
@@ -37,6 +41,7 @@ const CAUSES: &[Cause] = &[
     own("the new backup is incomplete; check the target's storage", &["is incomplete: ", "has not written"]),
     own("backups are damaged; check the target's storage", &["are damaged: "]),
     own("there are too many backups; remove some with `orca backup rm`", &["a volume can have "]),
+    own(OLD_VERSIONS, &["keeps old versions of deleted files"]),
     own(NODE_LIMIT, &["has reached its size limit"]),
     own("the volume is no longer available on its node", &["is no longer available on", "node's access to"]),
     shared("the target or a disk is full", &["target is full", "No space left", "uota exceeded"]),

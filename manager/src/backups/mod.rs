@@ -9,6 +9,7 @@
 //! - `listing`: finds the backups that restored managers do not know
 //! - [`cluster`]: the backup of the cluster itself, and the rebuild
 //! - `nodes`: the calls to nodes
+//! - `old_versions`: reports a bucket that keeps deleted files
 //! - `guard`: the checks before each change to a target
 //! - `upload`: the limits on what a node adds to a target
 
@@ -17,6 +18,7 @@ pub mod cluster;
 mod guard;
 mod listing;
 mod nodes;
+mod old_versions;
 mod operations;
 pub mod plan;
 pub mod records;

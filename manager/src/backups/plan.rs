@@ -342,7 +342,8 @@ impl<'a> Planner<'a> {
             (BackupOperation::Prune, prunes, prune_at),
             (BackupOperation::Verify, repository.last_good().is_some(), verify_at),
         ] {
-            let at = repository.failure(operation).map_or(at, |failure| retry_at(failure, HOUR, DAY, self.now));
+            let failure = repository.failure(operation).filter(|it| !records::reports_old_versions(it));
+            let at = failure.map_or(at, |failure| retry_at(failure, HOUR, DAY, self.now));
             if is_wanted
                 && self.has_come(at)
                 && !self.activity.defers_upkeep

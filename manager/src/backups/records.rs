@@ -29,6 +29,8 @@ const REPOSITORIES_MAX: usize = BackupRepository::MAX;
 /// Beyond this number, the oldest discarded snapshots are forgotten, and stay in the target.
 const DISCARDED_MAX: usize = BACKUPS_MAX;
 const ERROR_MAX: usize = 1200;
+/// The start of the failure that reports a bucket with old versions.
+pub(super) const OLD_VERSIONS: &str = "the bucket keeps old versions of deleted files, so pruning frees no space";
 
 /// Creates the record of a repository for `source`.
 ///
@@ -123,6 +125,11 @@ pub fn fail(repository: &mut BackupRepository, operation: BackupOperation, error
     repository.failures.push(BackupFailure { operation, at: now, count, error: sanitize_line(error, ERROR_MAX) });
 }
 
+/// Returns whether `failure` only reports a bucket with old versions. Pruning neither ends that nor waits for it.
+pub(super) fn reports_old_versions(failure: &BackupFailure) -> bool {
+    failure.error.starts_with(OLD_VERSIONS)
+}
+
 /// Forgets that `operation` has failed.
 pub fn clear_failure(repository: &mut BackupRepository, operation: BackupOperation) {
     repository.failures.retain(|failure| failure.operation != operation);
@@ -174,7 +181,7 @@ pub fn kept_snapshots(repository: &BackupRepository, mut stored: BTreeSet<String
 pub fn pruned(repository: &mut BackupRepository) {
     repository.upkeep.discarded.clear();
     repository.upkeep.prune_at = Timestamp::NEVER;
-    clear_failure(repository, BackupOperation::Prune);
+    repository.failures.retain(|it| it.operation != BackupOperation::Prune || reports_old_versions(it));
 }
 
 /// Records a good backup. If it is automatic and `may_expire` is set, the backups that `policy` does not keep expire.

@@ -8,14 +8,14 @@ use api::backup::{
     CreateTargetRequest, CreateTargetResponse, OpenDirectory, RemoveTargetRequest, S3Access, UpdateTargetRequest,
 };
 use backup::job::{Init, ListSnapshots};
-use backup::{ErrorKind, Password, Prefix, S3, S3Config, SharedStore};
+use backup::{DeletedFiles, ErrorKind, Password, Prefix, S3, S3Config, SharedStore};
 use bytes::Bytes;
 use model::BackupTarget;
 use prost::Message;
 use tonic::Status;
 
 use super::cluster::adopt::Discovery;
-use super::{Runner, nodes, requests};
+use super::{Runner, nodes, old_versions, requests};
 use crate::grpc_status::to_status;
 use crate::state::backups::{BackupChange, StoredTarget};
 use crate::state::{Command, State};
@@ -43,6 +43,16 @@ pub async fn connect(runner: &Runner, stored: &StoredTarget, initialize: bool) -
     let Some(node) = stored.target.node else { return Ok(Arc::new(s3(runner, stored)?)) };
     let opened = nodes::directory(runner, node, OpenDirectory { path: stored.url.clone(), initialize }).await;
     opened.map_err(|status| about(stored, &status))
+}
+
+/// Asks a target what becomes of deleted files. Returns `None` if it does not answer.
+pub async fn deleted_files(runner: &Runner, stored: &StoredTarget) -> Option<DeletedFiles> {
+    if stored.target.node.is_some() {
+        return Some(DeletedFiles::Freed);
+    }
+
+    let bucket = s3(runner, stored).ok()?;
+    tokio::time::timeout(TEST_TIMEOUT, bucket.deleted_files()).await.ok()?.ok()
 }
 
 fn about(stored: &StoredTarget, status: &Status) -> Status {
@@ -78,6 +88,9 @@ pub async fn create(
         // Only now, so that a failed request cannot lock the location with a password that was never shown.
         let stored = requests::target(&runner.store.snapshot(), &name)?.clone();
         mark_location(&stored, store).await;
+
+        let problem = deleted_files(runner, &stored).await.and_then(old_versions::describe);
+        notes.extend(problem.map(|problem| format!("Warning: {problem}.")));
     }
 
     let stored = requests::target(&runner.store.snapshot(), &name)?.clone();

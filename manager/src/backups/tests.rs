@@ -204,6 +204,24 @@ fn retries_do_not_postpone_the_pruning_of_failed_runs() {
 }
 
 #[test]
+fn report_of_old_versions_outlasts_pruning_and_does_not_change_its_time() {
+    let mut world = deployed(database(&["data"]));
+    let now = world.now;
+    change_records(&mut world, |it| {
+        records::prune_by(it, now.plus(DAY));
+        super::old_versions::record(it, backup::DeletedFiles::Kept, now);
+    });
+    assert_eq!(after(&mut world, HOUR * 2).upkeep, None);
+
+    let mut repository = first(&world);
+    records::pruned(&mut repository);
+    assert!(repository.failures[0].error.contains("lifecycle rule"));
+
+    super::old_versions::record(&mut repository, backup::DeletedFiles::Freed, now);
+    assert_eq!(repository.failures, []);
+}
+
+#[test]
 fn only_scheduled_backups_expire_and_only_while_the_policy_exists() {
     let mut world = deployed(database(&["data"]));
     let mut set = after(&mut world, FIRST_DELAY).backups.remove(0);

@@ -2,6 +2,7 @@
 
 pub(crate) mod confined;
 pub(crate) mod directory;
+mod lifecycle;
 pub(crate) mod prefix;
 pub(crate) mod s3;
 

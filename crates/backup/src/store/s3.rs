@@ -16,7 +16,7 @@ use url::Url;
 
 use super::{
     Entry, MAX_FILE_BYTES, Store, blocking, check_count, check_directory, check_name, check_size, compare_existing,
-    join, relative,
+    join, lifecycle, relative,
 };
 use crate::error::{Error, ErrorKind};
 
@@ -24,6 +24,8 @@ const DEFAULT_REGION: &str = "us-east-1";
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(3600);
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 const MAX_PAGES: usize = 10_000;
+/// The file that is written and deleted to find out whether the bucket keeps versions.
+const VERSION_PROBE: &str = "version-probe";
 
 /// A request may take this long, plus the time for its data at the slowest supported rate.
 const BASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,6 +53,17 @@ pub struct S3Config {
     pub ca_pem: Option<String>,
     pub access_key: String,
     pub secret_key: String,
+}
+
+/// What becomes of the space of a deleted file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeletedFiles {
+    /// It is freed, immediately or by a lifecycle rule.
+    Freed,
+    /// The bucket keeps the file as an old version, and no rule removes that.
+    Kept,
+    /// The bucket keeps the file as an old version, and does not show its rules.
+    KeptUnderUnknownRules,
 }
 
 /// A store in a bucket.
@@ -130,6 +143,49 @@ impl S3 {
     /// Returns the location in the form that `restic -r` takes.
     pub fn location(&self) -> String {
         format!("s3:{}/{}", self.endpoint.as_str().trim_end_matches('/'), join(self.bucket.name(), &self.prefix))
+    }
+
+    /// Finds out whether deleting a file frees its space.
+    pub async fn deleted_files(&self) -> Result<DeletedFiles, Error> {
+        if !self.keeps_versions().await? {
+            return Ok(DeletedFiles::Freed);
+        }
+
+        let rules = self.setting("lifecycle").await?;
+        Ok(if lifecycle::expires_old_versions(&rules, &self.prefix) {
+            DeletedFiles::Freed
+        } else if rules.contains("<LifecycleConfiguration") || rules.contains("NoSuchLifecycleConfiguration") {
+            DeletedFiles::Kept
+        } else {
+            DeletedFiles::KeptUnderUnknownRules
+        })
+    }
+
+    /// Tries a deletion, because the keys may not be allowed to read the bucket's settings.
+    async fn keeps_versions(&self) -> Result<bool, Error> {
+        let key = self.key(VERSION_PROBE)?;
+        let written = self.put(&key, Bytes::from_static(b"orca")).await?;
+        if written.status() != StatusCode::PRECONDITION_FAILED {
+            self.body("write", VERSION_PROBE, written)?;
+        }
+
+        let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
+        let deleted = self.send(&Call::new(Method::DELETE, url)).await?;
+        // While versioning is suspended, a marker without a version replaces the file.
+        let is_kept = header(&deleted, "x-amz-delete-marker") == Some("true")
+            && header(&deleted, "x-amz-version-id") != Some("null");
+        self.body("delete", VERSION_PROBE, deleted).map(|_| is_kept)
+    }
+
+    /// Returns a setting of the bucket, or the server's refusal, as XML.
+    async fn setting(&self, name: &'static str) -> Result<String, Error> {
+        let mut action = self.bucket.get_object(Some(&self.credentials), "");
+        action.query_mut().insert(name, "");
+
+        let response = self.send(&Call::new(Method::GET, action.sign(SIGNATURE_LIFETIME))).await?;
+        let is_temporary = !response.status().is_success() && diagnose(&response, "").0 == ErrorKind::Unavailable;
+        let body = if is_temporary { self.body("read the settings of", "", response)? } else { response.into_body() };
+        Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
     fn key(&self, name: &str) -> Result<String, Error> {
@@ -334,7 +390,7 @@ fn with_namespace(listing: &str) -> String {
     )
 }
 
-fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     xml.split_once(&format!("<{name}>"))?.1.split('<').next()
 }
 
@@ -354,10 +410,15 @@ fn diagnose(response: &Response<Bytes>, region: &str) -> (ErrorKind, String) {
     let actual_region = header(response, "x-amz-bucket-region").or_else(|| element(&body, "Region"));
     let actual_region = actual_region.filter(|actual| !actual.is_empty()).unwrap_or(region);
     let set_region = format!("set the target's region to {actual_region}");
+    let message = element(&body, "Message").unwrap_or_default();
 
     let (kind, reason) = match (response.status().as_u16(), code) {
         (status, _) if status == 507 || code.contains("Quota") || code.contains("StorageFull") => {
             (ErrorKind::Full, "the target is full; free some space or raise its quota")
+        }
+        // Backblaze B2 limits storage, downloads and requests, and says which in the message.
+        _ if message.to_lowercase().contains("cap exceeded") => {
+            (ErrorKind::Full, "the target is full, or has reached another cap; free some space or raise the cap")
         }
         (408 | 409 | 429 | 500 | 502.., _) | (_, "RequestTimeout" | "BadDigest") => {
             (ErrorKind::Unavailable, "the server is failing or overloaded")
@@ -376,7 +437,7 @@ fn diagnose(response: &Response<Bytes>, region: &str) -> (ErrorKind, String) {
         _ => (ErrorKind::Invalid, "the server refused the request; check the endpoint and the region"),
     };
 
-    let details = format!("HTTP {} {code} {}", response.status().as_u16(), element(&body, "Message").unwrap_or(""));
+    let details = format!("HTTP {} {code} {message}", response.status().as_u16());
     (kind, format!("{reason} ({})", details.trim_end()))
 }
 
@@ -392,7 +453,8 @@ mod tests {
         S3::new(&S3Config { url: url.to_owned(), ..S3Config::default() })
     }
 
-    /// Starts a server that sends these responses, and then returns the heads of the requests.
+    /// Starts a server that sends these responses, and then returns the heads of the requests. The text of a 204 is
+    /// sent as headers.
     async fn scripted(responses: Vec<(u16, &'static str)>) -> (S3, tokio::task::JoinHandle<Vec<String>>) {
         let listener = tokio::net::TcpListener::bind(std::net::SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let store = s3(&format!("s3:http://{}/bucket/p", listener.local_addr().unwrap())).unwrap();
@@ -404,8 +466,11 @@ mod tests {
                 while socket.read_line(&mut head).await.unwrap() > 2 {}
                 heads.push(head);
 
+                let (headers, body) = if status == 204 { (body, "") } else { ("", body) };
                 let size = body.len();
-                let text = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {size}\r\n\r\n{body}");
+                let text = format!(
+                    "HTTP/1.1 {status} X\r\n{headers}connection: close\r\ncontent-length: {size}\r\n\r\n{body}"
+                );
                 socket.write_all(text.as_bytes()).await.unwrap();
             }
             heads
@@ -455,6 +520,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn deleted_files_are_kept_behind_a_marker_unless_a_rule_removes_them() {
+        let marker = (204, "x-amz-delete-marker: true\r\n");
+        let rule = "<LifecycleConfiguration><Rule><Prefix>p/</Prefix><NoncurrentVersionExpiration>";
+        for (responses, expected) in [
+            (vec![(204, "")], DeletedFiles::Freed),
+            (vec![(204, "x-amz-delete-marker: true\r\nx-amz-version-id: null\r\n")], DeletedFiles::Freed),
+            (vec![marker, (200, rule)], DeletedFiles::Freed),
+            (vec![marker, (404, "<Code>NoSuchLifecycleConfiguration</Code>")], DeletedFiles::Kept),
+            (vec![marker, (403, "<Code>AccessDenied</Code>")], DeletedFiles::KeptUnderUnknownRules),
+        ] {
+            let (store, server) = scripted([vec![(200, "")], responses].concat()).await;
+            assert_eq!(store.deleted_files().await.unwrap(), expected);
+
+            if let Some(head) = server.await.unwrap().get(2) {
+                assert!(head.starts_with("GET /bucket/?"), "{head}");
+                assert!(head.contains("lifecycle"), "{head}");
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn errors_name_their_cause() {
         for (response, kind, text) in [
             (MISSING, ErrorKind::NotFound, "file does not exist"),
@@ -464,6 +550,7 @@ mod tests {
             ((403, "<Code>RequestTimeTooSkewed</Code>"), ErrorKind::Denied, "clocks"),
             ((400, "<Region>eu-west-1</Region>"), ErrorKind::Invalid, "region to eu-west-1"),
             ((507, ""), ErrorKind::Full, "full"),
+            ((403, "<Message>Cannot upload files, storage cap exceeded.</Message>"), ErrorKind::Full, "full"),
         ] {
             let error = scripted(vec![response]).await.0.read("a", None).await.unwrap_err();
             assert_eq!(error.kind, kind, "{error}");

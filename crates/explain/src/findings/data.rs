@@ -23,6 +23,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     let now = snapshot.now;
     let mut found = Vec::from_iter(limit(snapshot));
     found.extend(snapshot.repositories().filter_map(|it| repository(it, now)));
+    found.extend(snapshot.repositories().filter_map(old_versions));
     found.extend(snapshot.backup_targets.values().filter_map(|it| hold(it, now)));
     found.extend(snapshot.standbys().flat_map(|it| [standby(it, now), failover(it, now)]).flatten());
 
@@ -57,6 +58,11 @@ pub fn is_shared(failure: &BackupFailure) -> bool {
     failure.operation != BackupOperation::Restore && causes::of_backup(&failure.error).is_shared
 }
 
+/// Returns whether a failure only says that the target keeps deleted files.
+pub fn reports_old_versions(failure: &BackupFailure) -> bool {
+    failure.operation == BackupOperation::Prune && causes::of_backup(&failure.error).text == causes::OLD_VERSIONS
+}
+
 fn backup_finding(severity: Severity, target: Target<'_>, title: String, notes: Vec<String>) -> Finding<'_> {
     Finding { kind: AlertKind::Backup, severity, target, title, notes }
 }
@@ -68,7 +74,7 @@ fn repository(repository: &BackupRepository, now: Timestamp) -> Option<Finding<'
         (Critical, format!("Backups of {} are damaged", subject()))
     } else if repository.is_overdue(now) && !repository.failure(BackupOperation::Backup).is_some_and(is_shared) {
         (Critical, format!("The backup of {} is overdue", subject()))
-    } else if let Some(failure) = repository.failures.iter().find(|failure| !is_shared(failure)) {
+    } else if let Some(failure) = repository.failures.iter().find(|it| !is_shared(it) && !reports_old_versions(it)) {
         (Warning, format!("The {} of {} failed", operation_noun(failure.operation), subject()))
     } else if repository.last_good()?.is_incomplete {
         (Warning, format!("The last backup of {} lacks files or attributes", subject()))
@@ -89,6 +95,16 @@ fn storage<'a>(name: &'a str, affected: &[&BackupRepository], now: Timestamp) ->
 
     let severity = if affected.iter().any(|it| it.is_overdue(now)) { Critical } else { Warning };
     backup_finding(severity, Target::Storage(name), format!("Backup target {name} is failing"), notes)
+}
+
+fn old_versions(repository: &BackupRepository) -> Option<Finding<'_>> {
+    let failure = repository.failures.iter().find(|it| reports_old_versions(it))?;
+    let name = &repository.target;
+    let notes = vec![
+        format!("The target grows without limit, because {}.", failure.error),
+        format!("To check again, run `orca backup create --cluster --target {name}`."),
+    ];
+    Some(backup_finding(Warning, Target::OldVersions(name), format!("Backup target {name} never frees space"), notes))
 }
 
 fn hold(target: &BackupTarget, now: Timestamp) -> Option<Finding<'_>> {
@@ -255,6 +271,20 @@ mod tests {
     fn size_limit_is_reported_for_the_node_and_not_for_the_target() {
         let snapshot = cluster(1, Some("node n1 has reached its size limit: run `orca backup target update`"));
         assert_eq!(titles(&snapshot), ["The backup of volume v1 (n1) failed: node n1 is at its size limit"]);
+    }
+
+    #[test]
+    fn bucket_with_old_versions_is_an_alert_of_its_own() {
+        let mut versioned = record(1, Some("the bucket keeps old versions of deleted files"));
+        versioned.failures[0].operation = BackupOperation::Prune;
+        let mut snapshot = cluster(0, None);
+        snapshot.state.put_repository(versioned);
+
+        assert_eq!(titles(&snapshot), ["Backup target nas never frees space"]);
+        assert!(alerts::find(&snapshot)[0].text.contains("lifecycle rule"));
+
+        let failed_backup = alerts::find(&cluster(1, Some("odd"))).remove(0);
+        assert!(!alerts::may_persist(&snapshot, &failed_backup));
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub enum Target<'a> {
     Storage(&'a str),
     /// The hold on the backup target with this name.
     Hold(&'a str),
+    /// The old versions in the backup target with this name.
+    OldVersions(&'a str),
     /// The limits on the number of repositories.
     BackupLimit,
     Standby(&'a Standby),
@@ -78,6 +80,7 @@ impl Target<'_> {
             Self::Repository(repository) => repository.id.to_string(),
             Self::Storage(name) => format!("target:{name}"),
             Self::Hold(name) => format!("hold:{name}"),
+            Self::OldVersions(name) => format!("versions:{name}"),
             Self::BackupLimit => "limit".into(),
             Self::Standby(standby) => standby.id.to_string(),
             Self::Failover(standby) => standby.last_failover.as_ref().map(|it| it.id.to_string()).unwrap_or_default(),
@@ -94,7 +97,7 @@ impl Finding<'_> {
             Target::Service(service) => (2, &service.spec.name),
             Target::Certificate(host) => (3, host),
             Target::Standby(_) | Target::Failover(_) => (4, &self.title),
-            Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => (5, &self.title),
+            Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => (5, &self.title),
             Target::Repository(repository) => (6, &repository.volume),
         };
         (self.severity, order, name)
@@ -108,7 +111,9 @@ impl Finding<'_> {
         let of_lines = |lines| Explanation { lines, ..Explanation::default() };
         let explanation = match self.target {
             Target::Quorum | Target::RootCa | Target::Certificate(_) => Explanation::default(),
-            Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => Explanation::default(),
+            Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => {
+                Explanation::default()
+            }
             Target::Repository(repository) => of_lines(explainer.repository(repository)),
             Target::Standby(standby) => of_lines(explainer.standby(standby)),
             Target::Failover(standby) => return of_lines([self.notes.clone(), explainer.standby(standby)].concat()),

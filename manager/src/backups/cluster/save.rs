@@ -24,7 +24,7 @@ use super::{CONTENTS_FILE, Reader, STATE_FILE, choice, state_key};
 use crate::backups::guard::Guard;
 use crate::backups::records::{self, DAY};
 use crate::backups::session::Session;
-use crate::backups::{Runner, nodes, operations};
+use crate::backups::{Runner, nodes, old_versions, operations, targets};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -78,6 +78,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         is_damaged: false,
         grace: Duration::ZERO,
     };
+    let deleted_files = targets::deleted_files(&session.runner, &guard.target).await;
     let policy = BackupPolicy { keep: RETENTION, ..BackupPolicy::new(repository.target.clone()) };
     let may_expire = session.state().backups.may_prune(&repository.target);
 
@@ -86,6 +87,9 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         let lasting = it.failure(BackupOperation::Backup).filter(|_| omission.is_some()).cloned();
         records::add(it, backup.clone(), &policy, None, may_expire);
         it.failures.extend(lasting);
+        if let Some(found) = deleted_files {
+            old_versions::record(it, found, at);
+        }
         it.upkeep.saved_version = state.version;
         it.due_at = at.plus(DAY);
     };

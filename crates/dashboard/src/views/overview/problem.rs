@@ -30,7 +30,11 @@ impl Problem {
             Target::RootCa | Target::Certificate(_) => "certificate",
             Target::Node(_) => "node",
             Target::Service(_) => "service",
-            Target::Repository(_) | Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => "backup",
+            Target::Repository(_)
+            | Target::Storage(_)
+            | Target::Hold(_)
+            | Target::OldVersions(_)
+            | Target::BackupLimit => "backup",
             Target::Standby(_) | Target::Failover(_) => "standby",
         };
         let target = finding.target.id();
