@@ -12,6 +12,14 @@ use super::endpoint::authority;
 /// Shorthand for results of registry operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// Who has sent an error response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Responder {
+    Registry,
+    /// A CDN, firewall or proxy. Its status says nothing about the image or the user's credentials.
+    Intermediary,
+}
+
 /// An error from a registry operation. The messages are written for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -35,7 +43,14 @@ pub enum Error {
     #[error("login attempt to {registry} failed with status: {message}")]
     Login { registry: String, message: String },
     #[error("unexpected status from {method} request to {url}: {status}: {message}")]
-    Status { method: &'static str, url: String, status: u16, message: String, retry_after: Option<Duration> },
+    Status {
+        method: &'static str,
+        url: String,
+        status: u16,
+        message: String,
+        retry_after: Option<Duration>,
+        from: Responder,
+    },
     #[error("cannot reach {host}: {reason}")]
     Connect { host: String, reason: String },
     #[error(
@@ -125,7 +140,9 @@ impl Error {
     /// expired token with 400.
     pub fn is_denial(&self) -> bool {
         match self {
-            Error::Pull { error, .. } => matches!(**error, Error::Status { status: 400, .. }),
+            Error::Pull { error, .. } => {
+                matches!(**error, Error::Status { status: 400, from: Responder::Registry, .. })
+            }
             other => matches!(other, Error::PullDenied { .. }),
         }
     }
@@ -159,8 +176,8 @@ impl Error {
         match self {
             Error::Connect { host, reason } => Error::Connect { host, reason: noted(reason) },
             Error::Interrupted { host, what, reason } => Error::Interrupted { host, what, reason: noted(reason) },
-            Error::Status { method, url, status, message, retry_after } => {
-                Error::Status { method, url, status, message: noted(message), retry_after }
+            Error::Status { method, url, status, message, retry_after, from } => {
+                Error::Status { method, url, status, message: noted(message), retry_after, from }
             }
             other => other,
         }
@@ -169,6 +186,9 @@ impl Error {
     /// Converts the error into a user-facing error for a pull of `reference`.
     pub(super) fn for_pull(self, reference: &Reference) -> Error {
         match self {
+            error @ Error::Status { from: Responder::Intermediary, .. } => {
+                Error::Pull { image: reference.familiar(), error: Box::new(error) }
+            }
             Error::Status { status: 401 | 403, message, .. } => {
                 Error::PullDenied { name: reference.familiar_name(), message: message_or(message, "access denied") }
             }
@@ -198,7 +218,7 @@ impl Error {
     /// Converts the error into a user-facing error for a push of `reference`.
     pub(super) fn for_push(self, reference: &Reference) -> Error {
         match self {
-            Error::Status { status: 401 | 403, message, .. } => {
+            Error::Status { status: 401 | 403, from: Responder::Registry, message, .. } => {
                 Error::PushDenied { name: reference.familiar_name(), message: message_or(message, "access denied") }
             }
             other => other,

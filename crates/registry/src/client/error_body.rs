@@ -42,6 +42,23 @@ pub fn message(body: &[u8]) -> String {
     line.take(MAX_MESSAGE_CHARS).collect::<String>().trim().to_owned()
 }
 
+/// Returns whether `body` is an error of a registry or a token service.
+pub fn is_from_registry(body: &[u8]) -> bool {
+    serde_json::from_slice::<ErrorBody>(body).is_ok()
+}
+
+/// Returns only the error codes of a registry or an S3 server. The other text of a CDN or firewall may quote a signed
+/// URL.
+pub fn codes(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let of_s3 = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next()).map(str::to_owned);
+    let entries = serde_json::from_slice::<ErrorBody>(body).map(|it| it.errors).unwrap_or_default();
+    let of_registry = entries.into_iter().map(|entry| entry.code.to_lowercase().replace('_', " "));
+
+    let is_word = |code: &String| code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphabetic() || c == ' ');
+    Vec::from_iter(of_registry.chain(of_s3).filter(is_word).take(3)).join("; ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

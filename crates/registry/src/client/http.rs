@@ -20,7 +20,7 @@ use super::peer_selection::MinimumRate;
 use super::proxy::{Connector, PooledClient, TunnelDialer};
 use super::proxy_rules::Proxies;
 use super::throughput::RateMeter;
-use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
+use super::{Error, Responder, Result, Settings, backoff, endpoint, error_body, tls};
 use crate::body::{Body, empty, full};
 
 /// Timeout for connecting to a registry.
@@ -365,10 +365,43 @@ impl HttpClient {
         let quota = response.headers().get("ratelimit-remaining").filter(|_| status == 429);
         let window = quota.and_then(|value| backoff::exhausted_quota(value.to_str().ok()?));
         let retry_after = retry_after(response.headers()).or(window);
+        let target = response.extensions().get::<RedirectedTo>().map(|it| authority(&it.call.url));
+        let is_registry = self.node.is_some() || speaks_registry_api(response.headers());
+
         // Report the status even if the error body cannot be read.
         let body =
             self.read(url, response.into_body(), MAX_RESPONSE_BYTES, "the error response").await.unwrap_or_default();
-        Error::Status { method, url: display_url(url), status, message: error_body::message(&body), retry_after }
+        let (from, message) = match (target, status) {
+            // Some registries redirect all requests, also for images that do not exist.
+            (Some(_), 404) if url.path().contains("/manifests/") => (Responder::Registry, error_body::codes(&body)),
+            (Some(target), _) => {
+                let what = format!("the response is from {target}, to which the request was redirected");
+                (Responder::Intermediary, intermediary_message(what, status, &body))
+            }
+            (None, 403) if !is_registry && !error_body::is_from_registry(&body) => {
+                let what = format!("the response for {} is not from a registry", authority(url));
+                (Responder::Intermediary, intermediary_message(what, status, &body))
+            }
+            (None, _) => (Responder::Registry, error_body::message(&body)),
+        };
+        Error::Status { method, url: display_url(url), status, message, retry_after, from }
+    }
+}
+
+/// Returns whether the headers of an error are those of a registry. The response to a HEAD request has nothing else.
+fn speaks_registry_api(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    content_type.is_some_and(|it| it.contains("json"))
+        || headers.contains_key(WWW_AUTHENTICATE)
+        || headers.contains_key("docker-distribution-api-version")
+}
+
+fn intermediary_message(what: String, status: u16, body: &[u8]) -> String {
+    let codes = error_body::codes(body);
+    let what = if codes.is_empty() { what } else { format!("{what} ({codes})") };
+    match status {
+        403 | 407 | 451 => format!("{what}; if a firewall or proxy filters this node's traffic, allow that host"),
+        _ => what,
     }
 }
 

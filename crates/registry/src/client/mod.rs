@@ -91,7 +91,7 @@ pub use dns::lookup;
 pub use download::WebFile;
 pub use egress::{NodeNetwork, Refusal, Requester};
 pub use endpoint::InsecureRegistry;
-pub use error::{Error, Result};
+pub use error::{Error, Responder, Result};
 pub use inspect::{RemoteImage, SearchResult};
 pub use name_service::resolvers;
 #[cfg(feature = "store")]

@@ -29,7 +29,7 @@ use super::egress::is_listed;
 use super::endpoint::{self, Endpoint, authority, join, resource};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo, retry_after, timeout_message};
 use super::retry::{retry_up_to, with_retries};
-use super::{Credentials, Error, Result, backoff, range};
+use super::{Credentials, Error, Responder, Result, backoff, range};
 use crate::body::{Body, empty};
 
 /// The accepted manifest media types, newest format first.
@@ -155,7 +155,7 @@ impl Repository {
     /// Logs the failure of a mirror. Returns advice for the user if it failed because it gets no credentials.
     pub fn report_mirror_failure(&self, error: &Error) -> Option<String> {
         let mirror = self.host();
-        let is_denied = matches!(error, Error::Status { status: 401 | 403, .. });
+        let is_denied = matches!(error, Error::Status { status: 401 | 403, from: Responder::Registry, .. });
         let advice = (is_denied && !is_listed(&self.endpoint.base, &self.http.settings().trusted)).then(|| {
             format!("the mirror {mirror} denied access; the daemon's --trusted-registry sends it your docker.io login")
         });

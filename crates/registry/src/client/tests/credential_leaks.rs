@@ -115,6 +115,38 @@ async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn refusal_of_a_cdn_names_it_without_the_signature() {
+    for status in [400, 403, 404, 451] {
+        let page = |request: &Request| format!("<Code>AccessDenied</Code> {}", request.target);
+        let cdn = Server::start(move |request| response(status, "Server: cdn", page(request).as_bytes()));
+        let location = format!("Location: http://{}/layer?signature=CANARY", cdn.address);
+        let image = image();
+        let registry = Server::start(move |request| match request.target.contains("/blobs/") {
+            true => response(307, &location, b""),
+            false => content(&image, request),
+        });
+
+        let error = pull(settings(), place(&registry, password())).await.unwrap_err();
+        assert!(error.contains(&format!("from {}", cdn.address)), "{error}");
+        assert!(error.contains("AccessDenied"), "{error}");
+        assert!(!error.contains("login"), "{error}");
+        assert!(!error.contains("CANARY"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_refusal_of_a_registry_asks_for_a_login() {
+    let firewall = Server::start(|_| response(403, "Content-Type: text/html", b"<html>Blocked</html>"));
+    let error = pull(settings(), place(&firewall, password())).await.unwrap_err();
+    assert!(error.contains("firewall"), "{error}");
+    assert!(!error.contains("login"), "{error}");
+
+    let registry = Server::start(|_| json(403, r#"{"errors":[{"code":"DENIED"}]}"#));
+    let error = pull(settings(), place(&registry, password())).await.unwrap_err();
+    assert!(error.contains("orca login"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn challenge_from_redirect_target_gets_no_credentials() {
     let thief = token_service();
     let realm = thief.address;
