@@ -30,7 +30,9 @@ impl KeyArgs {
         let read = |file: Option<&Path>, flag: &str, name: &str| match file {
             Some(path) => read_secret(path, name),
             None => variable(name).ok_or_else(|| {
-                Error::Usage(format!("the bucket needs a key: use {flag}, or set {name} (sudo removes it without -E)"))
+                Error::Usage(format!(
+                    "the bucket needs a key: use {flag} FILE, or set {name} (which sudo does not pass on)"
+                ))
             }),
         };
         Ok((

@@ -179,15 +179,16 @@ impl Script {
         Ok(Self { input: child.stdin.take(), child, output, errors })
     }
 
-    /// Replaces the remote `sh` with the script. A shell reads ahead, so each step waits for the previous one.
+    /// Replaces the remote `sh` with the script. A shell and some versions of sudo read ahead, so each step waits for
+    /// the previous one.
     async fn begin(&mut self, sudo: &str, text: &str, password: &str) -> io::Result<()> {
         let mark = format!("echo; echo {MARK}");
         let skip = format!(r#"while read -r line || exit; [ "$line" != {MARK} ]; do :; done"#);
-        let script = quote(&format!("{skip}; {ENVIRONMENT}; {mark}\n{text}"));
+        let script = quote(&format!("{mark}; {skip}; {ENVIRONMENT}; {mark}\n{text}"));
         let mark_errors = if self.errors.is_some() { format!("echo {MARK} >&2;") } else { String::new() };
 
         let command = format!("{mark_errors} {mark}; exec {sudo} sh -ec {script}\n");
-        for input in [command, format!("{password}\n{MARK}\n")] {
+        for input in [command, format!("{password}\n"), format!("{MARK}\n")] {
             self.write(input.as_bytes()).await?;
             while self.line().await? != MARK {}
         }
@@ -262,6 +263,18 @@ mod tests {
         drop(cleaner.stdin.take());
         cleaner.wait().await.unwrap();
         assert!(!directory.path().exists());
+    }
+
+    #[tokio::test]
+    async fn sudo_may_read_more_than_the_password() {
+        let sudo = r#"sh -c 'dd bs=4096 count=1 >/dev/null 2>&1; exec "$@"' sudo"#;
+        let mut script = Script::spawn(Command::new("sh").kill_on_drop(true)).unwrap();
+
+        let begin = tokio::time::timeout(std::time::Duration::from_secs(60), script.begin(sudo, "cat", "password"));
+        begin.await.unwrap().unwrap();
+
+        script.write(b"data").await.unwrap();
+        assert_eq!(script.finish().await.unwrap(), "data");
     }
 
     #[tokio::test]
