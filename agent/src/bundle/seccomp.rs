@@ -2,16 +2,19 @@
 //!
 //! The format is described at <https://docs.docker.com/engine/security/seccomp/>. A rule applies if the container has
 //! all of its included capabilities and none of its excluded ones, and if the architecture and kernel version match.
-//! Older profiles use `architectures` instead of `archMap`, and name one system call per rule.
+//! Older profiles use `architectures` instead of `archMap`, and name one system call per rule. Podman's profiles also
+//! give error numbers by name. As in Docker, the case of keys does not matter, and unknown keys are ignored.
 
 use std::collections::BTreeSet;
 
 use model::Setting;
+use nix::errno::Errno;
 use oci_spec::runtime::{
-    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompBuilder, LinuxSeccompFilterFlag, LinuxSyscall,
-    LinuxSyscallBuilder,
+    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder, LinuxSeccompBuilder,
+    LinuxSeccompFilterFlag, LinuxSeccompOperator, LinuxSyscall, LinuxSyscallBuilder,
 };
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::Error;
 
@@ -19,10 +22,11 @@ const DEFAULT: &str = include_str!("../../data/seccomp.json");
 
 /// A seccomp profile in Docker's format.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Profile {
     default_action: LinuxSeccompAction,
     default_errno_ret: Option<u32>,
+    default_errno: Option<NamedErrno>,
     #[serde(default)]
     arch_map: Vec<ArchMap>,
     #[serde(default)]
@@ -33,46 +37,116 @@ struct Profile {
     syscalls: Vec<Rule>,
 }
 
+/// The ABIs of one architecture. The names are text, because a newer profile may list other hosts' architectures.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct ArchMap {
-    architecture: Arch,
+    architecture: String,
     #[serde(default)]
-    sub_architectures: Vec<Arch>,
+    sub_architectures: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 struct Rule {
     #[serde(default)]
     names: Vec<String>,
-    name: Option<String>,
-    /// A free-form comment, which is ignored.
-    #[serde(rename = "comment")]
-    _comment: Option<String>,
+    #[serde(default)]
+    name: String,
     action: LinuxSeccompAction,
     errno_ret: Option<u32>,
-    #[serde(default, deserialize_with = "or_default")]
-    args: Vec<LinuxSeccompArg>,
-    #[serde(default, deserialize_with = "or_default")]
+    errno: Option<NamedErrno>,
+    #[serde(default)]
+    args: Vec<Condition>,
+    #[serde(default)]
     includes: Filter,
-    #[serde(default, deserialize_with = "or_default")]
+    #[serde(default)]
     excludes: Filter,
 }
 
-/// Deserializes `null` as the default value, because Docker's tools write `null` for empty fields.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+/// A condition on an argument of a system call.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Condition {
+    #[serde(default)]
+    index: usize,
+    #[serde(default)]
+    value: u64,
+    value_two: Option<u64>,
+    op: LinuxSeccompOperator,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 struct Filter {
-    #[serde(deserialize_with = "or_default")]
     caps: Vec<String>,
-    #[serde(deserialize_with = "or_default")]
     arches: Vec<String>,
-    min_kernel: Option<String>,
+    min_kernel: Option<KernelVersion>,
+}
+
+/// A kernel's major and minor version, such as `4.8`.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct KernelVersion((u32, u32));
+
+impl TryFrom<String> for KernelVersion {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let version = text.split_once('.').and_then(|(major, minor)| major.parse().ok().zip(minor.parse().ok()));
+        version.map(Self).ok_or_else(|| format!("invalid minKernel {text:?}: expected a version such as 4.8"))
+    }
+}
+
+/// An error number that is written as `EPERM` or `"1"`. As in Podman, it takes precedence over `errnoRet`.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct NamedErrno(u32);
+
+impl TryFrom<String> for NamedErrno {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let named = match text.as_str() {
+            "ENOTSUP" => Some(Errno::ENOTSUP as i32),
+            "EWOULDBLOCK" => Some(Errno::EWOULDBLOCK as i32),
+            "EDEADLOCK" => Some(Errno::EDEADLOCK as i32),
+            name => (1..=Errno::EHWPOISON as i32).find(|number| format!("{:?}", Errno::from_raw(*number)) == name),
+        };
+
+        let number = named.map(i32::cast_unsigned).or_else(|| text.parse().ok());
+        number.map(Self).ok_or_else(|| format!("unknown errno {text:?}: expected a name such as EPERM, or a number"))
+    }
+}
+
+/// The keys that have capital letters.
+const CAMEL_CASE_KEYS: [&str; 8] = [
+    "archMap",
+    "defaultAction",
+    "defaultErrno",
+    "defaultErrnoRet",
+    "errnoRet",
+    "minKernel",
+    "subArchitectures",
+    "valueTwo",
+];
+
+/// Reads a profile as Go's decoder does: keys match in any case, and `null` and `""` mean that a key is absent.
+fn normalize(value: Value) -> Value {
+    let spelling = |key: String| match CAMEL_CASE_KEYS.iter().find(|known| known.eq_ignore_ascii_case(&key)) {
+        Some(known) => (*known).to_owned(),
+        None => key.to_ascii_lowercase(),
+    };
+
+    match value {
+        Value::Array(items) => items.into_iter().map(normalize).collect(),
+        Value::Object(fields) => fields
+            .into_iter()
+            .filter(|(_, value)| !value.is_null() && value != "")
+            .map(|(key, value)| (spelling(key), normalize(value)))
+            .collect(),
+        other => other,
+    }
 }
 
 /// The container and host properties that a profile's conditions are evaluated against.
@@ -111,15 +185,16 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
         return Err(invalid("the profile is larger than 1 MiB".into()));
     }
 
-    let profile: Profile = serde_json::from_str(profile).map_err(|error| invalid(error.to_string()))?;
+    let profile = serde_json::from_str(profile).map(normalize).and_then(serde_json::from_value);
+    let profile: Profile = profile.map_err(|error| invalid(error.to_string()))?;
     if !profile.arch_map.is_empty() && !profile.architectures.is_empty() {
         return Err(invalid("the profile has both architectures and archMap: use only one of them".into()));
     }
 
-    if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
+    if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_empty() == rule.names.is_empty()) {
         return Err(invalid(format!(
             "each syscall rule needs exactly one of the fields name and names, found {:?} and [{}]",
-            rule.name.as_deref().unwrap_or_default(),
+            rule.name,
             rule.names.join(", ")
         )));
     }
@@ -142,11 +217,8 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
         architectures.push(architecture);
     }
 
-    for map in profile.arch_map {
-        if map.architecture == architecture {
-            architectures.extend(map.sub_architectures);
-        }
-    }
+    let own_maps = profile.arch_map.iter().filter(|map| map.architecture.parse() == Ok(architecture));
+    architectures.extend(own_maps.flat_map(|map| &map.sub_architectures).filter_map(|name| name.parse::<Arch>().ok()));
 
     let rules = profile.syscalls.into_iter().filter(|rule| rule.applies(target, arch_name));
     let syscalls = rules.map(Rule::translate).collect::<Result<Vec<_>, _>>()?;
@@ -154,7 +226,7 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
         .default_action(profile.default_action)
         .architectures(architectures)
         .syscalls(syscalls);
-    if let Some(errno) = profile.default_errno_ret {
+    if let Some(errno) = profile.default_errno.map(|errno| errno.0).or(profile.default_errno_ret) {
         builder = builder.default_errno_ret(errno);
     }
     if !profile.flags.is_empty() {
@@ -166,26 +238,36 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
 impl Rule {
     fn applies(&self, target: Target<'_>, architecture: &str) -> bool {
         let has = |name: &String| target.capabilities.contains(name.strip_prefix("CAP_").unwrap_or(name));
-        let arch_matches =
-            |filter: &Filter| filter.arches.is_empty() || filter.arches.iter().any(|arch| arch == architecture);
-        let new_enough = |filter: &Filter| {
-            let version = filter.min_kernel.as_deref().and_then(|text| text.split_once('.'));
-            let version = version.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-            version.is_none_or(|version: (u32, u32)| target.kernel >= version)
-        };
-        let excluded =
-            self.excludes.caps.iter().any(has) || !self.excludes.arches.is_empty() && arch_matches(&self.excludes);
-        self.includes.caps.iter().all(has) && arch_matches(&self.includes) && new_enough(&self.includes) && !excluded
+        let lists_architecture = |filter: &Filter| filter.arches.iter().any(|arch| arch == architecture);
+        let is_reached = |version: &KernelVersion| target.kernel >= version.0;
+
+        let is_included = self.includes.caps.iter().all(has)
+            && (self.includes.arches.is_empty() || lists_architecture(&self.includes))
+            && self.includes.min_kernel.as_ref().is_none_or(is_reached);
+        let is_excluded = self.excludes.caps.iter().any(has)
+            || lists_architecture(&self.excludes)
+            || self.excludes.min_kernel.as_ref().is_some_and(is_reached);
+        is_included && !is_excluded
     }
 
     fn translate(self) -> Result<LinuxSyscall, Error> {
-        let names = self.name.into_iter().chain(self.names).collect::<Vec<_>>();
+        let names = if self.names.is_empty() { vec![self.name] } else { self.names };
         let mut builder = LinuxSyscallBuilder::default().names(names).action(self.action);
-        if let Some(errno) = self.errno_ret {
+        if let Some(errno) = self.errno.map(|errno| errno.0).or(self.errno_ret) {
             builder = builder.errno_ret(errno);
         }
         if !self.args.is_empty() {
-            builder = builder.args(self.args);
+            builder = builder.args(self.args.iter().map(Condition::translate).collect::<Result<Vec<_>, _>>()?);
+        }
+        Ok(builder.build()?)
+    }
+}
+
+impl Condition {
+    fn translate(&self) -> Result<LinuxSeccompArg, Error> {
+        let mut builder = LinuxSeccompArgBuilder::default().index(self.index).value(self.value).op(self.op);
+        if let Some(value) = self.value_two {
+            builder = builder.value_two(value);
         }
         Ok(builder.build()?)
     }
@@ -193,6 +275,8 @@ impl Rule {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::bundle::capabilities;
 
@@ -259,10 +343,44 @@ mod tests {
             "{}",
             r#"{"defaultAction":"SCMP_ACT_NOPE"}"#,
             r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"action":"SCMP_ACT_KILL"}]}"#,
-            r#"{"defaultAction":"SCMP_ACT_ALLOW","unknown":1}"#,
+            r#"{"defaultAction":"SCMP_ACT_ERRNO","defaultErrno":"ENOPE"}"#,
+            r#"{"defaultAction":"SCMP_ACT_LOG","syscalls":[{"name":"a","action":"SCMP_ACT_LOG","includes":{"minKernel":"4"}}]}"#,
         ] {
             assert!(super::filter(bad, target(&none)).unwrap_err().to_string().contains("seccomp profile"), "{bad}");
         }
+    }
+
+    #[test]
+    fn profiles_are_read_as_docker_and_podman_read_them() {
+        let profile = json!({
+            "defaultAction": "SCMP_ACT_ERRNO", "defaultErrno": "ENOSYS", "flags": null, "listenerPath": "", "new": 1,
+            "architectures": null,
+            "archMap": [
+                {"architecture": "SCMP_ARCH_X86_64", "subArchitectures": ["SCMP_ARCH_X86"]},
+                {"architecture": "SCMP_ARCH_FUTURE", "subArchitectures": null},
+            ],
+            "syscalls": [
+                {"name": "", "names": ["acct"], "action": "SCMP_ACT_ERRNO", "errno": "EINVAL", "errnoRet": 1},
+                {"name": "bpf", "names": null, "action": "SCMP_ACT_ERRNO", "errno": "", "ERRNORET": 5},
+                {"Names": ["kill"], "Action": "SCMP_ACT_ALLOW", "Args": [{"Value": 7, "Op": "SCMP_CMP_EQ"}]},
+                {"names": ["old"], "action": "SCMP_ACT_ALLOW", "excludes": {"minKernel": "5.10", "caps": null}},
+                {"names": ["new"], "action": "SCMP_ACT_ALLOW", "excludes": {"minKernel": "5.11"}},
+            ],
+        });
+        let file = format!("{profile:#}").replace('\n', "\r\n");
+        let target = Target { capabilities: &BTreeSet::new(), architecture: "x86_64", kernel: (5, 10) };
+
+        let expected = json!({
+            "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": 38,
+            "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
+            "syscalls": [
+                {"names": ["acct"], "action": "SCMP_ACT_ERRNO", "errnoRet": 22},
+                {"names": ["bpf"], "action": "SCMP_ACT_ERRNO", "errnoRet": 5},
+                {"names": ["kill"], "action": "SCMP_ACT_ALLOW", "args": [{"index": 0, "value": 7, "op": "SCMP_CMP_EQ"}]},
+                {"names": ["new"], "action": "SCMP_ACT_ALLOW"},
+            ],
+        });
+        assert_eq!(json!(super::filter(&file, target).unwrap()), expected);
     }
 
     #[test]

@@ -20,6 +20,8 @@ const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
 const PARSERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
 /// The timeout for `apparmor_parser`.
 const PARSER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The feature set that the profile is written for. Without one, a newer parser may leave out the network rules.
+const ABI: &str = "/etc/apparmor.d/abi/3.0";
 /// The source of the default profile.
 const RULES: &str = include_str!("apparmor/docker-default");
 
@@ -28,15 +30,17 @@ pub fn is_active() -> bool {
     fs::read_to_string(ENABLED).is_ok_and(|text| text.trim() == "Y") && Path::new(LOADED).exists()
 }
 
-/// Loads the default AppArmor profile if necessary, and returns whether it is loaded. Blocks the calling thread.
+/// Loads the default AppArmor profile, and returns whether one is loaded. It replaces that of an earlier version or of
+/// Docker, also in running containers. Blocks the calling thread.
 ///
 /// Always returns `Ok`. As in Docker, a node without `apparmor_parser` runs containers without a profile.
 pub fn load() -> Result<bool> {
-    let loaded = ensure_loaded(DEFAULT_PROFILE);
-    if let Err(error) = &loaded {
-        tracing::warn!(%error, "failed to load the default AppArmor profile; containers that specify no profile run unconfined");
-    }
-    Ok(loaded.is_ok())
+    let Err(error) = load_default() else { return Ok(true) };
+
+    let has_earlier = is_loaded(DEFAULT_PROFILE).unwrap_or(false);
+    let consequence = if has_earlier { "keep the one that is loaded" } else { "run unconfined" };
+    tracing::warn!(%error, "failed to load the default AppArmor profile; containers that specify none {consequence}");
+    Ok(has_earlier)
 }
 
 /// Checks that `profile` is loaded in the kernel. The default profile is loaded on demand. Blocks.
@@ -44,15 +48,24 @@ pub fn load() -> Result<bool> {
 /// # Errors
 /// Returns [`Error::Spec`] if the profile is unavailable, or [`Error::Io`].
 pub fn ensure_loaded(profile: &str) -> Result<()> {
-    let loaded = fs::read_to_string(LOADED).map_err(Error::io("read", LOADED))?;
-    if loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)) {
+    if is_loaded(profile)? {
         return Ok(());
     }
-
-    let invalid = |reason| Error::Spec { key: Setting::ApparmorProfile, value: profile.into(), reason };
-    if profile != DEFAULT_PROFILE {
-        return Err(invalid("the profile is not loaded into the kernel: load it with apparmor_parser -r".into()));
+    if profile == DEFAULT_PROFILE {
+        return load_default();
     }
+
+    let reason = "the profile is not loaded into the kernel: load it with apparmor_parser -r".into();
+    Err(Error::Spec { key: Setting::ApparmorProfile, value: profile.into(), reason })
+}
+
+fn is_loaded(profile: &str) -> Result<bool> {
+    let loaded = fs::read_to_string(LOADED).map_err(Error::io("read", LOADED))?;
+    Ok(loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)))
+}
+
+fn load_default() -> Result<()> {
+    let invalid = |reason| Error::Spec { key: Setting::ApparmorProfile, value: DEFAULT_PROFILE.into(), reason };
 
     let parser = PARSERS.iter().find(|path| Path::new(path).exists());
     let parser = parser
@@ -68,8 +81,10 @@ fn run_parser(parser: &str) -> std::result::Result<(), String> {
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| error.to_string())?;
     if let Some(mut stdin) = child.stdin.take() {
+        // AppArmor 2 has no such files.
+        let abi = if Path::new(ABI).exists() { format!("abi \"{ABI}\",\n") } else { String::new() };
         // The profile fits in the pipe buffer. A parser that does not read it reports the reason on stderr.
-        let _ = stdin.write_all(RULES.as_bytes());
+        let _ = stdin.write_all((abi + RULES).as_bytes());
     }
 
     let deadline = Instant::now() + PARSER_TIMEOUT;

@@ -71,3 +71,44 @@ fn kernel_flag(flag: LinuxSeccompFilterFlag) -> libc::c_ulong {
         LinuxSeccompFilterFlag::SeccompFilterFlagTsync | LinuxSeccompFilterFlag::SeccompFilterFlagWaitKillableRecv => 0,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn default_profile_allows_only_the_listed_socket_families_in_every_abi() {
+        // AF_UNSPEC, the families that Linux has removed, AF_ALG and AF_VSOCK.
+        const REFUSED: [u32; 15] = [0, 3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37, 38, 40];
+        const LAST_ALLOWED: u32 = 45;
+        const EPERM: u32 = libc::SECCOMP_RET_ERRNO | 1;
+
+        let mut profile: Value = serde_json::from_str(include_str!("../../../agent/data/seccomp.json")).unwrap();
+        profile["syscalls"].as_array_mut().unwrap().retain(|rule| rule["includes"].is_null());
+
+        // Each ABI's name, its `AUDIT_ARCH_*` value, and its number of socket(2).
+        for (abi, audit_value, socket) in [
+            ("SCMP_ARCH_X86_64", 0xc000_003e, 41),
+            ("SCMP_ARCH_X32", 0xc000_003e, (1 << 30) | 41),
+            ("SCMP_ARCH_X86", 0x4000_0003, 359),
+            ("SCMP_ARCH_AARCH64", 0xc000_00b7, 198),
+            ("SCMP_ARCH_ARM", 0x4000_0028, 281),
+        ] {
+            profile["architectures"] = json!([abi]);
+            let program = Filter::new(&serde_json::from_value(profile.clone()).unwrap(), None).unwrap().program;
+            let result = |low, high| opcodes::evaluate(&program, &[socket, audit_value, 0, 0, low, high]);
+
+            for family in 0..=64 {
+                if REFUSED.contains(&family) || family > LAST_ALLOWED {
+                    assert_eq!(result(family, 0), EPERM, "{abi} {family}");
+                    // The kernel ignores the upper half of the argument.
+                    assert_eq!(result(family, 1), EPERM, "{abi} {family}");
+                } else {
+                    assert_eq!(result(family, 0), libc::SECCOMP_RET_ALLOW, "{abi} {family}");
+                }
+            }
+        }
+    }
+}

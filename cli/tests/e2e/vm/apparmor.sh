@@ -9,6 +9,8 @@ rpcbind
 exportfs -i -o rw,no_root_squash,fsid=0,insecure,no_subtree_check "*:$vm/export"
 rpc.nfsd -G 10 -L 10 2 && rpc.mountd
 apparmor_parser -K -r "$own/profile"
+# The daemon must replace a profile that an earlier version has left.
+echo 'profile docker-default { file, network, capability, mount, }' | apparmor_parser -K -r
 ip link add lan0 type dummy && ip link set lan0 up
 daemon --add-runtime crun=/usr/bin/crun
 orca import "$own/busybox.tar" busybox -c 'CMD ["sh"]' >/dev/null
@@ -23,6 +25,9 @@ orca exec "$id" cat /proc/self/attr/current
 orca exec "$id" sh -c 'mount -t tmpfs none /tmp || echo no-mount; readlink /proc/1/exe || echo no-ptrace; echo x >/proc/sysrq-trigger || echo no-write'
 orca exec "$id" sh -c 'sleep 100 & readlink /proc/$!/exe; kill $! && echo own-are-free'
 orca rm -f "$id"
+section socket-families
+# AF_INET, AF_ALG and AF_VSOCK, without the seccomp filter.
+aa-exec -p docker-default -- perl -le 'print socket(S, $$_[0], $$_[1], 0) ? "opened" : $! for [2, 1], [38, 5], [40, 1]'
 section unloaded
 echo -n docker-default >/sys/kernel/security/apparmor/.remove
 run busybox cat /proc/self/attr/current
