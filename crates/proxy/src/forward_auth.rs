@@ -1,10 +1,11 @@
 //! Asks another service whether a request may pass, as Authelia and oauth2-proxy expect.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Method, Request, Response, header, request};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, header, request};
 use hyper::body::{Body, Bytes, Incoming};
 use model::ForwardAuth;
 
@@ -12,8 +13,8 @@ use crate::balancer::PREVIEW;
 use crate::exchange::{Content, Exchange};
 use crate::headers;
 use crate::hold::forward_or_hold;
-use crate::outbound::Outbound;
-use crate::path::LenientPath;
+use crate::outbound::{self, Outbound};
+use crate::path::{LenientPath, starts_like_host};
 use crate::rejection::Rejection;
 use crate::table::{Route, Table};
 
@@ -38,7 +39,8 @@ pub fn remove_identity(route: &Route, fields: &mut HeaderMap) {
     }
 }
 
-/// Sends the request's header to the authentication service. Only a 2xx status approves it.
+/// Asks the authentication service about the request. It must approve the path as sent, and each other way in which
+/// the task could read it. Otherwise, its exemption for `*.css` would open `/admin;.css`.
 pub async fn ask(
     exchange: &mut Exchange,
     head: &request::Parts,
@@ -46,12 +48,53 @@ pub async fn ask(
     route: &Route,
     auth: &ForwardAuth,
 ) -> Result<Verdict, Rejection> {
-    // The service's rule for `/public` must not approve `/public/../admin`.
-    if LenientPath::readings(head.uri.path()).any(|path| path.has_dot_segment()) {
+    let others = other_readings(&head.uri, route)?;
+    let authority = checked_authority(authority, route)?;
+
+    let verdict = ask_about(head.uri.path(), exchange, head, authority.clone(), route, auth).await?;
+    if matches!(verdict, Verdict::Denied(_)) {
+        return Ok(verdict);
+    }
+
+    for path in others {
+        let other = ask_about(&path, exchange, head, authority.clone(), route, auth).await?;
+        if matches!(other, Verdict::Denied(_)) {
+            return Ok(other);
+        }
+    }
+    Ok(verdict)
+}
+
+/// Returns the other paths that a lenient server could take `uri` for. An ordinary path has none.
+fn other_readings(uri: &Uri, route: &Route) -> Result<BTreeSet<String>, Rejection> {
+    let path = uri.path();
+
+    // The service's rule for `/public` must approve neither `//admin/public` nor `/public/../admin`.
+    if starts_like_host(path) || starts_like_host(outbound::target(uri, route)?.path()) {
         return Err(Rejection::InvalidPath);
     }
 
-    let authority = checked_authority(authority, route)?;
+    let mut others = BTreeSet::new();
+    for reading in LenientPath::readings(path) {
+        if reading.has_dot_segment() {
+            return Err(Rejection::InvalidPath);
+        }
+        others.insert(reading.spelling(path));
+    }
+
+    others.remove(path);
+    Ok(others)
+}
+
+/// Sends the request's header to the authentication service, with `asked_path` as its path. Only 2xx approves it.
+async fn ask_about(
+    asked_path: &str,
+    exchange: &mut Exchange,
+    head: &request::Parts,
+    authority: HeaderValue,
+    route: &Route,
+    auth: &ForwardAuth,
+) -> Result<Verdict, Rejection> {
     let service = exchange.client.local.shared.table.read().auth_route(route).ok_or(Rejection::AuthUnavailable)?;
     let path = service.spec.options.answers_forward_auth.as_ref().ok_or(Rejection::AuthUnavailable)?;
     // A request that waits for a task must not take this path to a release that has another.
@@ -67,7 +110,7 @@ pub async fn ask(
         request.headers.insert(header::PROXY_AUTHORIZATION, credentials.clone());
     }
 
-    let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?.to_string();
+    let target = head.uri.query().map_or_else(|| asked_path.to_owned(), |query| format!("{asked_path}?{query}"));
     for (name, value) in [("x-forwarded-method", head.method.as_str()), ("x-forwarded-uri", target.as_str())] {
         request.headers.insert(name, HeaderValue::from_str(value).map_err(|_| Rejection::InvalidPath)?);
     }

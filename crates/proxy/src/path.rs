@@ -4,7 +4,15 @@
 //! the path unchanged, and rejects it if a more lenient server could read it as belonging to another route.
 
 use model::RouteSpec;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+
+/// The ASCII characters that a decoded path needs encoded again. A [`LenientPath`] contains no other delimiters.
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b'<').add(b'>').add(b'`');
+
+/// Returns whether `path` starts with two slashes in any spelling. A URL parser reads what follows as a host.
+pub fn starts_like_host(path: &str) -> bool {
+    percent_decode_str(path).take_while(|byte| b"/\\".contains(byte)).nth(1).is_some()
+}
 
 /// A route's path.
 #[derive(Clone)]
@@ -71,6 +79,12 @@ impl LenientPath {
         let has_host = path.len() - rest.len() > 1;
         let after_host = has_host.then(|| new(rest.split_once(['/', '\\']).map_or("", |(_, path)| path)));
         std::iter::once(new(path)).chain(servlet).chain(after_host)
+    }
+
+    /// Returns the path in its plain spelling. It keeps the trailing slash of `original`.
+    pub fn spelling(&self, original: &str) -> String {
+        let ending = if original.ends_with('/') && !self.0.is_empty() { "/" } else { "" };
+        format!("/{}{ending}", percent_encode(&self.0, ENCODED))
     }
 
     pub fn has_dot_segment(&self) -> bool {

@@ -77,6 +77,12 @@ pub async fn respond(number: u8, request: Request<Incoming>, is_reused: bool) ->
                 .fold(response.status(401), |response, (name, value)| response.header(format!("saw-{name}"), value))
                 .body(full("log in"))
         }
+        // An authentication service that protects `/api/admin`, apart from style sheets.
+        "/exempt" => {
+            let target = request.headers()["x-forwarded-uri"].to_str().unwrap();
+            let is_protected = target.starts_with("/api/admin") && !target.ends_with(".css");
+            response.status(if is_protected { 401 } else { 200 }).body(full(""))
+        }
         "/endless" => response.body(Body::new(StreamBody::new(chunks))),
         "/fail" => response.status(500).body(full("")),
         "/grpc" => response.header("grpc-status", request.uri().query().unwrap()).body(full("")),

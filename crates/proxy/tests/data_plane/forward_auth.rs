@@ -67,6 +67,30 @@ async fn service_sees_the_real_request_and_the_client_sees_its_denial() {
 }
 
 #[tokio::test]
+async fn service_must_approve_every_reading_of_the_path() {
+    let mut site = protected("/exempt").await;
+
+    for path in ["//admin/public", "///admin/public", "/\\admin/public", "/%2Fadmin/public", "/%5cadmin/public"] {
+        assert_eq!(site.get(path).await.status, 400, "{path}");
+    }
+    for path in ["/api//admin", "/api%2Fadmin", "/api/%61dmin", "/api;x/admin", "/api/admin;.css", "/api/admin%3F.css"]
+    {
+        assert_eq!(site.get(path).await.status, 401, "{path}");
+    }
+    assert_eq!(site.first.lock().accepted, 0);
+
+    for path in ["/api/admin/a.css", "/queues/%2F/a", "/fetch/https://a.test/", "/a;id=1", "/%C3%A4%20b/", "/?to=//a"] {
+        assert_eq!(site.get(path).await.body.split(' ').nth(1), Some(path));
+    }
+
+    site.route().path = "/app".into();
+    site.route().strip_path = true;
+    site.apply();
+    assert_eq!(site.get("/app/public").await.status, 200);
+    assert_eq!(site.get("/app//public/admin").await.status, 400);
+}
+
+#[tokio::test]
 async fn every_failure_denies_and_is_not_held_against_a_canary() {
     let mut site = protected("/reply").await;
     site.apply_canary(3, 1, 1, 100);
