@@ -20,6 +20,14 @@ const TAG_MAX: usize = 4096;
 /// Docker's default log tag template.
 const DEFAULT_TAG: &str = "{{.ID}}";
 
+/// The fields that the shim adds to each Fluentd record.
+const FLUENTD_LINE_FIELDS: [&str; 6] =
+    ["log", "source", "partial_message", "partial_id", "partial_ordinal", "partial_last"];
+/// The journal fields that the shim adds to each entry, or by which journald and journalctl decide where an entry came
+/// from. They trust these from root (systemd.journal-fields(7)).
+const JOURNAL_RESERVED_FIELDS: [&str; 5] = ["MESSAGE", "MESSAGE_ID", "PRIORITY", "UNIT", "USER_UNIT"];
+const JOURNAL_RESERVED_PREFIXES: [&str; 4] = ["CONTAINER_PARTIAL_", "COREDUMP_", "OBJECT_", "SYSLOG_"];
+
 /// The inputs for building a container's log configuration.
 pub struct LogInput<'a> {
     pub record: &'a ContainerRecord,
@@ -110,7 +118,7 @@ fn remote(
                 ("container_id".into(), record.id.to_string()),
                 ("container_name".into(), format!("/{}", record.name)),
             ];
-            let fields = own.into_iter().chain(attrs.clone()).collect();
+            let fields = fluentd_attributes(attrs).chain(own).collect();
             RemoteLog::Fluentd(FluentdConfig { address, tls: tls_config(server, &no_tls), tag, fields, delivery })
         }
         (model::LogDriver::Gelf, Some(server)) => RemoteLog::Gelf(GelfConfig {
@@ -157,6 +165,28 @@ fn regex(option: &str, pattern: &str) -> Result<Regex> {
     Ok(Regex::new(pattern).map_err(|_| LogError::value(option, pattern, "invalid regular expression"))?)
 }
 
+/// Returns the attributes that can be fields of a Fluentd record. In every driver, Orca's own fields replace attributes
+/// of the same name, so that an image's label cannot forge one.
+fn fluentd_attributes(attrs: &BTreeMap<String, String>) -> impl Iterator<Item = (String, String)> {
+    attrs.clone().into_iter().filter(|(key, _)| !FLUENTD_LINE_FIELDS.contains(&key.as_str()))
+}
+
+/// Returns the attributes under their GELF names. GELF reserves `_id`.
+fn gelf_attributes(attrs: &BTreeMap<String, String>) -> impl Iterator<Item = (String, String)> {
+    let named = attrs.iter().map(|(key, value)| (format!("_{}", key.strip_prefix('_').unwrap_or(key)), value.clone()));
+    named.filter(|(name, _)| name != "_id")
+}
+
+/// Returns the attributes under their journal names, without those that have a meaning in the journal.
+fn journal_attributes(attrs: &BTreeMap<String, String>) -> impl Iterator<Item = (String, String)> {
+    let is_reserved = |name: &str| {
+        JOURNAL_RESERVED_FIELDS.contains(&name) || JOURNAL_RESERVED_PREFIXES.iter().any(|it| name.starts_with(it))
+    };
+
+    let named = attrs.iter().map(|(key, value)| (field_name(key), value.clone()));
+    named.filter(move |(name, _)| !name.is_empty() && !is_reserved(name))
+}
+
 /// Returns the additional fields of a GELF message, using Docker's field names.
 fn gelf_fields(record: &ContainerRecord, attrs: &BTreeMap<String, String>, tag: String) -> BTreeMap<String, String> {
     let own = [
@@ -168,15 +198,13 @@ fn gelf_fields(record: &ContainerRecord, attrs: &BTreeMap<String, String>, tag: 
         ("tag", tag),
         ("created", record.created_at.to_rfc3339_trimmed()),
     ];
-    let all = own.into_iter().chain(attrs.iter().map(|(key, value)| (key.as_str(), value.clone())));
-    all.map(|(key, value)| (format!("_{}", key.strip_prefix('_').unwrap_or(key)), value)).collect()
+    gelf_attributes(attrs).chain(own.map(|(key, value)| (format!("_{key}"), value))).collect()
 }
 
 /// Returns the journald fields, using Docker's field names.
 fn journal_fields(input: &LogInput<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
     let id = input.record.id.to_string();
-    let mut fields: BTreeMap<String, String> =
-        attrs.iter().map(|(key, value)| (field_name(key), value.clone())).filter(|(key, _)| !key.is_empty()).collect();
+    let mut fields = BTreeMap::from_iter(journal_attributes(attrs));
     fields.extend([
         ("CONTAINER_ID".into(), input.record.id.short()),
         ("CONTAINER_ID_FULL".into(), id),
@@ -265,6 +293,50 @@ mod tests {
     fn journald_field_names_are_sanitized() {
         for (key, name) in [("com.example.a-b", "COM_EXAMPLE_A_B"), ("_x", "X"), ("1a", "A"), ("é", "")] {
             assert_eq!(field_name(key), name);
+        }
+    }
+
+    #[test]
+    fn labels_cannot_forge_a_drivers_own_fields() {
+        let forging = "log source partial_last container_id container_name _container_id id message priority \
+                       syslog.pid object_systemd_unit container_partial_message";
+        let mut record = crate::db::tests::record();
+        record.labels = forging.split(' ').chain(["team"]).map(|key| (key.into(), "label".into())).collect();
+
+        let mut labelled_fields = |driver, address: Option<&str>| {
+            let options = [("labels-regex", ".")].into_iter().chain(address.map(|value| ("gelf-address", value)));
+            let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            record.spec.log = model::LogConfig { driver, options };
+
+            let config = log_config(LogInput {
+                record: &record,
+                image: &RunConfig::default(),
+                hostname: "node",
+                journal: Path::new("/journal"),
+                path: PathBuf::new(),
+                resolve: &|_, _, _| Ok(LogAddress::Unix("/server".into())),
+            });
+            let fields = match config.unwrap().remote.unwrap() {
+                RemoteLog::Journald { fields, .. } => fields,
+                RemoteLog::Fluentd(config) => config.fields,
+                RemoteLog::Gelf(config) => config.fields,
+                RemoteLog::Syslog(_) => unreachable!(),
+            };
+            Vec::from_iter(fields.into_iter().filter(|(_, value)| value == "label").map(|(name, _)| name))
+        };
+
+        let journal = labelled_fields(model::LogDriver::Journald, None);
+        assert_eq!(journal, ["ID", "LOG", "PARTIAL_LAST", "SOURCE", "TEAM"]);
+
+        let fluentd = labelled_fields(model::LogDriver::Fluentd, None);
+        let gelf = labelled_fields(model::LogDriver::Gelf, Some("udp://127.0.0.1:1"));
+        assert!(fluentd.contains(&"team".into()));
+        assert!(gelf.contains(&"_team".into()));
+        for name in ["log", "source", "partial_last", "container_id", "container_name"] {
+            assert!(!fluentd.contains(&name.into()), "{name}");
+        }
+        for name in ["_id", "_container_id", "_container_name"] {
+            assert!(!gelf.contains(&name.into()), "{name}");
         }
     }
 

@@ -97,6 +97,8 @@ fn write_field(name: &str, value: &[u8], out: &mut Vec<u8>) {
 /// Encodes `message` for syslog, with the framing that the transport requires.
 pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     let SyslogConfig { address, facility, format, tag, hostname, tls: _ } = config;
+    let tag = header_field(tag, *format);
+    let hostname = header_field(hostname, *format);
     let priority = u32::from(*facility) * 8 + u32::from(severity(message.stream));
     let process = std::process::id();
     let time = to_utc(message.time);
@@ -115,7 +117,7 @@ pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     }
     .into_bytes();
 
-    out.extend_from_slice(message.text);
+    write_syslog_text(message.text, &mut out);
     let is_rfc5424 = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
     match address {
         // RFC 5425 uses a length prefix instead of a trailing newline. Docker uses the prefix only for RFC 5424
@@ -128,6 +130,30 @@ pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
         LogAddress::Udp(_) | LogAddress::Unixgram(_) => {}
     }
     out
+}
+
+/// Returns `text` as one field of a syslog header, which has only printable ASCII and no spaces (RFC 5424, section 6).
+fn header_field(text: &str, format: SyslogFormat) -> String {
+    if text.is_empty() {
+        return "-".into();
+    }
+
+    // In the older formats, brackets enclose the process ID.
+    let has_brackets = matches!(format, SyslogFormat::Local | SyslogFormat::Rfc3164);
+    text.replace(|c: char| !c.is_ascii_graphic() || (has_brackets && matches!(c, '[' | ']')), "_")
+}
+
+/// Writes `text` with rsyslog's octal escapes for the bytes at which a server may end a record. The carriage return at
+/// the end of a terminal's line starts nothing, and stays.
+fn write_syslog_text(text: &[u8], out: &mut Vec<u8>) {
+    for (index, byte) in text.iter().enumerate() {
+        match byte {
+            b'\0' => out.extend_from_slice(b"#000"),
+            b'\n' => out.extend_from_slice(b"#012"),
+            b'\r' if index + 1 < text.len() => out.extend_from_slice(b"#015"),
+            _ => out.push(*byte),
+        }
+    }
 }
 
 /// Formats `time` as an RFC 3164 timestamp, such as `Jan  2 15:04:05`.
@@ -162,6 +188,25 @@ mod tests {
         let text = String::from_utf8(encode_journal(&Message { fragment, ..message(b"x") }, &BTreeMap::new())).unwrap();
         assert!(text.contains("CONTAINER_PARTIAL_ID=0000000000000000000000000000001f\n"), "{text}");
         assert!(text.ends_with("_ORDINAL=2\nCONTAINER_PARTIAL_LAST=false\nCONTAINER_PARTIAL_MESSAGE=true\n"), "{text}");
+    }
+
+    #[test]
+    fn users_text_starts_no_syslog_record_and_shifts_no_field() {
+        let record = |format, tag: &str, text: &[u8]| {
+            let address = LogAddress::Unix("/s".into());
+            let config =
+                SyslogConfig { address, facility: 3, format, tag: tag.into(), hostname: "a b".into(), tls: None };
+            String::from_utf8(encode_syslog(&message(text), &config)).unwrap()
+        };
+        let process = std::process::id();
+
+        let expected = format!("<27>Nov  4 23:59:58 a_b x_sshd_1_:_[{process}]: a#000b#015c#012\td\r\n");
+        assert_eq!(record(SyslogFormat::Rfc3164, "x\nsshd[1]: ", b"a\0b\rc\n\td\r"), expected);
+
+        for (tag, sent) in [("a\r\n1 [b]\u{2028}", "a__1_[b]_"), ("", "-"), ("nginx:1/web", "nginx:1/web")] {
+            let expected = format!("<27>1 2026-11-04T23:59:58Z a_b {sent} {process} {sent} - [c]\n");
+            assert_eq!(record(SyslogFormat::Rfc5424, tag, b"[c]"), expected);
+        }
     }
 
     #[test]
