@@ -98,11 +98,22 @@ pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
     GuestOutput::parse(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))
 }
 
-/// Runs `init.sh` from `dir` in a virtual machine with Debian's kernel and the given kernel arguments.
+/// Runs `init.sh` from `dir` in a virtual machine with Debian 12's kernel and the given kernel arguments.
 pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
-    let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
+    boot(dir, "bookworm", arguments, &[])
+}
+
+/// Runs `init.sh` from `dir` on the kernel of a Debian suite, in the virtual machine that is cheapest to emulate.
+pub fn run_in_small_vm(dir: &Path, suite: &str) -> GuestOutput {
+    // With fixed addresses, QEMU translates a program once instead of at every start. Westmere has no AVX.
+    let arguments = "norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests";
+    boot(dir, suite, arguments, &["-smp", "1", "-cpu", "Westmere"])
+}
+
+fn boot(dir: &Path, suite: &str, arguments: &str, qemu_options: &[&str]) -> GuestOutput {
+    let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("kernel-{suite}"));
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts");
-    let fetch = Command::new(scripts.join("kernel")).arg(&kernel).status();
+    let fetch = Command::new(scripts.join("kernel")).arg(&kernel).arg(suite).status();
     assert!(fetch.unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
 
@@ -110,6 +121,7 @@ pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
         .args(["-k", "5", "900"])
         .args([scripts.join("vm"), kernel, dir.join("init.sh")])
         .arg(arguments)
+        .args(qemu_options)
         .output()
         .unwrap();
     GuestOutput::parse(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))

@@ -109,6 +109,7 @@ mod slow_database;
 mod sops;
 mod stack_build;
 mod stats_events;
+mod stock_host;
 mod storage;
 mod support;
 mod swarm_stacks;

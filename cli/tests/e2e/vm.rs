@@ -3,7 +3,7 @@
 //! `orca` runs in virtual machines with Debian's kernel (`tools/scripts/kernel`). The machines are emulated if KVM is
 //! unavailable.
 
-use crate::kernel;
+use crate::{kernel, stock_host};
 
 const START: (&str, &str) = ("start.sh", include_str!("vm/start.sh"));
 
@@ -20,6 +20,7 @@ fn apparmor_network_drivers_and_nfs_work_on_debian_kernel() {
     );
     guest.assert_contains("default-profile", &["/bin/busybox", "own-are-free"]);
     assert_eq!(guest.section("default-profile").matches(profile).count(), 3, "{guest}");
+    assert_lines("socket-families", &["opened", "Permission denied", "Permission denied"]);
     assert_lines("unloaded", &[profile]);
     assert_lines("unconfined", &["unconfined", "mounted", "unconfined"]);
     guest.assert_contains(
@@ -88,4 +89,9 @@ fn kernel_and_userspace_wireguard_interoperate() {
     assert_eq!(guest.lines("routed"), ["2"], "{guest}");
     assert_eq!(guest.lines("sctp"), ["heard"; 3], "{guest}");
     assert_eq!(guest.lines("full"), ["True"; 4], "{guest}");
+}
+
+#[test]
+fn ports_answer_and_containers_start_on_the_oldest_supported_kernel() {
+    stock_host::check_on("bullseye", "5.10.");
 }
