@@ -11,11 +11,12 @@ BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
 ROOTLESS_PACKAGES := passt uidmap
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
-	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES)
+	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES) \
+	binutils cpio debian-archive-keyring kmod qemu-system-x86 udev
 # tools/scripts/rootfs would install these while other tests run. Adding their users replaces /etc/passwd, which detaches
 # the mounts that the rootless tests have on it.
 IMAGE_PACKAGES := nginx-light postgresql-15 redis-server redis-tools
-EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
+EXTERNAL_PACKAGES := apparmor buildah lintian nfs-kernel-server postgresql-client-15 \
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light passt uidmap wireguard-tools wrk
 PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
@@ -29,7 +30,7 @@ PROFILE := release
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
@@ -100,6 +101,15 @@ test-cgroup-v2: build ## Run the container scenarios in a VM with systemd and cg
 	ORCA_E2E=$$($(CLIPPY) cargo test --workspace --locked --no-run --message-format json-render-diagnostics | \
 		jq -r 'select(.target.name == "e2e").executable') chaos-tests/compat/cgroup-v2/run $(ORCA) $(ARGS)
 
+test-distributions: quick ## Run the main path on emulated Debian servers (needs root): make test-distributions [SERVERS=debian12-ufw]
+	for server in $(or $(SERVERS),debian12-ufw debian13-firewalld); do \
+		chaos-tests/compat/distributions/run $(or $(ORCA_TEST_BINARY),$(QUICK_ORCA)) $$server || exit; done
+
+test-network-vm: web ## Run the network tests on Linux 5.10 with kernel WireGuard (needs root): make test-network-vm [SUITE=bookworm] [ARGS=filter]
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	chaos-tests/compat/distributions/network "$$($(CLIPPY) cargo test --workspace --locked --no-run --message-format json-render-diagnostics | \
+		jq -r 'select(.target.src_path // "" | endswith("/crates/net/tests/main.rs")).executable')" $(or $(SUITE),bullseye) $(ARGS)
+
 test-runtime: quick ## Run the container scenarios on dockerd with `orca runtime` (needs root): make test-runtime [ARGS=runtime/exec]
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --runtime $(QUICK_ORCA) $(or $(ARGS),containers/ runtime/ volumes/ compose_file/)
@@ -156,7 +166,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-distributions test-network-vm test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s) ORCA_ALL_SEEDS=1 SEEDS=40
 	$(MAKE) chaos MINUTES=0 SEED=1
 
