@@ -8,7 +8,8 @@ use super::plan::FailureKind;
 
 /// The reason for a server that registers no account without an external account binding.
 pub const BINDING_REQUIRED: &str = "the ACME server requires an external account binding for a new account: get one \
-                                    from the CA, and run `orca swarm update --acme-eab-kid ID --acme-eab-key-file FILE`";
+                                    from the CA, and run \
+                                    `orca swarm update --acme-eab-kid ID --acme-eab-key-file FILE`";
 
 /// The reason why an attempt ended without a certificate.
 #[derive(Debug, thiserror::Error)]
