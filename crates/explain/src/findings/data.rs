@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn bucket_with_old_versions_is_an_alert_of_its_own() {
-        let mut versioned = record(1, Some("the bucket keeps old versions of deleted files"));
+        let mut versioned = record(1, Some(causes::OLD_VERSIONS));
         versioned.failures[0].operation = BackupOperation::Prune;
         let mut snapshot = cluster(0, None);
         snapshot.state.put_repository(versioned);
