@@ -201,6 +201,9 @@ pub enum Error {
         "the nftables rules exceed the host's limit for socket buffers: run `sudo sysctl -w net.core.wmem_max={bytes}`"
     )]
     RulesTooLarge { bytes: usize },
+    /// firewalld could not be told about the node's interfaces.
+    #[error("`firewall-cmd {arguments}` failed: {reason}")]
+    Firewalld { arguments: String, reason: String },
     /// The host lacks pasta or its device.
     #[error("cannot set up rootless networking: {reason}; {remedy}")]
     PastaRequirement { reason: String, remedy: &'static str },
@@ -227,4 +230,11 @@ pub enum Error {
         /// The path of the network namespace.
         path: PathBuf,
     },
+}
+
+impl Error {
+    /// Returns the errno with which the kernel has rejected a netlink request.
+    pub(crate) fn errno(&self) -> Option<i32> {
+        if let Self::KernelRejected { source, .. } = self { source.raw_os_error() } else { None }
+    }
 }

@@ -19,7 +19,7 @@
 //! - [`netd`]: the long-lived process that holds DNS sockets and reserved ports across daemon restarts, with its
 //!   protocol and client.
 //! - [`mesh`]: the encrypted WireGuard mesh between nodes, which netd runs.
-//! - [`probe`]: probe packets that test reachability.
+//! - [`probe`]: probe packets that test reachability. [`OutsideClient`] sends them to the host's own ports.
 //! - [`NodeNetns`]: the namespace that holds the node's bridges, which is not the host's for a rootless daemon.
 //! - [`Network`]: the agent's entry point for applying a plan and for teardown.
 //!
@@ -35,6 +35,7 @@ pub mod netd;
 pub mod netlink;
 mod network;
 pub mod nft;
+mod outside_client;
 pub mod peers;
 pub mod plan;
 pub mod probe;
@@ -44,7 +45,9 @@ mod tun;
 
 pub use error::Error;
 pub use netlink::NodeNetns;
+pub use netlink::outside_link::Uplink;
 pub use network::{ItemError, Network, Overlap, Report};
+pub use outside_client::{HostPort, OutsideClient};
 
 /// The name and current version of each protocol that the daemon uses with processes that outlive it. Earlier versions
 /// are also supported.

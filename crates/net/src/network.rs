@@ -1,10 +1,10 @@
 //! Applies network plans to the kernel. This is the agent's entry point to the crate.
 
 mod drift;
+mod host_firewall;
 mod host_routes;
 mod incremental;
 
-use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -53,6 +53,8 @@ pub struct Network {
     /// The nftables generation ID at which the host's firewall was last read. A later transaction of another process
     /// needs a drift check, even if it has left this node's tables intact.
     firewall_generation: AtomicU32,
+    /// The state of the host's firewall when it was last read.
+    host_policy: Mutex<nft::ForwardPolicy>,
     /// Whether the host has input firewall rules and the kernel can apply them to published ports.
     has_host_firewall: AtomicBool,
     /// Whether this process has set up the re-injection that applies the host firewall to published ports.
@@ -168,12 +170,12 @@ fn uses_ipv6(plan: &NodePlan) -> bool {
 
 impl Network {
     /// Creates the network manager for a node, without changing any kernel state.
-    pub const fn new(node_key: NodeKey) -> Self {
+    pub fn new(node_key: NodeKey) -> Self {
         Self::in_netns(node_key, NodeNetns::HOST)
     }
 
     /// Creates the network manager for a node whose bridges are in `netns`.
-    pub const fn in_netns(node_key: NodeKey, netns: NodeNetns) -> Self {
+    pub fn in_netns(node_key: NodeKey, netns: NodeNetns) -> Self {
         Self {
             node_key,
             netns,
@@ -187,6 +189,7 @@ impl Network {
             monitor: Mutex::new(None),
             named_bridges: Mutex::new(Vec::new()),
             firewall_generation: AtomicU32::new(0),
+            host_policy: Mutex::default(),
             has_host_firewall: AtomicBool::new(false),
             reinject_ready: AtomicBool::new(false),
         }
@@ -210,7 +213,7 @@ impl Network {
     /// Items that fail are listed in the report and do not stop the others.
     ///
     /// # Errors
-    /// Fails without changing anything if the plan is invalid. Also fails if IPv4 forwarding cannot be enabled, the
+    /// Fails without changing anything if the plan is invalid. Also fails if forwarding cannot be enabled, the
     /// rules cannot be loaded, or the kernel state cannot be read.
     pub fn apply(&self, plan: &NodePlan) -> Result<Report, Error> {
         *self.host_addresses.lock() = self.read_host_addresses()?;
@@ -222,21 +225,18 @@ impl Network {
         // Start the monitor before creating anything. Otherwise early external changes would go unnoticed until the
         // next drift check.
         drop(self.monitor());
-        netlink::enable_forwarding(Family::V4)?;
 
         let before = netlink::bytes_exchanged();
         let mut report = Report::default();
-        // If IPv6 was disabled while networks use it, still apply the rest of the plan.
-        if uses_ipv6(plan)
-            && let Err(error) = netlink::enable_forwarding(Family::V6)
-        {
-            report.failures.push(ItemError { item: "IPv6 forwarding".into(), error });
-        }
+        self.ensure_forwarding(plan, &mut report)?;
 
         let is_current = self.loaded.lock().as_ref().is_some_and(|loaded| loaded.current);
         // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
-        // first container.
-        if !is_current || *self.named_bridges.lock() != plan.named_bridges() {
+        // first container. A new port must not open before a new rule applies to it.
+        let is_outdated = !is_current
+            || *self.named_bridges.lock() != plan.named_bridges()
+            || self.adds_port(plan) && self.has_foreign_transaction();
+        if is_outdated && report.forward_policy.is_none() {
             self.check_host_firewall(plan, &mut report);
         }
 
@@ -291,7 +291,7 @@ impl Network {
     /// Returns the number of packets to a destination that were rejected since the rules were last replaced.
     pub fn rejected_packets(&self, to: Protected) -> Result<u64, Error> {
         let count = |family| nft::counted_packets(TableFamily::Host(family), &self.node_key.table(), to.chain_name());
-        self.netns.run(|| Ok(count(Family::V4)?.saturating_add(count(Family::V6)?)))
+        self.netns.run(|| Ok(count(Family::V4)?.into_iter().chain(count(Family::V6)?).fold(0, u64::saturating_add)))
     }
 
     /// Returns whether the kernel has no interface, address or route of this node.
@@ -319,7 +319,8 @@ impl Network {
             nft::remove(kind, &kind.table(&self.node_key))?;
         }
 
-        nft::remove_forwarding_rules(&self.node_key)?;
+        nft::remove(TableFamily::Host(Family::V4), &self.node_key.probe_table())?;
+        nft::remove_forwarding_rules(&self.node_key, &self.named_bridges.lock())?;
         Ok(report)
     }
 
@@ -342,65 +343,6 @@ impl Network {
             report.removed += 1;
             if let Err(error) = netlink::detach(&attachment.netns, &attachment.interface) {
                 let item = format!("interface {} of container {}", attachment.interface, attachment.container.short());
-                report.failures.push(ItemError { item, error });
-            }
-        }
-    }
-
-    /// Adds rules that let container traffic through other firewalls on the host, and detects whether the host has
-    /// input rules. A failure is added to `report` but is not fatal, so that containers still get a network.
-    fn check_host_firewall(&self, plan: &NodePlan, report: &mut Report) {
-        let named_bridges = plan.named_bridges();
-        let first = nft::generation().unwrap_or_default();
-        let commits = nft::commits();
-        match nft::allow_forwarding(&self.node_key, &named_bridges) {
-            Ok(policy) => {
-                *self.named_bridges.lock() = named_bridges;
-                let can_reinject = || {
-                    self.has_host_firewall.load(Ordering::Relaxed) || nft::supports_reinjection(&self.node_key.table())
-                };
-                self.has_host_firewall.store(policy.filters_input && can_reinject(), Ordering::Relaxed);
-                report.forward_policy = Some(policy);
-            }
-            Err(error) => report.failures.push(ItemError { item: "host firewall rules".into(), error }),
-        }
-        self.firewall_generation.store(first.wrapping_add(nft::commits().wrapping_sub(commits)), Ordering::Relaxed);
-    }
-
-    /// Returns the plan adjusted for this host, with host firewall filtering of published ports enabled if re-injection
-    /// is set up, and with the host's addresses if the namespace is private.
-    fn effective_plan<'a>(&self, plan: &'a NodePlan) -> Cow<'a, NodePlan> {
-        let mut plan = Cow::Borrowed(plan);
-        if self.reinject_ready.load(Ordering::Relaxed) {
-            plan.to_mut().host_has_input_rules = true;
-        }
-        if let Some(addresses) = &*self.host_addresses.lock() {
-            plan.to_mut().host_behind_uplink = Some(addresses.clone());
-        }
-        plan
-    }
-
-    /// Sets up packet re-injection if the host has input firewall rules and this process has not done so yet. Without
-    /// it, published ports bypass those rules.
-    fn ensure_reinjection(&self, plan: &NodePlan, report: &mut Report) {
-        if !self.has_host_firewall.load(Ordering::Relaxed) {
-            return self.reinject_ready.store(false, Ordering::Relaxed);
-        }
-        if plan.ports.is_empty() || self.reinject_ready.load(Ordering::Relaxed) {
-            return;
-        }
-
-        match netlink::ensure_reinject_veth(&self.node_key) {
-            Ok(is_new) => {
-                self.reinject_ready.store(true, Ordering::Relaxed);
-                if is_new {
-                    // The rules refer to the interface by its index, so they must be reloaded.
-                    self.loaded.lock().iter_mut().for_each(|loaded| loaded.current = false);
-                    self.invalidate();
-                }
-            }
-            Err(error) => {
-                let item = "host firewall filtering of published ports".into();
                 report.failures.push(ItemError { item, error });
             }
         }

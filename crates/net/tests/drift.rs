@@ -148,6 +148,8 @@ fn routes_to_other_nodes_are_repaired() {
     for (script, kind, what) in [
         (format!("ip link delete {mesh}"), DriftKind::Device, mesh.as_str()),
         (format!("ip link set {ingress} down"), DriftKind::Device, ingress.as_str()),
+        (format!("ip link set {ingress} address 02:00:00:00:00:01"), DriftKind::Device, "another MAC address"),
+        (format!("echo 1 >/proc/sys/net/ipv4/conf/{ingress}/rp_filter"), DriftKind::Sysctl, "rp_filter"),
         ("ip route delete 10.1.0.64/26".into(), DriftKind::Route, "10.1.0.64/26"),
         (format!("ip rule delete fwmark {:#x}", zone.mark()), DriftKind::Rule, "mark"),
         ("ip route delete 192.0.0.8".into(), DriftKind::Rule, "mark"),
@@ -157,6 +159,15 @@ fn routes_to_other_nodes_are_repaired() {
         assert!(found.iter().any(|one| one.kind == kind && one.message.contains(what)), "{script}: {found:?}");
         assert_eq!(found.len(), 1, "{script}: {found:?}");
     }
+
+    // systemd-networkd deletes the rules of other protocols.
+    let rules = t.sh("host", "ip -d rule | grep fwmark");
+    assert!(rules.lines().all(|rule| rule.contains("proto kernel")), "{rules}");
+
+    let priority = key().rule_priority();
+    t.ip("host", &format!("rule add pref {priority} fwmark {0} lookup {0} proto 111", zone.mark()));
+    t.on_host(|| network.teardown_all().unwrap());
+    assert!(!t.sh("host", "ip rule; ip -6 rule").contains("fwmark"));
 }
 
 fn two_nodes(plan: &NodePlan) -> MeshPlan {

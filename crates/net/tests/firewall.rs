@@ -301,6 +301,15 @@ fn ufw_rules_apply_to_published_ports() {
     }
 }
 
+/// Oracle Cloud's images end the chain like this.
+#[test]
+fn final_rejection_counts_as_a_default_policy() {
+    let fixture = FirewalledHost::new();
+    fixture.sh("iptables-nft -A FORWARD -p udp -j REJECT; iptables-nft -A FORWARD -m comment --comment rest -j REJECT");
+    assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
+    assert_eq!(fixture.t.request("a", "udp", OUTSIDE, 99), "ConnectionRefusedError");
+}
+
 #[test]
 fn iptables_legacy_drop_policies_are_detected() {
     let fixture = FirewalledHost::new();

@@ -3,11 +3,13 @@
 
 mod bridge;
 mod cross_node;
+mod docker_user;
 mod drift;
 mod drivers;
 mod exposure;
 mod firewall;
 mod flows;
+mod host_settings;
 mod hostile;
 mod interop;
 mod netd;

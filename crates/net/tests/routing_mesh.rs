@@ -222,6 +222,11 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
                    meta l4proto { tcp, udp } th dport { 2378, 4789, 8081, 8090 } accept";
     cluster.assert_served(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
 
+    // firewalld's reverse-path filter for IPv6.
+    let reverse_path = "filter hook prerouting priority 10; icmpv6 type nd-neighbor-solicit accept; \
+                        meta nfproto ipv6 fib saddr . mark . iif oif missing drop";
+    cluster.assert_served(&nft(&[reverse_path, "filter hook input priority 10; tcp dport 23 drop"]), 1);
+
     // Test iptables-legacy last, because its tables cannot be removed again.
     for variant in ["nft", "legacy"] {
         let iptables = format!("iptables-{variant}");
@@ -263,8 +268,8 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
     // These rules prevent DNAT of the re-injected copy, so it reaches the input hook again.
     let mark = "route hook output priority mangle; ct state untracked meta mark set 7";
     let notrack = "filter hook prerouting priority -400; meta l4proto { tcp, udp } th dport { 8081, 8090 } notrack";
-    cluster.assert_blocked(&nft(&[notrack]), 1);
     let no_nat = "nat hook prerouting priority -110; iif lo meta l4proto { tcp, udp } redirect";
+    cluster.assert_blocked(&nft(&[notrack, no_nat]), 1);
     cluster.assert_blocked(&nft(&[mark, no_nat]), 1);
     // The client's packets are tracked in a different conntrack zone than their re-injected copies.
     cluster.load(&nft(&["filter hook prerouting priority -400; iifname lan0 ct zone set 5"]));

@@ -1,10 +1,13 @@
 //! Attaches a container to a network by creating its veth pair, addresses and routes.
 
+use std::collections::BTreeSet;
 use std::fs::File;
+use std::net::IpAddr;
 
 use model::{IpSubnet, NetworkDriver as NetworkLink};
 
 use super::bridge::{attach_on_parent, enable_ipv6, find_bridge};
+use super::link_conf::container_conf;
 use super::message::Batch;
 use super::route::{self, Route};
 use super::rtnetlink::{self, Link};
@@ -12,15 +15,8 @@ use super::socket::Netlink;
 use super::{netns, sysctl_if_present};
 use crate::Error;
 use crate::hash::stable_hash;
-use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
+use crate::plan::{AttachmentPlan, Family, LinkProperty, NetworkPlan, NodeKey};
 
-/// IPv4 settings for bridges and for the host side of a routed veth pair, by their numbers in `linux/ip.h`:
-/// - 6: send no ICMP redirects, because traffic between containers of one network is meant to pass through the host.
-/// - 8: loose reverse-path filtering, because nftables does the strict check.
-/// - 26: `route_localnet`, which allows 127.0.0.1 as a source.
-pub(super) const HOST_SIDE_CONF: [(u16, u32); 3] = [(6, 0), (RP_FILTER, 2), (26, 1)];
-/// The number of the `rp_filter` setting in `linux/ip.h`.
-const RP_FILTER: u16 = 8;
 /// The number of the `arp_notify` setting in `linux/ip.h`.
 const ARP_NOTIFY: u16 = 22;
 
@@ -61,12 +57,22 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
     })
 }
 
-/// Returns [`HOST_SIDE_CONF`] with `rp_filter` disabled if possible, which saves a route lookup per packet. If the host
-/// enables `rp_filter` globally, an interface cannot disable it, so loose mode is kept.
-pub(super) fn host_side_conf() -> [(u16, u32); 3] {
-    let all = std::fs::read_to_string("/proc/sys/net/ipv4/conf/all/rp_filter");
-    let validates = all.map_or(true, |text| text.trim() != "0");
-    HOST_SIDE_CONF.map(|(number, value)| (number, if number == RP_FILTER && !validates { 0 } else { value }))
+/// Returns what [`attach`] relies on at the host's side of a veth pair on a routed network.
+pub fn routed_veth_properties(attachment: &AttachmentPlan) -> BTreeSet<LinkProperty> {
+    use LinkProperty::{Address, AnswersArp, Forwards, IgnoresRouterAdvertisements, Neighbour, RoutesLoopback};
+
+    let mut all = BTreeSet::from([Forwards, RoutesLoopback, AnswersArp, IgnoresRouterAdvertisements]);
+    all.extend(neighbour(attachment).map(|(address, _)| Neighbour(address)));
+    all.extend(attachment.address(Family::V6).map(|_| Address(Family::V6.next_hop())));
+    all
+}
+
+/// Returns the host's permanent neighbour entry for a container on a routed network.
+///
+/// The host's ARP requests would have an address of another interface as their source. A container on an internal
+/// network has no route to it, and ignores them if it has inherited the host's reverse-path filtering.
+fn neighbour(attachment: &AttachmentPlan) -> Option<(IpAddr, [u8; 6])> {
+    attachment.address(Family::V4).zip(attachment.mac)
 }
 
 fn is_pair(outside: &Link, inside: Option<Link>) -> bool {
@@ -149,7 +155,7 @@ fn set_up_routed(
 
     // If the container has no IPv6 address, disable IPv6 on the host side too.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
-    rtnetlink::configure(&mut batch, host_side.index, &host_side_conf());
+    rtnetlink::configure(&mut batch, host_side.index, &container_conf());
     if has_ipv6 {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, host_side.index);
     }
@@ -163,7 +169,7 @@ fn set_up_routed(
 pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
     let interface = rtnetlink::find(inside, &attachment.interface)?;
     let interface = interface.ok_or_else(|| Error::NoDevice { name: attachment.interface.clone() })?;
-    let is_v6 = |address: &std::net::IpAddr| address.is_ipv6();
+    let is_v6 = |address: &IpAddr| address.is_ipv6();
     if attachment.addresses.iter().chain(&attachment.link_local).any(is_v6) {
         netns::within(&attachment.netns, || enable_ipv6(&attachment.interface))?;
     }
@@ -180,10 +186,14 @@ pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment:
     netns::within(&attachment.netns, || attachment.sysctls.iter().try_for_each(parameter))
 }
 
-/// Builds the host-side requests: one route per container address and, for IPv6, the link-local address that the
-/// container uses as its next hop.
+/// Builds the host-side requests: one route per container address, the IPv4 neighbour, and the link-local address that
+/// the container uses as its IPv6 next hop.
 fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<Batch, Error> {
     let mut batch = Batch::default();
+    if let Some((address, mac)) = neighbour(attachment) {
+        rtnetlink::add_neighbour(&mut batch, index, address, mac);
+    }
+
     for &address in &attachment.addresses {
         let family = Family::of(address);
         if family == Family::V6 {

@@ -6,12 +6,13 @@ use std::path::Path;
 
 use model::NetworkDriver as NetworkLink;
 
+use super::link_conf::container_conf;
 use super::message::Batch;
 use super::rtnetlink;
 use super::socket::Netlink;
 use super::{dump, netns, remove_device, sysctl, sysctl_if_present};
 use crate::Error;
-use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey, SubnetPlan};
+use crate::plan::{AttachmentPlan, Family, LinkProperty, NetworkPlan, NodeKey, SubnetPlan};
 
 /// The MTU in bytes of a bridge whose network does not set one.
 const DEFAULT_MTU: u32 = 1500;
@@ -26,6 +27,13 @@ pub fn ensure_link(key: &NodeKey, network: &NetworkPlan) -> Result<Option<String
             Ok(ensure_parent(key, parent)?.then(|| parent.clone()))
         }
     }
+}
+
+/// Returns what [`ensure_link`] relies on at a bridge.
+pub fn bridge_properties() -> BTreeSet<LinkProperty> {
+    use LinkProperty::{AcceptsAnySource, Forwards, IgnoresRouterAdvertisements, RoutesLoopback};
+
+    [Forwards, AcceptsAnySource, RoutesLoopback, IgnoresRouterAdvertisements].into()
 }
 
 /// Returns whether the host has an interface with this name that is not one of this node's bridges.
@@ -79,7 +87,7 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     let mut batch = Batch::default();
     rtnetlink::set_mtu(&mut batch, index, network.mtu.unwrap_or(DEFAULT_MTU));
-    rtnetlink::configure(&mut batch, index, &super::attach::host_side_conf());
+    rtnetlink::configure(&mut batch, index, &container_conf());
     rtnetlink::set_up(&mut batch, index);
     socket.execute(&batch, &[])?;
 

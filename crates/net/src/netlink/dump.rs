@@ -366,6 +366,15 @@ pub(super) fn routes(socket: &Netlink, mut each: impl FnMut(&[u8])) -> Result<()
     Ok(())
 }
 
+/// Calls `each` with the interface index and the destination of Orca's routes, except default routes.
+pub(super) fn own_routes(socket: &Netlink, mut each: impl FnMut(u32, IpSubnet)) -> Result<(), Error> {
+    routes(socket, |payload| {
+        if let Some(OwnRoute { device, destination: Some(to), .. }) = OwnRoute::read(payload) {
+            each(device, to);
+        }
+    })
+}
+
 /// A route in the main table that Orca did not create.
 struct ForeignRoute {
     destination: IpSubnet,

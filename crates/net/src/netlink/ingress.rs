@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::IpSubnet;
 
-use super::attach::host_side_conf;
+use super::link_conf::container_conf;
 use super::message::Batch;
 use super::route::{self, Route};
 use super::rtnetlink::{self, MarkRule};
@@ -12,7 +12,7 @@ use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
 use crate::peers::{ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE};
-use crate::plan::{Family, NodeKey};
+use crate::plan::{Family, LinkProperty, NodeKey};
 use crate::tun;
 
 /// Creates the ingress interface if it does not exist, configures it, and adds the missing routes and rules for
@@ -32,9 +32,9 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     }
 
     let mut batch = Batch::default();
+    rtnetlink::set_mac_address(&mut batch, &found, LOCAL_MAC);
     rtnetlink::set_mtu(&mut batch, found.index, mtu);
-    rtnetlink::set_mac_address(&mut batch, found.index, LOCAL_MAC);
-    rtnetlink::configure(&mut batch, found.index, &host_side_conf());
+    rtnetlink::configure(&mut batch, found.index, &container_conf());
     if has_ipv6 {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, found.index);
     }
@@ -48,14 +48,28 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     route::add_route(&mut batch, &Route::to(rtnetlink::host_subnet(TRANSIT_SOURCE)?, found.index));
     socket.execute(&batch, &[])?;
 
-    let families = || Family::ALL.into_iter().filter(|family| has_ipv6 || *family == Family::V4);
-    for (zone, family) in zones.iter().flat_map(|zone| families().map(|family| (*zone, family))) {
+    let families = super::enabled_families();
+    for (&zone, &family) in zones.iter().flat_map(|zone| families.iter().map(move |family| (zone, family))) {
         socket.execute(&zone_routes(found.index, zone, family)?, &[])?;
         let mut batch = Batch::default();
         rtnetlink::add_rule(&mut batch, rule(key, zone, family));
         socket.execute(&batch, &[libc::EEXIST])?;
     }
     Ok(())
+}
+
+/// Returns what [`ensure_ingress`] relies on.
+pub fn ingress_properties(mtu: u32, zones: &BTreeSet<ConntrackZone>) -> BTreeSet<LinkProperty> {
+    use LinkProperty::{
+        AcceptsAnySource, Address, Forwards, IgnoresRouterAdvertisements, Mac, Mtu, Neighbour, RoutesLoopback,
+    };
+
+    let mut all = BTreeSet::from([Mac(LOCAL_MAC), Mtu(mtu), Address(rtnetlink::PLACEHOLDER)]);
+    all.extend([Forwards, AcceptsAnySource, RoutesLoopback, IgnoresRouterAdvertisements]);
+    for family in super::enabled_families() {
+        all.extend(zones.iter().filter(|zone| !zone.is_none()).map(|zone| Neighbour(family.zone_next_hop(*zone))));
+    }
+    all
 }
 
 /// Builds the requests that fill the routing table for the fwmark of `zone`. The table has one default route: through
@@ -82,7 +96,15 @@ pub fn remove_zone_rules(key: &NodeKey, zone: ConntrackZone) -> Result<(), Error
     for family in Family::ALL {
         let mut batch = Batch::default();
         rtnetlink::remove_rule(&mut batch, rule(key, zone, family));
-        socket.execute(&batch, &[libc::ENOENT, libc::EAFNOSUPPORT])?;
+
+        // Each request removes one rule, and the same rule can exist with several protocols.
+        loop {
+            match socket.execute(&batch, &[]) {
+                Ok(()) => {}
+                Err(error) if matches!(error.errno(), Some(libc::ENOENT | libc::EAFNOSUPPORT)) => break,
+                Err(error) => return Err(error),
+            }
+        }
     }
     Ok(())
 }

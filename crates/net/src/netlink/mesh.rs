@@ -1,16 +1,18 @@
 //! The mesh interface and the routes to other nodes.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::IpSubnet;
 
-use super::attach::HOST_SIDE_CONF;
+use super::link_conf::TRANSIT_CONF;
 use super::message::Batch;
 use super::route::{self, Route};
 use super::rtnetlink;
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
+use crate::plan::LinkProperty;
 use crate::tun;
 
 /// Creates the mesh interface if it does not exist, and configures it. The interface and its routes persist when netd
@@ -30,13 +32,20 @@ pub fn ensure_mesh(device: &str, mtu: u32) -> Result<(), Error> {
 
     let mut batch = Batch::default();
     rtnetlink::set_mtu(&mut batch, found.index, mtu);
-    rtnetlink::configure(&mut batch, found.index, &HOST_SIDE_CONF[..2]);
+    rtnetlink::configure(&mut batch, found.index, &TRANSIT_CONF);
     if super::has_ipv6() {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, found.index);
     }
 
     rtnetlink::set_up(&mut batch, found.index);
     socket.execute(&batch, &[])
+}
+
+/// Returns what [`ensure_mesh`] relies on.
+pub fn mesh_properties(mtu: u32) -> BTreeSet<LinkProperty> {
+    use LinkProperty::{AcceptsAnySource, Forwards, IgnoresRouterAdvertisements, Mtu};
+
+    [Mtu(mtu), Forwards, AcceptsAnySource, IgnoresRouterAdvertisements].into()
 }
 
 /// Tries to create a kernel WireGuard interface and returns whether that succeeded. IPv6 is required, because

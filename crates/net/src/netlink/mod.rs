@@ -9,12 +9,15 @@ mod attach;
 mod bridge;
 mod container_state;
 mod dump;
+mod forwarding;
 mod ingress;
+mod link_conf;
 mod mesh;
 pub(crate) mod message;
 mod monitor;
 pub mod netns;
 mod node_netns;
+pub(crate) mod outside_link;
 mod reinject;
 mod removal;
 mod route;
@@ -25,17 +28,22 @@ pub(crate) mod uplink;
 pub mod userns;
 pub(crate) mod wireguard;
 
-pub use attach::attach;
+pub use attach::{attach, routed_veth_properties};
 pub use bridge::{
-    container_has_device, detach, ensure_link, ensure_parent, is_foreign_device, remove_stale_interfaces, try_ipvlan,
+    bridge_properties, container_has_device, detach, ensure_link, ensure_parent, is_foreign_device,
+    remove_stale_interfaces, try_ipvlan,
 };
 pub use container_state::{NetnsState, listening_sockets, read_netns_state};
 pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address, observe, physical_addresses};
-pub use ingress::{ensure_ingress, remove_zone_rules};
-pub use mesh::{add_remote_route, ensure_mesh, remove_remote_route};
+pub use forwarding::{
+    claim_forwarding, claimed_forwarding, disabled_forwarding_sysctl, enable_forwarding, release_forwarding,
+};
+pub use ingress::{ensure_ingress, ingress_properties, remove_zone_rules};
+pub use link_conf::read_link_properties;
+pub use mesh::{add_remote_route, ensure_mesh, mesh_properties, remove_remote_route};
 pub use monitor::Monitor;
 pub use node_netns::NodeNetns;
-pub use reinject::ensure_reinject_veth;
+pub use reinject::{ensure_reinject_veth, reinject_properties};
 pub use removal::remove_devices;
 pub use sock_diag::{Connection, Connections};
 pub(crate) use socket::bytes_exchanged;
@@ -103,49 +111,6 @@ pub fn has_device(name: &str) -> Result<bool, Error> {
     Ok(rtnetlink::find(&Netlink::route()?, name)?.is_some())
 }
 
-/// Enables IP forwarding for an address family.
-pub fn enable_forwarding(family: Family) -> Result<(), Error> {
-    match family {
-        Family::V4 => sysctl("net/ipv4/ip_forward", "1"),
-        Family::V6 => enable_ipv6_forwarding(),
-    }
-}
-
-/// Returns the name of the forwarding sysctl for an address family if forwarding is disabled.
-pub fn disabled_forwarding_sysctl(family: Family) -> Option<&'static str> {
-    let name = match family {
-        Family::V4 => "net/ipv4/ip_forward",
-        Family::V6 => FORWARDING6,
-    };
-    let value = std::fs::read_to_string(Path::new("/proc/sys").join(name));
-    value.is_ok_and(|value| value.trim() == "0").then_some(name)
-}
-
-const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
-
-/// Enables IPv6 forwarding. Also sets `accept_ra` to 2 on the interfaces that currently accept router advertisements,
-/// because a forwarding host would otherwise ignore them (see the kernel's ip-sysctl documentation).
-fn enable_ipv6_forwarding() -> Result<(), Error> {
-    let root = Path::new("/proc/sys");
-    if !has_ipv6() {
-        return Err(Error::NoIpv6);
-    }
-    if std::fs::read_to_string(root.join(FORWARDING6)).is_ok_and(|current| current.trim() == "1") {
-        return Ok(());
-    }
-
-    for entry in std::fs::read_dir(root.join("net/ipv6/conf")).into_iter().flatten().flatten() {
-        let device = entry.file_name().to_string_lossy().into_owned();
-        let name = format!("net/ipv6/conf/{device}/accept_ra");
-        let accepts_ra = std::fs::read_to_string(root.join(&name)).is_ok_and(|current| current.trim() == "1");
-        // Change only existing interfaces. An interface created later must not accept advertisements from a container.
-        if accepts_ra && device != "all" && device != "default" {
-            sysctl_if_present(&name, "2")?;
-        }
-    }
-    sysctl(FORWARDING6, "1")
-}
-
 /// Returns whether IPv6 is enabled in the calling thread's network namespace.
 pub fn has_ipv6() -> bool {
     let is_off = |name: &str| {
@@ -153,6 +118,16 @@ pub fn has_ipv6() -> bool {
         std::fs::read_to_string(path).map_or(true, |text| text.trim() == "1")
     };
     !is_off("lo")
+}
+
+/// Returns the address families that are enabled in the calling thread's network namespace.
+fn enabled_families() -> &'static [Family] {
+    if has_ipv6() { &Family::ALL } else { &[Family::V4] }
+}
+
+/// Reads a numeric sysctl in the calling thread's network namespace. Returns `None` if it does not exist.
+pub(crate) fn read_sysctl(name: &str) -> Option<u32> {
+    std::fs::read_to_string(Path::new("/proc/sys").join(name)).ok()?.trim().parse().ok()
 }
 
 /// Sets a sysctl in the calling thread's network namespace, unless it already has the value.

@@ -45,6 +45,14 @@ pub fn create(path: &Path) -> Result<(), Error> {
     })
 }
 
+/// Creates a network namespace that lasts as long as the returned file. `name` is used only in error messages.
+pub(super) fn create_unmounted(name: &Path) -> Result<File, Error> {
+    on_thread(name, || {
+        unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| failed("create", name, errno))?;
+        open(Path::new("/proc/thread-self/ns/net"))
+    })
+}
+
 /// Turns a directory for namespace files into a private mount. Bind mounts in it then do not propagate to other
 /// mount namespaces, and unmounting the directory removes them all. Does nothing if the directory is already a mount
 /// point. A directory on disk may still contain the files of the previous boot.

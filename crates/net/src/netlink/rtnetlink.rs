@@ -1,6 +1,6 @@
 //! Builders for the rtnetlink messages that Orca uses (`linux/if_link.h`, `linux/if_addr.h`, `linux/rtnetlink.h`).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use model::{IpSubnet, IpvlanFlag, IpvlanMode, MacvlanMode};
@@ -10,6 +10,7 @@ use super::message::{
 };
 use super::socket::Netlink;
 use crate::Error;
+use crate::hash::stable_hash;
 use crate::plan::Family;
 
 pub(super) const NEWLINK: u16 = 16;
@@ -21,14 +22,14 @@ const DELADDR: u16 = 21;
 pub(super) const GETADDR: u16 = 22;
 pub(super) const GETROUTE: u16 = 26;
 
-const IFLA_ADDRESS: u16 = 1;
+pub(super) const IFLA_ADDRESS: u16 = 1;
 pub(super) const IFLA_IFNAME: u16 = 3;
 pub(super) const IFLA_MTU: u16 = 4;
 pub(super) const IFLA_LINK: u16 = 5;
 pub(super) const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
 pub(super) const IFLA_IFALIAS: u16 = 20;
-const IFLA_AF_SPEC: u16 = 26;
+pub(super) const IFLA_AF_SPEC: u16 = 26;
 const IFLA_GROUP: u16 = 27;
 const IFLA_NET_NS_FD: u16 = 28;
 pub(super) const IFF_UP: u32 = 1;
@@ -44,7 +45,7 @@ pub(super) const SCOPE_LINK: u8 = 253;
 /// The routing protocol number that marks routes as Orca's (`proto` in ip-route(8)). The kernel leaves numbers from 5
 /// upwards to userspace.
 pub(super) const ROUTE_PROTOCOL: u8 = 111;
-/// `RTPROT_KERNEL`: a route that the kernel added for an address.
+/// `RTPROT_KERNEL`: a route that the kernel added for an address, or a routing rule that systemd-networkd must keep.
 pub(super) const KERNEL_PROTOCOL: u8 = 2;
 const INET: u8 = libc::AF_INET as u8;
 const INET6: u8 = libc::AF_INET6 as u8;
@@ -74,7 +75,15 @@ pub(super) struct Peer<'a> {
     pub(super) mac: Option<[u8; 6]>,
 }
 
+/// Returns the MAC address that [`create_veth`] gives the interface `name`.
+pub(super) fn veth_mac(name: &str) -> [u8; 6] {
+    let [a, b, c, d, ..] = stable_hash(&[b"veth mac", name.as_bytes()]).to_be_bytes();
+    [0x02, 0x6f, a, b, c, d]
+}
+
 /// Creates a veth pair with its peer in another namespace.
+///
+/// The MAC address is part of the request, because udev replaces a random one shortly after the interface appears.
 pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: Option<u32>) {
     let Peer { name: peer, netns, mac } = peer;
     let label = format!("create veth {name} with peer {peer}");
@@ -82,6 +91,7 @@ pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: O
     let set_mtu = |a: &mut Attributes| mtu.into_iter().for_each(|mtu| a.number(IFLA_MTU, mtu));
     batch.message(label, NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
+        a.bytes(IFLA_ADDRESS, &veth_mac(name));
         set_mtu(a);
         a.nest(IFLA_LINKINFO, |a| {
             a.bytes(1, b"veth"); // IFLA_INFO_KIND
@@ -247,23 +257,29 @@ pub(super) fn set_mtu(batch: &mut Batch, index: u32, mtu: u32) {
     batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.number(IFLA_MTU, mtu));
 }
 
-/// Sets the MAC address of an interface.
-pub(super) fn set_mac_address(batch: &mut Batch, index: u32, address: [u8; 6]) {
-    let label = "set an interface MAC address";
-    batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.bytes(IFLA_ADDRESS, &address));
+/// Sets the MAC address of an interface, unless it has that address. The request deletes the interface's neighbours.
+pub(super) fn set_mac_address(batch: &mut Batch, link: &Link, address: [u8; 6]) {
+    if link.mac != Some(address) {
+        let label = "set an interface MAC address";
+        batch.message(label, NEWLINK, NLM_F_ACK, &link_header(link.index, 0, 0), |a| a.bytes(IFLA_ADDRESS, &address));
+    }
 }
+
+/// Size of `struct ndmsg` in bytes.
+pub(super) const NEIGHBOUR_HEADER_LEN: usize = 12;
+pub(super) const NUD_PERMANENT: u16 = 0x80;
+pub(super) const NDA_DST: u16 = 1;
 
 /// Adds a permanent neighbour entry, so that `address` is never resolved by ARP or NDP.
 pub(super) fn add_neighbour(batch: &mut Batch, index: u32, address: IpAddr, link: [u8; 6]) {
     const NEWNEIGH: u16 = 28;
-    const NUD_PERMANENT: u16 = 0x80;
-    let mut header = [0; 12];
+    let mut header = [0; NEIGHBOUR_HEADER_LEN];
     header[0] = family_number(Family::of(address));
     header[4..8].copy_from_slice(&index.to_ne_bytes());
     header[8..10].copy_from_slice(&NUD_PERMANENT.to_ne_bytes());
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
     batch.message(format!("add neighbour {address}"), NEWNEIGH, flags, &header, |a| {
-        a.bytes(1, &octets(address)); // NDA_DST
+        a.bytes(NDA_DST, &octets(address));
         a.bytes(2, &link); // NDA_LLADDR
     });
 }
@@ -284,9 +300,9 @@ const FRA_TABLE: u16 = 15;
 const NEWRULE: u16 = 32;
 pub(super) const GETRULE: u16 = 34;
 
-/// Adds an fwmark routing rule.
+/// Adds an fwmark routing rule. systemd-networkd deletes the rules of every protocol except the kernel's.
 pub(super) fn add_rule(batch: &mut Batch, rule: MarkRule) {
-    rule_message(batch, "add", NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule);
+    rule_message(batch, "add", NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule, Some(KERNEL_PROTOCOL));
 }
 
 /// Adds policy routing rules that send packets from `source` to `table`, unless the main table has a route more
@@ -311,12 +327,12 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
     });
 }
 
-/// Removes an fwmark routing rule.
+/// Removes one fwmark routing rule of any protocol.
 pub(super) fn remove_rule(batch: &mut Batch, rule: MarkRule) {
-    rule_message(batch, "remove", 33, 0, rule);
+    rule_message(batch, "remove", 33, 0, rule, None);
 }
 
-fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: MarkRule) {
+fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: MarkRule, protocol: Option<u8>) {
     let MarkRule { family, mark, priority } = rule;
     let mut header = [0; RULE_HEADER_LEN];
     (header[0], header[7]) = (family_number(family), 1); // FR_ACT_TO_TBL
@@ -325,7 +341,7 @@ fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: Mark
         a.number(FRA_FWMARK, mark);
         a.number(FRA_TABLE, mark);
         a.number(16, u32::MAX); // FRA_FWMASK
-        a.bytes(21, &[ROUTE_PROTOCOL]); // FRA_PROTOCOL
+        protocol.into_iter().for_each(|protocol| a.bytes(21, &[protocol])); // FRA_PROTOCOL
     });
 }
 
@@ -346,13 +362,13 @@ pub(super) fn configure(batch: &mut Batch, index: u32, parameters: &[(u16, u32)]
     });
 }
 
-/// Adds an otherwise unused IPv4 address to an interface. With reverse-path filtering, even in loose mode, the kernel
-/// drops all packets from an interface that has no address (`__fib_validate_source`).
+/// An otherwise unused address. With reverse-path filtering, even in loose mode, the kernel drops all packets from an
+/// interface that has no address (`__fib_validate_source`).
+pub(super) const PLACEHOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 4));
+
+/// Adds [`PLACEHOLDER`] to an interface.
 pub(super) fn add_placeholder_address(socket: &Netlink, index: u32) -> Result<(), Error> {
-    const PLACEHOLDER: [u8; 4] = [169, 254, 1, 4];
-    const LINK_SCOPE: u8 = 253; // RT_SCOPE_LINK
-    let address = IpAddr::from(PLACEHOLDER);
-    let own = Address { index, address, prefix: 32, scope: LINK_SCOPE, mark: None, no_prefix_route: true };
+    let own = Address { index, address: PLACEHOLDER, prefix: 32, scope: SCOPE_LINK, mark: None, no_prefix_route: true };
     let mut batch = Batch::default();
     add_address(&mut batch, &own);
     socket.execute(&batch, &[libc::EEXIST])
@@ -399,6 +415,12 @@ pub(super) struct Link {
     /// parent.
     pub(super) peer: Option<u32>,
     pub(super) alias: Option<String>,
+    pub(super) mac: Option<[u8; 6]>,
+}
+
+/// Returns the MAC address among the attributes of a link message.
+pub(super) fn read_mac(attributes: &[u8]) -> Option<[u8; 6]> {
+    attribute(attributes, IFLA_ADDRESS)?.try_into().ok()
 }
 
 /// Looks up an interface by name. Returns `None` if it does not exist.
@@ -415,7 +437,7 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
             let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
             let peer = attribute(attributes, IFLA_LINK).and_then(|value| read_u32(value, 0));
             let alias = attribute(attributes, IFLA_IFALIAS).map(read_text);
-            found = read_u32(payload, 4).map(|index| Link { index, peer, alias });
+            found = read_u32(payload, 4).map(|index| Link { index, peer, alias, mac: read_mac(attributes) });
         },
     );
 

@@ -1,11 +1,15 @@
 //! Detects and repairs drift between the kernel and the state that this node configured.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
-use super::{Network, Report, uses_ipv6};
-use crate::plan::{AttachmentPlan, Drift, DriftKind, Family, NetworkPlan, NodePlan, Observed, drift};
+use super::host_firewall::missing_forwarding;
+use super::{Network, Report};
+use crate::plan::{
+    AttachmentPlan, Drift, DriftKind, Family, LinkProperties, NetworkPlan, NodePlan, Observed, drift, lost_properties,
+};
 use crate::{Error, netlink, nft};
 
 impl Network {
@@ -41,6 +45,7 @@ impl Network {
     pub fn find_drift(&self, plan: &NodePlan) -> Result<Vec<Drift>, Error> {
         self.netns.run(|| {
             let mut differences = self.link_drift(plan, &netlink::observe(&self.node_key)?);
+            differences.extend(self.property_drift()?.into_values());
             differences.extend(self.table_drift()?);
             Ok(differences)
         })
@@ -57,14 +62,19 @@ impl Network {
         plan.validate()?;
         let found = netlink::observe(&self.node_key)?;
         let mut differences = self.link_drift(plan, &found);
+        let altered = self.property_drift()?;
+        self.attached.lock().retain(|device, _| !altered.contains_key(device));
+        differences.extend(altered.into_values());
         if !differences.is_empty() {
             self.invalidate_damaged(&found);
         }
 
         let mut firewall_report = Report::default();
         let known = self.loaded.lock().as_ref().map(|loaded| loaded.generation);
-        // Changes by iptables-legacy are not signalled, so its tables are always checked.
-        if known.is_some_and(|known| known != nft::generation().ok() || nft::has_legacy_tables()) {
+        // Changes by iptables-legacy are not signalled, so its tables are always checked. firewalld is asked again
+        // after a failure.
+        let needs_polling = || nft::has_legacy_tables() || !self.host_policy.lock().blocking.is_empty();
+        if known.is_some_and(|known| known != nft::generation().ok() || needs_polling()) {
             self.check_host_firewall(plan, &mut firewall_report);
             let altered = self.table_drift()?;
             if let Some(loaded) = &mut *self.loaded.lock() {
@@ -99,11 +109,15 @@ impl Network {
         }
 
         let mut all = drift(&self.node_key, &expected, found);
-        let forwarded = Family::ALL.into_iter().filter(|family| *family == Family::V4 || uses_ipv6(plan));
-        all.extend(forwarded.filter_map(netlink::disabled_forwarding_sysctl).map(|parameter| Drift {
-            kind: DriftKind::Sysctl,
-            message: format!("{} is 0, so no packets are forwarded to or from containers", parameter.replace('/', ".")),
-        }));
+        all.extend(missing_forwarding(plan).into_iter().filter_map(netlink::disabled_forwarding_sysctl).map(
+            |parameter| Drift {
+                kind: DriftKind::Sysctl,
+                message: format!(
+                    "{} is 0, so no packets are forwarded to or from containers",
+                    parameter.replace('/', ".")
+                ),
+            },
+        ));
 
         for attachment in &desired.attachments {
             let network =
@@ -119,6 +133,29 @@ impl Network {
             }));
         }
         all
+    }
+
+    /// Returns the interfaces that have lost a property since this process configured them, each with the first loss.
+    fn property_drift(&self) -> Result<BTreeMap<String, Drift>, Error> {
+        let mut needed = LinkProperties::new();
+        for (device, (attachment, network)) in self.attached.lock().iter() {
+            if network.link == model::NetworkDriver::Routed {
+                needed.insert(device.clone(), netlink::routed_veth_properties(attachment));
+            }
+        }
+
+        let links = self.configured_links.lock().clone();
+        let bridges = links.values().filter_map(|network| network.bridge(&self.node_key));
+        needed.extend(bridges.map(|bridge| (bridge, netlink::bridge_properties())));
+        needed.extend(self.mesh_config.lock().clone().map(|(device, mtu)| (device, netlink::mesh_properties(mtu))));
+        if let Some((device, mtu, zones)) = &*self.ingress_config.lock() {
+            needed.insert(device.clone(), netlink::ingress_properties(*mtu, zones));
+        }
+        if self.reinject_ready.load(Ordering::Relaxed) {
+            needed.extend(netlink::reinject_properties(&self.node_key));
+        }
+
+        Ok(lost_properties(&needed, &netlink::read_link_properties(&needed)?))
     }
 
     /// Returns the differences between this node's nftables tables and the loaded rules. If there are none and the

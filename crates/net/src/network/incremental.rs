@@ -3,7 +3,8 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use super::{LoadedRules, Network, needs_bridge_table, uses_ipv6};
+use super::host_firewall::missing_forwarding;
+use super::{LoadedRules, Network, needs_bridge_table};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
 use crate::ruleset::{Flow, FlowGuards, Ruleset, SetDelta, TableFamily};
 use crate::{Error, netlink, nft};
@@ -92,9 +93,9 @@ impl Network {
 
     fn add_inside(&self, part: &NodePlan) -> Result<bool, Error> {
         part.validate()?;
-        netlink::enable_forwarding(Family::V4)?;
-        if uses_ipv6(part) {
-            netlink::enable_forwarding(Family::V6)?;
+        let needs_firewall = !part.ports.is_empty() && (self.refuses_public_ports() || self.has_foreign_transaction());
+        if needs_firewall || !missing_forwarding(part).is_empty() {
+            return Ok(false);
         }
 
         let is_taken = |on: &AttachmentPlan| self.attached.lock().contains_key(&part.device(on));

@@ -150,10 +150,10 @@ pub(crate) fn chains(table_family: TableFamily, table: &str) -> Result<ChainDige
     Ok(found.into_iter().map(|(name, content)| (name, stable_hash(&[&content]))).collect())
 }
 
-/// Returns the number of packets that the counters in a chain have seen since the rules were last replaced, or 0 if
-/// the chain does not exist.
-pub(crate) fn counted_packets(table_family: TableFamily, table: &str, chain: &str) -> Result<u64, Error> {
-    let mut packets = 0u64;
+/// Returns the number of packets that each counter in a chain has seen since the rules were last replaced. A chain that
+/// does not exist has no counters.
+pub(crate) fn counted_packets(table_family: TableFamily, table: &str, chain: &str) -> Result<Vec<u64>, Error> {
+    let mut packets = Vec::new();
     let request = |a: &mut Attributes| {
         a.text(1, table);
         a.text(2, chain);
@@ -161,8 +161,7 @@ pub(crate) fn counted_packets(table_family: TableFamily, table: &str, chain: &st
     let header = nfgenmsg(nfproto(table_family), 0);
     let listed = Netlink::netfilter()?.query("rules", GETRULE, NLM_F_DUMP, &header, request, |payload| {
         let expressions = payload.get(4..).and_then(|body| attribute(body, 4)).unwrap_or_default();
-        let counts = attributes(expressions).filter_map(|(_, expression)| counter_packets(expression));
-        packets = counts.fold(packets, u64::saturating_add);
+        packets.extend(attributes(expressions).filter_map(|(_, expression)| counter_packets(expression)));
     });
     none_if_absent(listed).map(|_| packets)
 }
@@ -188,7 +187,7 @@ fn elements(table_family: TableFamily, table: &str, set: &str) -> Result<Option<
 }
 
 /// Maps `ENOENT` to `Ok(None)`.
-fn none_if_absent<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn none_if_absent<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::ENOENT) => Ok(None),
         other => other.map(Some),

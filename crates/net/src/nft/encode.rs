@@ -11,8 +11,8 @@ use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, Rec
 use crate::plan::Family;
 use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type, is_balancer_map};
 
-const NEWCHAIN: u16 = SUBSYSTEM | 3;
-const DELCHAIN: u16 = SUBSYSTEM | 5;
+pub(super) const NEWCHAIN: u16 = SUBSYSTEM | 3;
+pub(super) const DELCHAIN: u16 = SUBSYSTEM | 5;
 const NEWRULE: u16 = SUBSYSTEM | 6;
 const DELRULE: u16 = SUBSYSTEM | 8;
 const NEWSET: u16 = SUBSYSTEM | 9;
@@ -32,7 +32,7 @@ const ELEMENTS_PER_MESSAGE: usize = 500;
 /// `NFTNL_UDATA_RULE_COMMENT`.
 pub(super) const RULE_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_CHAIN_COMMENT`.
-const CHAIN_COMMENT: u8 = 0;
+pub(super) const CHAIN_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_SET_KEYBYTEORDER`.
 const SET_KEY_BYTE_ORDER: u8 = 0;
 /// `BYTEORDER_HOST_ENDIAN` in the source of `nft`.
@@ -152,8 +152,10 @@ const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
         Hook::BridgeInput => ("filter", 1, -200),
         Hook::RawOutput => ("filter", 3, -300),
         Hook::ManglePrerouting => ("filter", 0, -150),
+        // NAT chains must follow connection tracking, which has the priority -200.
+        Hook::FirstNatPrerouting => ("nat", 0, -199),
         Hook::NatPrerouting => ("nat", 0, -100),
-        Hook::AfterDnat => ("filter", 0, -90),
+        Hook::LastPrerouting => ("filter", 0, 300),
         Hook::RouteBeforeDnat => ("route", 3, -110),
         Hook::RouteAfterDnat => ("route", 3, -90),
         Hook::ManglePostrouting => ("filter", 4, -150),
@@ -161,6 +163,7 @@ const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
         // Run before conntrack confirms the connection, which for IPv6 happens at `i32::MAX - 1`. A confirmed
         // connection is never translated.
         Hook::LastInput => ("filter", 1, i32::MAX - 2),
+        Hook::BeforeLastInput => ("filter", 1, i32::MAX - 3),
         Hook::FilterForward => ("filter", 2, 0),
         Hook::NatOutput => ("nat", 3, -100),
         Hook::FilterOutput => ("filter", 3, 0),

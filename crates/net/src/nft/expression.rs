@@ -18,8 +18,8 @@ const VERDICT: u32 = 0;
 
 const META_PROTOCOL: u32 = 1;
 const META_MARK: u32 = 3;
-const META_IIFNAME: u32 = 6;
-const META_OIFNAME: u32 = 7;
+pub(super) const META_IIFNAME: u32 = 6;
+pub(super) const META_OIFNAME: u32 = 7;
 const META_SKUID: u32 = 10;
 const META_PKTTYPE: u32 = 19;
 const CT_STATE: u32 = 0;
@@ -47,7 +47,7 @@ const FIB_SADDR: u32 = 1;
 const FIB_DADDR: u32 = 2;
 const RTN_LOCAL: u32 = 2;
 const CMP_EQ: u32 = 0;
-const CMP_NEQ: u32 = 1;
+pub(super) const CMP_NEQ: u32 = 1;
 
 /// Encodes the matches and the action of a rule.
 pub(super) fn rule_expressions(a: &mut Attributes, family: Family, rule: &Rule) {
@@ -57,24 +57,18 @@ pub(super) fn rule_expressions(a: &mut Attributes, family: Family, rule: &Rule) 
     write_action(a, family, &rule.action);
 }
 
-/// Selects the input interface (`From`) or the output interface (`To`) of a packet.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Direction {
-    From,
-    To,
-}
+/// Encodes a rule for another program's chain: it matches interfaces, and then accepts the packet or jumps to a chain.
+pub(super) fn host_rule_expressions(a: &mut Attributes, matches: &[Match], jump: Option<&str>) {
+    const NFT_JUMP: i32 = -3;
 
-/// Encodes a rule that accepts packets from or to interfaces whose names start with `prefix`.
-pub(super) fn accept_devices(a: &mut Attributes, direction: Direction, prefix: &str) {
-    let condition = match direction {
-        Direction::From => Match::FromDevices(prefix.into()),
-        Direction::To => Match::ToDevices(prefix.into()),
-    };
     // Interface matches do not depend on the address family.
-    write_match(a, Family::V4, &condition);
+    matches.iter().for_each(|condition| write_match(a, Family::V4, condition));
     // Add a counter, because iptables can only list rules in its own format, which includes one.
     write_action(a, Family::V4, &Action::Count);
-    write_action(a, Family::V4, &Action::Accept);
+    match jump {
+        Some(chain) => verdict(a, NFT_JUMP, Some(chain)),
+        None => write_action(a, Family::V4, &Action::Accept),
+    }
 }
 
 fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
@@ -94,6 +88,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
         Match::ToDevices(prefix) => {
             meta(a, META_OIFNAME, FIRST_REGISTER);
             compare(a, CMP_EQ, prefix.as_bytes());
+        }
+        Match::NotToDevices(prefix) => {
+            meta(a, META_OIFNAME, FIRST_REGISTER);
+            compare(a, CMP_NEQ, prefix.as_bytes());
         }
         Match::InSet { fields, set, negate } => {
             load(a, family, fields);
@@ -150,6 +148,7 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
         }
         Match::IsSyn => {
             const FLAGS: u32 = 13;
+            write_match(a, family, &Match::ProtocolIs(Protocol::Tcp));
             payload(a, Header::Transport, FLAGS, 1, FIRST_REGISTER);
             mask(a, &[2]);
             compare(a, CMP_NEQ, &[0]);
@@ -224,13 +223,21 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
         }
         Action::ClampMss(size) => {
             immediate(a, &size.to_be_bytes());
-            expression(a, "exthdr", |a| {
-                a.bytes(2, &[2]); // TCPOPT_MSS
-                a.be32(3, 2);
-                a.be32(4, 2);
-                a.be32(6, 1); // NFT_EXTHDR_OP_TCPOPT
-                a.be32(7, FIRST_REGISTER);
+            lower_mss(a);
+        }
+        Action::ClampMssToRoute => {
+            expression(a, "rt", |a| {
+                a.be32(1, FIRST_REGISTER);
+                a.be32(2, 3); // NFT_RT_TCPMSS
             });
+            expression(a, "byteorder", |a| {
+                a.be32(1, FIRST_REGISTER);
+                a.be32(2, FIRST_REGISTER);
+                a.be32(3, 1); // NFT_BYTEORDER_HTON
+                a.be32(4, 2);
+                a.be32(5, 2);
+            });
+            lower_mss(a);
         }
         Action::Duplicate { to, device } => {
             // If the device does not exist, use an unused index so that no copy is sent. Index 0 would mean any device
@@ -367,6 +374,17 @@ fn immediate_in(a: &mut Attributes, register: u32, value: &[u8]) {
     expression(a, "immediate", |a| {
         a.be32(1, register);
         a.nest(2, |a| a.bytes(1, value));
+    });
+}
+
+/// Writes the first register to the TCP MSS option. The kernel never raises the value.
+fn lower_mss(a: &mut Attributes) {
+    expression(a, "exthdr", |a| {
+        a.bytes(2, &[2]); // TCPOPT_MSS
+        a.be32(3, 2);
+        a.be32(4, 2);
+        a.be32(6, 1); // NFT_EXTHDR_OP_TCPOPT
+        a.be32(7, FIRST_REGISTER);
     });
 }
 

@@ -7,11 +7,16 @@
 //! - [`TableDump`] is a table as read from the kernel, for comparison with the loaded rules.
 
 mod conntrack;
+mod docker_user;
 mod dump;
 mod encode;
 mod expression;
+mod firewalld;
 mod host_firewall;
+mod host_rules;
+mod iptables_forward;
 mod iptables_legacy;
+mod rule_summary;
 mod tcp_reset;
 
 use std::collections::BTreeMap;
@@ -24,12 +29,14 @@ use crate::plan::{Family, NodeKey, NodePlan};
 use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
 
 pub use conntrack::{conntrack_usage, delete_stale_flows};
+pub use docker_user::{DockerUser, DockerUserConflict};
 pub use dump::{ChainDigests, TableDump};
 pub(crate) use dump::{chains, counted_packets, table_exists};
 pub use host_firewall::{
-    ForwardPolicy, allow_forwarding, inspect_firewall, inspect_legacy_firewall, remove_forwarding_rules,
+    ForwardPolicy, allow_forwarding, input_rules, inspect_firewall, inspect_legacy_firewall, remove_forwarding_rules,
 };
 pub(crate) use iptables_legacy::has_legacy_tables;
+pub use rule_summary::InputRules;
 
 /// `NFNL_SUBSYS_NFTABLES << 8`.
 const SUBSYSTEM: u16 = 10 << 8;

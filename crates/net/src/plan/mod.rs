@@ -3,13 +3,15 @@
 //! - [`NodePlan`] is the complete desired state. [`NodePlan::validate`] rejects an item that cannot be applied and
 //!   names it, and [`NodePlan::sanitize`] removes such items.
 //! - [`diff()`] compares the planned interfaces, addresses and routes with the kernel's.
-//! - [`drift()`] compares the last applied state with the kernel's current state.
+//! - [`drift()`] compares the last applied state with the kernel's current state, and [`lost_properties`] does the
+//!   same for the settings of each interface.
 //! - [`fill_slots`] fills load balancer tables.
 //! - [`NodeKey`] derives the names of all of this node's kernel objects.
 
 mod diff;
 mod drift;
 mod family;
+mod link_property;
 mod maglev;
 mod names;
 mod sanitize;
@@ -31,6 +33,7 @@ use crate::peers::{ConntrackZone, Mesh};
 pub use diff::{Action, Observed, diff};
 pub use drift::{Drift, DriftKind, drift};
 pub use family::Family;
+pub use link_property::{LinkProperties, LinkProperty, lost_properties};
 pub use maglev::{MAX_BACKENDS, SizeClass, fill_slots, update_slots};
 pub use names::NodeKey;
 pub use sanitize::{PlanItem, Rejection};
@@ -278,6 +281,11 @@ pub struct PortPlan {
     pub affinity: bool,
 }
 
+/// Returns whether other machines can reach a port that is published on `host_ip`.
+pub fn is_public(host_ip: Option<IpAddr>) -> bool {
+    host_ip.is_none_or(|address| !address.is_loopback())
+}
+
 impl NodePlan {
     /// Returns a plan without networks.
     pub fn empty(node_key: NodeKey) -> Self {
@@ -303,6 +311,11 @@ impl NodePlan {
     /// Returns whether connections to published ports must pass the host firewall's input rules.
     pub(crate) fn uses_host_firewall(&self) -> bool {
         self.host_has_input_rules && !self.ports.is_empty()
+    }
+
+    /// Makes the ports that other machines can reach refuse connections.
+    pub fn close_public_ports(&mut self) {
+        self.ports.iter_mut().filter(|port| is_public(port.host_ip)).for_each(|port| port.backends.clear());
     }
 
     /// Returns the network with the given ID.

@@ -69,6 +69,11 @@ impl NodeKey {
         format!("q{}asked", self.0)
     }
 
+    /// Returns the name of the interface on which the packets of an [`OutsideClient`](crate::OutsideClient) arrive.
+    pub fn probe_device(&self) -> String {
+        format!("q{}probe", self.0)
+    }
+
     /// Returns the priority of the policy routing rules that select routes by mark. The rules precede the main table,
     /// and the priority differs between daemons on one kernel.
     pub fn rule_priority(&self) -> u32 {
@@ -102,6 +107,11 @@ impl NodeKey {
     /// Returns the name of this node's nftables table.
     pub fn table(&self) -> String {
         format!("orca_{}", self.0)
+    }
+
+    /// Returns the name of the temporary table of an [`OutsideClient`](crate::OutsideClient).
+    pub fn probe_table(&self) -> String {
+        format!("orca_{}_probe", self.0)
     }
 
     /// Returns the route metric that identifies this node's IPv6 addresses on the loopback interface. IPv6 addresses

@@ -110,6 +110,7 @@ impl Ruleset {
         chains.extend(stale_peers::base_chain(family, plan));
         chains.extend(firewall(family, plan));
         chains.extend(host_input::reinject_chain(family, plan));
+        chains.extend(host_input::reroute_copies(family, plan));
         chains.extend(host_input::confine_copies(plan));
         if let Some(uplink) = &uplink {
             uplink.extend(&mut chains);
@@ -272,7 +273,7 @@ fn reject_all() -> Chain {
 /// Such a SYN follows a stale conntrack entry, which is deleted shortly after the rules change. The client's next
 /// retransmission then reaches another backend, whereas a reset would fail the connection.
 fn lost_backend() -> Chain {
-    let handshake = vec![Match::ProtocolIs(Protocol::Tcp), Match::IsDnat, Match::IsSyn];
+    let handshake = vec![Match::IsDnat, Match::IsSyn];
     let rules = vec![
         rule("let the client retransmit", handshake, Action::Drop),
         rule("other packets", Vec::new(), Action::Goto(REJECT_CHAIN.into())),
@@ -348,7 +349,7 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
         rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into())),
     ];
     all.extend(cross_node.proxy().map(ProxyRules::antispoof_rule));
-    all.extend(host_input::track_rerouted(plan));
+    all.extend(host_input::track_rerouted(family, plan));
     all.push(rule("traffic from the host", vec![Match::FromDevice("lo".into())], Action::Accept));
 
     if family == Family::V4 {
@@ -390,6 +391,10 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
         rule("connection of a removed container", gone(&looping), Action::Goto(REJECT_CHAIN.into())),
     ]);
+
+    // Some clouds drop packets that exceed the uplink's MTU without an ICMP error.
+    let handshake = vec![Match::IsSyn, in_set(&[Field::Source], "subnets")];
+    rules.push(rule("ask for segments that fit the uplink", handshake, Action::ClampMssToRoute));
 
     rules.extend(cross_node.proxy().into_iter().flat_map(ProxyRules::forward_rules));
     rules.extend(bridge::forward_dispatch());

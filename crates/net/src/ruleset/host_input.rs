@@ -13,6 +13,7 @@ use super::bridge::not_from_bridge;
 use super::build::{chain, rule};
 use super::ports::PortSets;
 use super::{Action, Chain, Hook, Match, Rule, Set};
+use crate::peers::ConntrackZone;
 use crate::plan::{Family, NodePlan};
 
 /// The published ports that have backends of the table's family.
@@ -72,13 +73,25 @@ pub(super) fn confine_copies(plan: &NodePlan) -> Option<Chain> {
     plan.uses_host_firewall().then(|| chain("reinjected", Hook::LastPostrouting, rules))
 }
 
+/// Returns the chain that reroutes IPv6 copies to `lo`, by changing their mark. firewalld drops an IPv6 packet that
+/// arrives on any other interface than the one that leads to its source.
+pub(super) fn reroute_copies(family: Family, plan: &NodePlan) -> Option<Chain> {
+    let copies = vec![Match::ToDevice(plan.node_key.reinject_tx_device()), Match::Marked(0)];
+    let rules = vec![rule("pass reverse-path filters", copies, Action::Mark(ConntrackZone::NONE.mark()))];
+    (family == Family::V6 && plan.uses_host_firewall()).then(|| chain("reroute_copies", Hook::RouteBeforeDnat, rules))
+}
+
 /// Returns the rules that enable connection tracking, and so DNAT, for re-injected copies that arrive on `lo`.
 ///
 /// A copy passes the output hook. If a host firewall rule changes the copy's mark there, the kernel routes it again by
 /// its destination, which is local. Unlike a veth pair, `lo` leaves the copy untracked.
-pub(super) fn track_rerouted(plan: &NodePlan) -> impl Iterator<Item = Rule> {
-    FILTERED_PORTS.either().into_iter().filter(|_| plan.uses_host_firewall()).map(|port| {
-        let matches = vec![Match::Untracked, Match::FromDevice("lo".into()), port, Match::RemoteSource];
+pub(super) fn track_rerouted(family: Family, plan: &NodePlan) -> impl Iterator<Item = Rule> {
+    let copy = || vec![Match::Untracked, Match::FromDevice("lo".into())];
+    let marked = [copy(), vec![Match::Marked(ConntrackZone::NONE.mark())]].concat();
+    let unmark = (family == Family::V6).then(|| rule("the mark has served its purpose", marked, Action::Mark(0)));
+    let track = FILTERED_PORTS.either().map(|port| {
+        let matches = [copy(), vec![port, Match::RemoteSource]].concat();
         rule("a re-injected packet that the host rerouted", matches, Action::Track)
-    })
+    });
+    unmark.into_iter().chain(track).filter(|_| plan.uses_host_firewall())
 }

@@ -142,6 +142,10 @@ impl IngressRules {
         if self.family == Family::V6 {
             let link = vec![self.match_input(), Match::FromLinkLocal];
             rules.push(rule("link-local source address", link, Action::Drop));
+
+            // firewalld looks up the route to the source with the packet's mark, and expects the input interface.
+            let leads_back = Action::Mark(ConntrackZone::NONE.mark());
+            rules.push(rule("pass reverse-path filters", vec![self.match_input()], leads_back));
         }
         rules.push(rule("set the conntrack zone of the ingress node", vec![self.match_input()], Action::ZoneFromMac));
         rules.push(rule("ingress traffic from other nodes", vec![self.match_input()], Action::Accept));
@@ -256,11 +260,14 @@ impl IngressRules {
             mark_reply(reply()),
         ]);
 
-        let syn = vec![self.match_output(), Match::ProtocolIs(Protocol::Tcp), Match::IsSyn];
+        let unmark = rule("clear the mark for reverse-path filters", vec![self.match_input()], Action::Mark(0));
+        let unmark = (self.family == Family::V6).then_some(unmark);
+        let forwarded = unmark.into_iter().chain(from_container).chain(mark_remote).collect();
+
+        let syn = vec![self.match_output(), Match::IsSyn];
         let clamp = rule("clamp the MSS for tunnel overhead", syn, Action::ClampMss(self.mss));
         vec![
-            chain("mark_answers", Hook::ManglePrerouting, from_container.into()),
-            chain("mark_remote", Hook::AfterDnat, mark_remote.into()),
+            chain("mark_remote", Hook::LastPrerouting, forwarded),
             chain("mark_output_first", Hook::RouteBeforeDnat, to_ports.into()),
             chain("mark_output", Hook::RouteAfterDnat, own),
             chain("clamp_mss", Hook::ManglePostrouting, vec![clamp]),

@@ -17,6 +17,7 @@ mod firewall;
 mod host_input;
 mod host_isolation;
 mod ingress;
+mod input_probe;
 mod load_balancer;
 mod mesh;
 mod ports;
@@ -35,6 +36,7 @@ use crate::plan::{Family, NodeKey};
 
 pub use delta::SetDelta;
 pub use host_isolation::Protected;
+pub(crate) use input_probe::COUNTING_CHAIN;
 pub(crate) use load_balancer::is_balancer_map;
 pub use stale_conntrack::{Flow, FlowGuards, FlowState};
 
@@ -160,9 +162,11 @@ pub enum Hook {
     /// Filters locally generated packets at `raw` priority, before connection tracking.
     RawOutput,
     ManglePrerouting,
+    /// Translates incoming packets before the chains of other programs can.
+    FirstNatPrerouting,
     NatPrerouting,
-    /// Filters incoming packets after DNAT.
-    AfterDnat,
+    /// Sees incoming packets just before they are routed: after DNAT, and after the host's reverse-path filters.
+    LastPrerouting,
     /// Sees locally generated packets before DNAT. Changing the mark reroutes the packet.
     RouteBeforeDnat,
     /// Sees locally generated packets after DNAT. Changing the mark reroutes the packet.
@@ -173,6 +177,8 @@ pub enum Hook {
     /// Filters outgoing packets after all other chains, including NAT.
     LastPostrouting,
     FilterInput,
+    /// Filters incoming packets just before [`Self::LastInput`].
+    BeforeLastInput,
     /// Filters incoming packets after the input chains of all other programs.
     LastInput,
     FilterForward,
@@ -233,6 +239,8 @@ pub enum Match {
     NotToDevice(String),
     /// The name of the output interface starts with this prefix.
     ToDevices(String),
+    /// The name of the output interface does not start with this prefix.
+    NotToDevices(String),
     /// The output interface has this name.
     ToDevice(String),
     /// The concatenation of the fields is in a set.
@@ -280,7 +288,7 @@ pub enum Match {
     Marked(u32),
     /// The packet comes from a socket of another user. A packet of a closed socket does not match.
     NotFromUser(u32),
-    /// The TCP SYN flag is set (SYN or SYN-ACK).
+    /// The packet is a TCP SYN or SYN-ACK.
     IsSyn,
     /// The conntrack state is established or related.
     Established,
@@ -376,6 +384,8 @@ pub enum Action {
     },
     /// Clamps the TCP maximum segment size (MSS) option to this value.
     ClampMss(u16),
+    /// Clamps the MSS option to the MTUs of the routes to the destination and to the source.
+    ClampMssToRoute,
     /// Sends a copy of the packet (nft's `dup`), and continues with the next rule.
     Duplicate {
         /// The address that the copy is routed to. The copy keeps its destination address.

@@ -1,0 +1,96 @@
+//! Tests that the rules of the `DOCKER-USER` chain restrict published ports, or keep them closed.
+
+use net::Network;
+use net::nft::DockerUser::{Conflicts, Open, Restricts};
+use net::nft::DockerUserConflict::{DockerBridge, InputInterface, Unreached};
+use net::nft::{DockerUser, inspect_firewall};
+use net::plan::{NodePlan, PortPlan};
+
+use crate::topology::{HOST, OUTSIDE, Topology, apply, ip, key, plan, port};
+
+struct Host {
+    t: Topology,
+    plan: NodePlan,
+    network: Network,
+}
+
+impl Host {
+    /// Publishes port 80 of container a as 8081, and as 8082 on 127.0.0.1. Its port 81 is published as 8083.
+    fn new() -> Self {
+        let mut t = Topology::new();
+        let mut plan = plan(&mut t);
+        let tcp = |published, target| port(model::Protocol::Tcp, published, &[(5, target)]);
+        plan.ports =
+            vec![tcp(8081, 80), PortPlan { host_ip: "127.0.0.1".parse().ok(), ..tcp(8082, 80) }, tcp(8083, 81)];
+        let network = Network::new(key());
+        apply(&t, &network, &plan);
+        t.serve("a", ip("10.1.0.5"), 80);
+        t.serve("a", ip("10.1.0.5"), 81);
+        Self { t, plan, network }
+    }
+
+    /// Runs a script and applies the plan. Returns the chain's effect, and whether 8081 and 8083 are open to `outside`.
+    fn after(&self, script: &str) -> (DockerUser, [bool; 2]) {
+        self.t.sh("host", script);
+        let report = self.t.on_host(|| self.network.repair_drift(&self.plan).unwrap());
+        assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
+
+        let [first, second, local, neighbour] = self.t.request_all([
+            ("outside", "tcp", HOST.into(), 8081),
+            ("outside", "tcp", HOST.into(), 8083),
+            ("host", "tcp", ip("127.0.0.1").into(), 8082),
+            ("b", "tcp", ip("10.1.0.5").into(), 80),
+        ]);
+        assert_eq!([local, neighbour], ["a 10.1.0.1", "a 10.1.0.6"], "{script}");
+        (report.forward_policy.unwrap().docker_user, [first, second].map(|it| it == format!("a {OUTSIDE}")))
+    }
+}
+
+#[test]
+fn rules_see_what_they_see_on_docker() {
+    let host = Host::new();
+    let only = |rule: &str| host.after(&format!("iptables-nft -F DOCKER-USER; iptables-nft -A DOCKER-USER {rule}"));
+    assert_eq!(host.after("iptables-nft -N DOCKER-USER"), (Open, [true; 2]));
+    assert_eq!(only("-i uplink0 -p tcp --dport 81 -j REJECT"), (Restricts, [true, false]));
+    assert_eq!(only("-p tcp -m conntrack --ctorigdstport 8081 -j REJECT"), (Restricts, [false, true]));
+    assert_eq!(only("-j REJECT"), (Restricts, [false; 2]), "traffic within an overlay network must not pass the chain");
+    assert_eq!(only("-o docker0 -p tcp --dport 81 -j DROP"), (Conflicts(DockerBridge("docker0".into())), [false; 2]));
+
+    // Docker starts, and the chain needs no second jump.
+    assert_eq!(host.after("iptables-nft -I FORWARD -j DOCKER-USER"), (Restricts, [true; 2]));
+    assert_eq!(host.t.sh("host", "iptables-nft -S FORWARD | grep -c DOCKER-USER"), "1\n");
+    host.after("iptables-nft -D FORWARD -j DOCKER-USER");
+
+    host.t.on_host(|| host.network.teardown_all().unwrap());
+    host.t.sh("host", "iptables-nft -F DOCKER-USER; iptables-nft -X DOCKER-USER");
+}
+
+#[test]
+fn rule_for_the_uplink_closes_the_ports_if_the_host_has_input_rules() {
+    let host = Host::new();
+    let rules = "iptables-nft -A INPUT -p tcp --dport 23 -j DROP; iptables-nft -N DOCKER-USER; iptables-nft -N FILTERS; \
+                 iptables-nft -A FILTERS -p tcp --dport 81 -j REJECT; iptables-nft -A DOCKER-USER -j FILTERS";
+    assert_eq!(host.after(rules), (Restricts, [true, false]));
+
+    let conflict = Conflicts(InputInterface("uplink+".into()));
+    assert_eq!(host.after("iptables-nft -R DOCKER-USER 1 -i uplink+ -j FILTERS"), (conflict.clone(), [false; 2]));
+    assert_eq!(host.t.on_host(|| inspect_firewall(&key()).unwrap()).docker_user, conflict);
+    assert_eq!(host.after("iptables-nft -F INPUT"), (Restricts, [true, false]));
+}
+
+#[test]
+fn legacy_rules_apply_once_the_host_jumps_to_them() {
+    let host = Host::new();
+    let rules = "iptables-legacy -N DOCKER-USER; iptables-legacy -N FILTERS; iptables-legacy -A DOCKER-USER -j FILTERS";
+    assert_eq!(host.after(rules), (Open, [true; 2]));
+
+    let unreached = Conflicts(Unreached("iptables-legacy"));
+    assert_eq!(host.after("iptables-legacy -A FILTERS -p tcp --dport 81 -j REJECT"), (unreached, [false; 2]));
+    assert_eq!(host.after("iptables-legacy -I FORWARD -j DOCKER-USER"), (Restricts, [true, false]));
+
+    let conflict = Conflicts(InputInterface("uplink0".into()));
+    assert_eq!(host.after("iptables-legacy -I DOCKER-USER ! -i uplink0 -j RETURN"), (conflict.clone(), [false; 2]));
+    let rules = "iptables-legacy -F DOCKER-USER; ip6tables-legacy -N DOCKER-USER; ip6tables-legacy -I FORWARD -j DOCKER-USER; \
+                 ip6tables-legacy -A DOCKER-USER ! -i uplink0 -j RETURN; ip6tables-legacy -A DOCKER-USER -j DROP";
+    assert_eq!(host.after(rules), (conflict, [false; 2]));
+}
