@@ -246,7 +246,7 @@ impl ApplyLoop {
         // Rules that follow a change of the reservations are not a repair.
         let check_drift = check_drift && withheld.keys().eq(self.status.withheld_ports.keys());
         denied.extend(self.record_withheld_ports(&from, withheld));
-        let node_plan = Arc::new(node_plan);
+        let mut node_plan = Arc::new(node_plan);
 
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
         let mut is_complete = from.excluded.keys().all(|id| *id == self.controller.bridge.id)
@@ -279,6 +279,12 @@ impl ApplyLoop {
                 applied.fatal_error =
                     Some("the worker thread that applies the network plan terminated unexpectedly".into())
             }
+        }
+
+        applied.port_refusal = self.status.port_refusal();
+        if applied.port_refusal.is_some() {
+            Arc::make_mut(&mut node_plan).close_public_ports();
+            is_complete = false;
         }
 
         if applied.fatal_error.is_none() {
@@ -354,7 +360,14 @@ impl ApplyLoop {
                 from.assigned.endpoints.get(id)?.name
             ))
         });
-        messages.collect()
+        let messages = messages.collect();
+
+        // The node logs a refusal of all ports only once.
+        if let Some(reason) = self.status.port_refusal() {
+            let refused = host_ports::public_services(&self.controller.borrow_inputs(from));
+            self.status.port_conflicts.extend(refused.into_iter().map(|service| (service, reason.clone())));
+        }
+        messages
     }
 
     /// Returns whether a withheld port has become free, or netd's reservations have changed since the rules were set.
@@ -409,6 +422,14 @@ impl ApplyLoop {
                 chain,
                 "the host drops forwarded packets by default; added rules marked \"orca\" to allow container traffic"
             );
+        }
+
+        // The next pass reports the services whose ports are refused.
+        if self.status.forward_policy.docker_user.conflict() != passage.docker_user.conflict() {
+            if let Some(conflict) = passage.docker_user.conflict() {
+                tracing::error!("published ports are closed to other machines: {conflict}; {}", conflict.remedy());
+            }
+            self.controller.request_apply();
         }
 
         let has_changed = self.status.forward_policy.blocking != passage.blocking;

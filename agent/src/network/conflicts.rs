@@ -37,7 +37,7 @@ pub fn firewall_remedy(chain: &str, devices: &str) -> String {
             let position_flag = if chain == "FORWARD" { "-A" } else { "-I" };
             format!("run `for way in i o; do {program} {position_flag} {chain} -$way {devices}+ -j ACCEPT; done`")
         }
-        _ => "add an accept rule before the rule that rejects them".into(),
+        _ => "accept the packets from and to those interfaces before the rule that rejects them".into(),
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use model::{PortSpec, ServiceEndpoint, ServiceId};
 use net::netd::Reservation;
-use net::plan::NodePlan;
+use net::plan::{NodePlan, is_public};
 
 use super::plan::{Inputs, service_ports};
 
@@ -31,6 +31,12 @@ pub fn conflicts(inputs: &Inputs<'_>, failed: &FailedPorts) -> BTreeMap<ServiceI
         Some((service.service, failure(failed, port)?.clone()))
     };
     service_ports(inputs.assigned, inputs.sandboxes, inputs.node).filter_map(conflict).collect()
+}
+
+/// Returns the services that publish a port to other machines on this node.
+pub fn public_services(inputs: &Inputs<'_>) -> Vec<ServiceId> {
+    let ports = service_ports(inputs.assigned, inputs.sandboxes, inputs.node);
+    ports.filter(|(_, port)| is_public(port.host_ip)).map(|(service, _)| service.service).collect()
 }
 
 #[cfg(test)]

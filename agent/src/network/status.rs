@@ -8,6 +8,7 @@ use std::time::Duration;
 use model::{ContainerId, NetworkId, PortSpec, ServiceId};
 use net::netd::Reservation;
 use net::nft::ForwardPolicy;
+use net::plan::is_public;
 
 use super::NetworkController;
 use super::host_ports::FailedPorts;
@@ -32,6 +33,13 @@ pub(super) struct NetworkStatus {
     pub mesh_failure: Option<String>,
 }
 
+impl NetworkStatus {
+    /// Returns why the host's firewall lets this node publish no port to other machines, with the remedy.
+    pub fn port_refusal(&self) -> Option<String> {
+        self.forward_policy.docker_user.conflict().map(|conflict| format!("{conflict}; {}", conflict.remedy()))
+    }
+}
+
 /// The result of the latest apply pass.
 #[derive(Debug, Clone, Default)]
 pub struct ApplyResult {
@@ -45,6 +53,8 @@ pub struct ApplyResult {
     pub(super) containers: BTreeMap<ContainerId, String>,
     /// Ports that could not be reserved because another process on the host uses them.
     pub(super) ports: FailedPorts,
+    /// The reason why no port is published to other machines.
+    pub(super) port_refusal: Option<String>,
 }
 
 impl ApplyResult {
@@ -55,6 +65,10 @@ impl ApplyResult {
         }
         if let Some(reason) = self.containers.get(&id).or(self.uplink_error.as_ref()) {
             return Err(Error::Port(reason.clone()));
+        }
+
+        if let Some(reason) = self.port_refusal.as_ref().filter(|_| ports.iter().any(|port| is_public(port.host_ip))) {
+            return Err(Error::Port(format!("cannot publish a port: {reason}")));
         }
 
         let ours = |reservation: &Reservation| {
@@ -165,7 +179,7 @@ impl NetworkController {
     }
 
     /// Returns a warning if the host firewall blocks published ports until the administrator allows them.
-    pub(super) fn port_warning(&self) -> Option<String> {
+    fn port_warning(&self) -> Option<String> {
         let status = self.status.borrow();
         let chains = status.forward_policy.default_deny_input.iter().cloned().collect::<Vec<_>>().join(", ");
         (!chains.is_empty()).then(|| {

@@ -55,6 +55,43 @@ fn doctor_reports_problems_and_node_repairs_drift() {
 }
 
 #[test]
+fn host_firewall_never_closes_or_opens_a_port_unnoticed() {
+    let node = Node::start().with_busybox();
+    let host = |script: &str| node.in_host(&["sh", "-ec", script]);
+    host("ip link add wan0 type veth peer name wan1; ip address add 192.0.2.1/24 dev wan0; ip link set wan0 up");
+    host("iptables-nft -A INPUT -i lo -j ACCEPT; iptables-nft -A INPUT -m state --state ESTABLISHED -j ACCEPT");
+    host("iptables-nft -P INPUT DROP");
+    run(&node, "web", "8080:80", "exec httpd -f -h /etc");
+    node.wait_for_listener("web", 80);
+
+    let outside = || {
+        let all = node.orca(&["network", "doctor", "--format", "{{.Hop}} {{.State}} {{.Of}}: {{.Finding}}"]).stdout;
+        let all = String::from_utf8(all).unwrap();
+        all.lines().filter_map(|line| line.strip_prefix("outside ")).collect::<String>()
+    };
+    assert_eq!(outside(), "BROKEN 8080/tcp: the host's firewall closes the port to other machines");
+    host("iptables-nft -A INPUT -s 203.0.113.0/24 -p tcp --dport 8080 -j ACCEPT");
+    assert_eq!(outside(), "ok 8080/tcp: an unknown client cannot connect; the host's firewall decides who can");
+    host("iptables-nft -A INPUT -p tcp --dport 8080 -j ACCEPT");
+    assert_eq!(outside(), "ok 8080/tcp: other machines can connect to 192.0.2.1:8080");
+    host("iptables-nft -I FORWARD -p tcp --dport 80 -j REJECT");
+    assert!(outside().starts_with("BROKEN 8080/tcp: other machines cannot connect"));
+
+    // The refusal does not wait for the next drift check.
+    host("iptables-nft -N DOCKER-USER; iptables-nft -A DOCKER-USER -i wan0 ! -s 203.0.113.7 -j DROP");
+    let error = node.fails(125, &["run", "-d", "-p", "8081:80", "busybox", "httpd", "-f"]);
+    assert!(error.contains("DOCKER-USER chain has a rule with `-i wan0`"), "{error}");
+    assert!(outside().contains("published ports are closed"));
+    run(&node, "local", "127.0.0.1:8082:80", "exec httpd -f -h /etc");
+
+    node.ok(&["service", "create", "-d", "--name", "api", "-p", "8083:80", "busybox", "httpd", "-f"]);
+    let is_explained = || String::from_utf8_lossy(&node.orca(&["why", "api"]).stdout).contains("DOCKER-USER");
+    node.wait_for("the service's port is refused", is_explained);
+    host("iptables-nft -F DOCKER-USER");
+    node.wait_for("the first port opens again", || node.get("http://127.0.0.1:8080/passwd").is_some());
+}
+
+#[test]
 fn firewall_rules_control_access_to_published_ports() {
     let mut node = Node::start().with_busybox();
     run(&node, "web", "8080:80", "exec httpd -f -h /etc");

@@ -37,16 +37,14 @@ impl Finding {
     }
 }
 
-/// Reports differences between the kernel and the plan, and host firewall rules that block forwarded packets or
-/// published ports.
-pub fn check_kernel(differences: &[Drift], warnings: &[String], guarded: Option<String>) -> Vec<Finding> {
+/// Reports differences between the kernel and the plan, and host firewall rules that block forwarded packets.
+pub fn check_kernel(differences: &[Drift], warnings: &[String]) -> Vec<Finding> {
     let advice = "this is repaired automatically within seconds; if it recurs, `orca events --filter type=daemon` shows when, and the program responsible must not modify objects whose names start with `o` or `orca_`";
     let mut all: Vec<_> =
         differences.iter().map(|difference| Finding::broken("kernel", "", difference.to_string(), advice)).collect();
     if all.is_empty() {
         all.push(Finding::ok("kernel", "", "interfaces, addresses, routes and firewall rules are correct"));
     }
-    all.extend(guarded.map(|words| Finding::ok("firewall", "", words)));
     let advice = "allow the traffic in that firewall, then run this command again";
     all.extend(warnings.iter().map(|warning| Finding::broken("firewall", "", warning, advice)));
     all

@@ -1,7 +1,8 @@
 //! The per-node part of `orca network doctor`. Inspects the kernel, the mesh and the containers, and runs probes from
-//! inside containers. It changes nothing.
+//! inside containers and from outside the host. It leaves nothing changed.
 
 mod finding;
+mod outside;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,8 +11,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use model::{
-    Attachment, Backend, EndpointMode, Health, NetworkId, NodeId, PortSpec, Protocol, ServiceEndpoint, ServiceId,
-    TaskId,
+    Assignments, Attachment, Backend, EndpointMode, Health, NetworkId, NodeId, PortSpec, Protocol, ServiceEndpoint,
+    ServiceId, TaskId,
 };
 use net::netlink::{self, netns};
 use net::plan::{Family, NodePlan};
@@ -73,7 +74,7 @@ impl NetworkController {
             blocking("comparing kernel state with the network plan", move || Ok(kernel.find_drift(&node_plan)?)).await?
         };
 
-        let mut findings = check_kernel(&differences, &self.connectivity_warnings(), self.port_warning());
+        let mut findings = check_kernel(&differences, &self.connectivity_warnings());
         findings.extend(check_assignments(&self.assignment_warnings()));
         findings.extend(self.conntrack_usage().and_then(|(used, most)| check_conntrack(used, most)));
         let uplink_error = self.status.borrow().applied.uplink_error.clone();
@@ -86,6 +87,14 @@ impl NetworkController {
                 Err(error) => Err(error),
             };
             findings.extend(check_mesh(&assigned.peers, &states.map_err(|error| error.to_string())));
+        }
+
+        // A rootless node's ports are the sockets of an ordinary program.
+        if !self.netns().is_private() {
+            let policy = self.status.borrow().forward_policy.clone();
+            let selected = select_ports(&node_plan, &assigned, &services);
+            let probe = move || Ok(outside::check_ports(&selected, &policy));
+            findings.extend(blocking("probing the published ports", probe).await?);
         }
 
         let is_selected =
@@ -127,6 +136,20 @@ impl NetworkController {
         let serving = known.map(|endpoint| (endpoint.service, serving(endpoint))).collect();
         Ok(Diagnosis { findings, serving })
     }
+}
+
+/// Returns the plan with only the ports that lead to `services`, or with all ports if the set is empty.
+fn select_ports(plan: &NodePlan, assigned: &Assignments, services: &BTreeSet<ServiceId>) -> NodePlan {
+    let mut plan = plan.clone();
+    if services.is_empty() {
+        return plan;
+    }
+
+    let selected = || services.iter().filter_map(|id| assigned.endpoints.get(id));
+    let ports: BTreeSet<_> = selected().flat_map(|it| &it.ports).map(|port| (port.protocol, port.published)).collect();
+    plan.ports.retain(|port| ports.contains(&(port.protocol, Some(port.published))));
+    plan.proxy.take_if(|_| selected().all(|endpoint| endpoint.routes.is_empty()));
+    plan
 }
 
 fn inspect_container(

@@ -366,6 +366,11 @@ fn firewall(facts: &Facts) -> Vec<Check> {
         ));
     }
 
+    if let Some(conflict) = policy.docker_user.conflict() {
+        let message = format!("ports cannot be published: {conflict}");
+        all.push(Topic("firewall", "DOCKER-USER").problem(Level::Error, message, conflict.remedy()));
+    }
+
     for chain in &policy.default_deny_input {
         all.push(Topic("firewall", chain).problem(
             Level::Warning,
