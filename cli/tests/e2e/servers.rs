@@ -169,6 +169,11 @@ fn failed_checks_change_nothing_and_interrupted_runs_continue() {
     }
 
     servers.guests[1].run("nft delete table inet blocked");
+    let rejection = "chain rest { reject; }; chain routed { type filter hook forward priority 0; jump rest; }";
+    servers.guests[1].run(&format!("nft 'table inet blocked {{ {rejection}; }}'"));
+    assert_fails(&servers, "node add alice@one alice@two", "alice@two: firewall check failed");
+
+    servers.guests[1].run("nft delete table inet blocked");
     interrupt_at(&servers, "alice@three Joining");
 
     // A join that the daemon has received still completes, and holds the port meanwhile.

@@ -251,6 +251,8 @@ async fn compress(source: binaries::Source, architecture: String) -> io::Result<
 
 async fn apply(servers: &mut [Server], plan: Plan, frontend: &impl Frontend) -> Result<Added, Failures> {
     install(servers, frontend).await?;
+    // A node that joins gets tasks. Joining also makes it change the firewall, which can fail.
+    check_firewalls(servers.iter().filter(|server| server.is_new())).await?;
     let cluster = form(servers, plan, frontend).await?;
     finish(servers, cluster, frontend).await
 }
@@ -263,11 +265,22 @@ async fn install(servers: &mut [Server], frontend: &impl Frontend) -> Result<(),
     all(join_all(installed).await).map(drop)
 }
 
+async fn check_firewalls(servers: impl Iterator<Item = &Server>) -> Result<(), Failures> {
+    let checked = servers
+        .map(|server| async move { server.check_firewall().await.map_err(failed(server.name(), "firewall check")) });
+    all(join_all(checked).await).map(drop)
+}
+
 /// Waits until all servers are ready.
 async fn finish(servers: &[Server], cluster: Cluster, frontend: &impl Frontend) -> Result<Added, Failures> {
+    let mut nodes = Vec::new();
+    for server in servers {
+        nodes.push(cluster.wait_until_ready(server).await.map_err(failed(server.name(), "join"))?);
+    }
+    check_firewalls(servers.iter()).await?;
+
     let mut managers = Vec::new();
-    for server in servers.iter() {
-        let node = cluster.wait_until_ready(server).await.map_err(failed(server.name(), "join"))?;
+    for (server, node) in servers.iter().zip(nodes) {
         frontend.done(server.name(), &format!("Ready: {} {} at {}", node.spec.role, node.name(), node.address));
         if node.spec.role == NodeRole::Manager {
             managers.push(server.name().to_owned());

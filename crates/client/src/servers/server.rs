@@ -1,5 +1,6 @@
 //! The steps that concern one server.
 
+use std::fmt;
 use std::io;
 use std::net::IpAddr;
 
@@ -44,6 +45,18 @@ struct Finding {
     #[serde(rename = "Finding")]
     message: String,
     advice: String,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topic = format!("{} {}", self.hop, self.of);
+        write!(f, "{}: {}; {}", topic.trim_end(), self.message, self.advice)
+    }
+}
+
+fn fail_with_errors(findings: impl IntoIterator<Item = Finding>) -> io::Result<()> {
+    let errors: Vec<String> = findings.into_iter().filter(|it| it.state == "ERROR").map(|it| it.to_string()).collect();
+    if errors.is_empty() { Ok(()) } else { Err(io::Error::other(errors.join(". "))) }
 }
 
 impl Server {
@@ -165,22 +178,23 @@ impl Server {
     /// Runs `orca system check`, reports its warnings, and fails with its errors.
     pub async fn check(&self, frontend: &impl Frontend) -> io::Result<()> {
         frontend.step(self.name(), "Checking the host");
+        let findings = self.findings().await?;
+        for warning in findings.iter().filter(|finding| finding.state == "WARNING") {
+            frontend.warn(&format!("{}: {warning}", self.name()));
+        }
+        fail_with_errors(findings)
+    }
+
+    /// Fails if the server's firewall cuts off its containers. Only a daemon that has run can tell.
+    pub async fn check_firewall(&self) -> io::Result<()> {
+        fail_with_errors(self.findings().await?.into_iter().filter(|finding| finding.hop == "firewall"))
+    }
+
+    async fn findings(&self) -> io::Result<Vec<Finding>> {
         // The command also fails if it has findings to show.
         let command = format!("{} system check --format json", quote(&self.program));
         let output = self.ssh.run(&format!(r#"found=$({command}) || [ -n "$found" ]; printf %s "$found""#)).await?;
-
-        let mut errors = Vec::new();
-        for line in output.lines() {
-            let Finding { state, hop, of, message, advice } = serde_json::from_str(line)?;
-            let topic = format!("{hop} {of}");
-            let text = format!("{}: {message}; {advice}", topic.trim_end());
-            match state.as_str() {
-                "ERROR" => errors.push(text),
-                "WARNING" => frontend.warn(&format!("{}: {text}", self.name())),
-                _ => {}
-            }
-        }
-        if errors.is_empty() { Ok(()) } else { Err(io::Error::other(errors.join(". "))) }
+        Ok(output.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
     }
 
     /// Installs what is missing of the binary, the service and the SSH user's access.
