@@ -1,5 +1,5 @@
-//! Finds the firewall rules with which an operator restricts Docker's containers. They name Docker's bridges, or rely
-//! on the jump that its daemon adds, so they stop working after a migration.
+//! Finds the firewall rules with which an operator restricts Docker's containers. They may name Docker's bridges or its
+//! containers' addresses, and then stop working after a migration.
 
 use std::collections::BTreeSet;
 use std::process::Command;

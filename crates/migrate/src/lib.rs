@@ -32,7 +32,7 @@ pub use firewall::docker_user_rules;
 pub use journal::Phase;
 pub use migration::recovery::watch;
 pub use migration::{Migration, Prepared};
-pub use plan::Plan;
+pub use plan::{Plan, PublishedPort};
 
 /// Receives the progress of a migration. The texts are untrusted.
 pub trait Reporter {

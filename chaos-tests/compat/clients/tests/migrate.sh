@@ -77,6 +77,13 @@ is_serving() {
   retry prints hello lan curl -sf -m 5 10.98.0.1:8080
   retry prints hello curl -sf -m 5 10.77.0.9
 }
+
+# Docker's ports bypass the input rules, so the site would stop answering.
+iptables -A INPUT -p tcp --dport 8080 -j DROP
+is_serving old first
+rejects '8080/tcp of shop-web-1' "${migrate[@]}" --yes
+iptables -R INPUT 1 -p tcp --dport 23 -j DROP
+
 is_in_docker() {
   is_serving old "$1"
   prints 'paused shop-db-1 shop-web-1 temporary' running old

@@ -11,6 +11,7 @@ mod tests;
 use std::path::PathBuf;
 
 use agent::network::Finding;
+pub use agent::network::firewall_remedy;
 use model::{AddressPool, IpSubnet, NodeId};
 
 /// The settings of the daemon that runs, or will run, on this host.

@@ -6,10 +6,11 @@ mod selection;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use docker_types::convert::human::size;
-use model::IpSubnet;
+use model::{IpSubnet, Protocol};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -32,6 +33,8 @@ pub struct Plan {
     /// The keys of `daemon.json` that restrict access to Docker's default network, and that Orca's daemon lacks. They
     /// may come from flags. Without them, the migration must not run.
     pub missing_settings: BTreeMap<&'static str, Value>,
+    /// The ports that the running containers publish. Docker's bypass the host's firewall, and Orca's do not.
+    pub ports: Vec<PublishedPort>,
     pub(crate) images: Vec<ImageMove>,
     pub(crate) volumes: Vec<VolumeMove>,
     /// The requests that create the networks.
@@ -43,6 +46,25 @@ pub struct Plan {
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     /// An estimate of the space that the copies need.
     bytes: u64,
+}
+
+/// A port of the host that leads to a container.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PublishedPort {
+    pub container: String,
+    pub protocol: Protocol,
+    pub address: SocketAddr,
+}
+
+fn published_ports(container: &Container) -> impl Iterator<Item = PublishedPort> {
+    fields(&container.0["NetworkSettings"]["Ports"]).flat_map(move |(target, bindings)| {
+        items(bindings).filter_map(move |binding| {
+            let address =
+                SocketAddr::new(text(&binding["HostIp"]).parse().ok()?, text(&binding["HostPort"]).parse().ok()?);
+            let (_, protocol) = model::port::parse_single(target)?;
+            Some(PublishedPort { container: container.name().into(), protocol, address })
+        })
+    })
 }
 
 pub struct ImageMove {
@@ -278,6 +300,8 @@ impl Plan {
             is_awaited: facts.docker.containers.iter().any(awaits),
         };
 
+        self.ports.extend(published_ports(container));
+
         let layer = facts.disks.layers.get(container.id()).cloned();
         self.bytes += layer.as_deref().map_or(0, |layer| facts.disks.size(layer));
         let request = request::container(container, facts.docker, facts.orca);
@@ -290,9 +314,6 @@ impl Plan {
             notes.push(
                 "LOSES the files that it wrote outside its mounts; copy them with `docker cp` and `orca cp`".into(),
             );
-        }
-        if fields(&container.0["NetworkSettings"]["Ports"]).any(|(_, bindings)| bindings[0].is_object()) {
-            notes.push("publishes ports, which the host's firewall must now allow".into());
         }
 
         let bindings = fields(&container.host()["PortBindings"]).flat_map(|(_, bindings)| items(bindings));

@@ -53,6 +53,19 @@ fn dependencies_start_first_and_are_referred_to_by_name() {
 }
 
 #[test]
+fn published_ports_are_listed_for_the_firewall_check() {
+    let mut dns = container("dns", json!({}));
+    dns.0["NetworkSettings"] = json!({ "Ports": {
+        "53/udp": [{ "HostIp": "0.0.0.0", "HostPort": "5353" }, { "HostIp": "::", "HostPort": "5353" }],
+        "80/tcp": null,
+    }});
+
+    let ports = plan(&docker(vec![dns])).ports;
+    let listed: Vec<_> = ports.iter().map(|it| format!("{} {}/{}", it.container, it.address, it.protocol)).collect();
+    assert_eq!(listed, ["dns 0.0.0.0:5353/udp", "dns [::]:5353/udp"]);
+}
+
+#[test]
 fn plugin_volume_moves_without_a_copy_if_orca_has_the_plugin() {
     let mut docker = docker(Vec::new());
     docker.volumes[0]["Driver"] = json!("san");

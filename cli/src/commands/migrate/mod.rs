@@ -1,5 +1,7 @@
 //! `orca migrate docker`: shows a plan, and moves this host from Docker to Orca or back.
 
+mod firewall;
+
 use std::cell::RefCell;
 use std::path::PathBuf;
 
@@ -45,7 +47,7 @@ pub struct DockerArgs {
     /// Do not copy the settings of Docker's daemon
     #[arg(long)]
     no_settings: bool,
-    /// Continue although the rules in the DOCKER-USER chain will not protect Orca's containers
+    /// Continue although the host's firewall closes a published port, or the DOCKER-USER chain has rules
     #[arg(long)]
     ignore_firewall: bool,
     /// Directory for the stack files of a swarm
@@ -132,7 +134,8 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     eprintln!("Measuring Docker's data...");
     let mut plan = migration.plan().await?;
     let settings = if args.no_settings { None } else { SettingsImport::plan(host, &args.settings, &mut plan).await? };
-    check_exposure(&mut plan, args);
+    check_exposure(&mut plan);
+    plan.blockers.extend(firewall::blockers(host, &plan.ports, args).await?);
     if !is_approved(&plan, args, "Move this host to Orca? Containers stop only for the final pass.")? {
         return Ok(());
     }
@@ -144,24 +147,17 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     }
     let prepared = migration.prepare(&plan, &args.stacks, &Steps::open()).await?;
 
+    // The copy may have taken hours, and Orca's daemon has changed the firewall in the meantime.
+    fail_if_blocked(&firewall::blockers(host, &plan.ports, args).await?)?;
     uninterrupted(async |steps| migration.switch(prepared, steps).await).await?;
     format::write(MOVED)
 }
 
 /// Blocks a plan that would let more clients reach the containers.
-fn check_exposure(plan: &mut Plan, args: &DockerArgs) {
+fn check_exposure(plan: &mut Plan) {
     for (key, value) in &plan.missing_settings {
         plan.blockers.push(format!(
             "Docker restricts access to its containers with \"{key}\": {value}. Restart Orca's daemon with that setting."
-        ));
-    }
-
-    let rules = Vec::from_iter(migrate::docker_user_rules());
-    if !rules.is_empty() && !args.ignore_firewall {
-        plan.blockers.push(format!(
-            "These rules of the DOCKER-USER chain will not protect Orca's containers. Replace them, with `orca firewall` \
-             or the host's firewall, and add --ignore-firewall:\n    {}",
-            rules.join("\n    ")
         ));
     }
 }
@@ -202,13 +198,18 @@ fn is_approved(plan: &Plan, args: &DockerArgs, question: &str) -> Result<bool> {
     }
     plan.notes.iter().for_each(|note| options::warn(note));
 
-    if !plan.blockers.is_empty() {
-        return Err(Error::Precondition(format!("resolve this first:\n  {}", plan.blockers.join("\n  "))));
-    }
+    fail_if_blocked(&plan.blockers)?;
     if args.dry_run || args.yes || terminal::confirm(question)? {
         return Ok(!args.dry_run);
     }
     Err(Error::Declined("the plan was not confirmed; to run without a prompt, add --yes".into()))
+}
+
+fn fail_if_blocked(blockers: &[String]) -> Result<()> {
+    if blockers.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Precondition(format!("resolve this first:\n  {}", blockers.join("\n  "))))
 }
 
 struct Steps(RefCell<Progress>);
