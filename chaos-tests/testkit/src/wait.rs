@@ -9,13 +9,19 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub struct Wait {
     timeout: Duration,
-    interval: Duration,
+    first_pause: Duration,
+    longest_pause: Duration,
 }
 
 impl Wait {
+    /// A wait for a condition that runs the CLI or asks a daemon. Such a check takes tens of milliseconds of CPU time,
+    /// which other tests need, so the checks become rarer as the wait goes on.
+    pub const BACKING_OFF: Self = Self { longest_pause: Duration::from_millis(300), ..Self::every_millis(25) };
+
     /// Creates a wait that pauses for `millis` between checks, and gives up after [`TIMEOUT`].
     pub const fn every_millis(millis: u64) -> Self {
-        Self { timeout: TIMEOUT, interval: Duration::from_millis(millis) }
+        let pause = Duration::from_millis(millis);
+        Self { timeout: TIMEOUT, first_pause: pause, longest_pause: pause }
     }
 
     /// Replaces the timeout.
@@ -30,9 +36,13 @@ impl Wait {
             if start.elapsed() >= self.timeout {
                 return false;
             }
-            std::thread::sleep(self.interval);
+            std::thread::sleep(self.pause_after(start.elapsed()));
         }
         true
+    }
+
+    fn pause_after(self, waited: Duration) -> Duration {
+        (waited / 3).clamp(self.first_pause, self.longest_pause)
     }
 
     /// Polls until `done` returns true. Panics with the description `what` on timeout.
@@ -47,4 +57,11 @@ fn condition_is_checked_before_the_timeout() {
     let wait = Wait::every_millis(1).for_secs(0);
     assert!(wait.poll(|| true));
     assert!(!wait.poll(|| false));
+}
+
+#[test]
+fn only_a_wait_that_backs_off_lengthens_its_pauses() {
+    let pauses = |wait: Wait| [0, 300, 9000].map(|waited| wait.pause_after(Duration::from_millis(waited)).as_millis());
+    assert_eq!(pauses(Wait::BACKING_OFF), [25, 100, 300]);
+    assert_eq!(pauses(Wait::every_millis(5)), [5, 5, 5]);
 }

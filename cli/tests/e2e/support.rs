@@ -270,7 +270,7 @@ impl Node {
 
     /// Polls until `done` returns `true`. Panics with the description `what` after [`TIMEOUT`].
     pub fn wait_for(&self, what: &str, done: impl FnMut() -> bool) {
-        let is_done = Wait::every_millis(25).poll(done);
+        let is_done = Wait::BACKING_OFF.poll(done);
         assert!(is_done, "timed out after {TIMEOUT:?} waiting until: {what}\n--- daemon\n{}", self.daemon_log());
     }
 

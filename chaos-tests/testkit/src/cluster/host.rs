@@ -174,7 +174,7 @@ impl Host {
         daemon.env("ORCA_NO_DEMO_IMAGE", (!self.has_demo_image).to_string()).process_group(0);
         self.daemon = Some(daemon.spawn().unwrap());
 
-        if !Wait::every_millis(25).poll(|| self.orca(&["ps"]).status.success()) {
+        if !Wait::BACKING_OFF.poll(|| self.orca(&["ps"]).status.success()) {
             self.print_log_tail();
             panic!("timed out waiting for the daemon on {} to respond", self.name());
         }

@@ -123,7 +123,7 @@ impl Cluster {
     /// Polls until `done` returns true and returns the elapsed time. Panics on timeout.
     pub fn wait_for(&self, what: &str, done: impl FnMut() -> bool) -> Duration {
         let start = Instant::now();
-        if !Wait::every_millis(50).poll(done) {
+        if !Wait::BACKING_OFF.poll(done) {
             self.hosts.iter().for_each(Host::print_log_tail);
             panic!("timed out after {TIMEOUT:?} waiting until {what}");
         }
