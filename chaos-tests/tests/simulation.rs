@@ -116,16 +116,17 @@ fn same_seed_produces_identical_run() {
 
 #[test]
 fn only_admins_share_a_host() {
-    let errors = |mutant| parallel_filter_map(20, move |seed| chaos_tests::hosts::run(seed, mutant).err());
-    assert_eq!(errors(None), [""; 0]);
-    let found = errors(Some(Mutant::ReclaimsHosts));
-    assert!(found.iter().any(|error| error.contains("both claim")), "{found:?}");
+    let run = chaos_tests::hosts::run;
+    assert_eq!(parallel_filter_map(20, |seed| run(seed, None).err()), [""; 0]);
 
-    let found = errors(Some(Mutant::EndsMaintenance));
-    assert!(found.iter().any(|error| error.contains("left maintenance")), "{found:?}");
-
-    let found = errors(Some(Mutant::TakesOverEarly));
-    assert!(found.iter().any(|error| error.contains("without a serving task")), "{found:?}");
+    for (mutant, reason) in [
+        (Mutant::ReclaimsHosts, "both claim"),
+        (Mutant::EndsMaintenance, "left maintenance"),
+        (Mutant::TakesOverEarly, "without a serving task"),
+    ] {
+        let mut violations = (0..20).filter_map(|seed| run(seed, Some(mutant)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn prompt_starts_cluster_injects_faults_and_cleans_up() {
 
     let program = Path::new(env!("CARGO_BIN_EXE_cluster"));
     let mut up = Command::new(program);
-    up.args(["up", "5"]);
+    up.args(["up", "5"]).env("ORCA_NO_DEMO_IMAGE", "true");
 
     // A workspace-wide test run has already built the binary. Pass it to avoid a rebuild.
     let orca = program.with_file_name("orca");

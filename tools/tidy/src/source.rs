@@ -82,6 +82,11 @@ fn blank(text: &str) -> String {
 
 /// Returns the end of the comment or literal that starts at `at`, or `None` if none starts there.
 fn literal_end(chars: &[char], at: usize) -> Option<usize> {
+    // Most characters start neither, and this function sees every character of the repository.
+    if !matches!(chars[at], '/' | '"' | '\'' | 'r' | 'b') {
+        return None;
+    }
+
     let after = |text: &str| chars[at..].iter().copied().take(text.len()).eq(text.chars());
     let in_word = at > 0 && (chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
     if after("//") {

@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     }
 
     let mut cluster = Cluster::empty(&options.orca, options.disk.as_deref());
-    cluster.has_demo_image = true;
+    cluster.has_demo_image = std::env::var_os("ORCA_NO_DEMO_IMAGE").is_none_or(|value| value != "true");
     let daemon_flags: Vec<&str> = options.daemon_flags.iter().map(String::as_str).collect();
     (0..options.hosts).for_each(|_| cluster.add(&daemon_flags));
     cluster.form(options.managers, options.hosts - options.managers);
