@@ -42,6 +42,8 @@ create_machine() {
   configure_uplink "$root" "$(address "$1")"
   for home in root home/alice; do install -D -m 644 key.pub "$root/$home/.ssh/authorized_keys"; done
   systemctl --quiet --root "$root" mask getty.target timers.target e2scrub_reap.service
+  # Otherwise nearly every login would start the user's systemd again.
+  echo UserStopDelaySec=infinity >>"$root/etc/systemd/logind.conf"
 
   truncate -s 16G "$1.disk"
   mkfs.ext4 -q -d "$root" "$1.disk"

@@ -28,10 +28,12 @@ prints() {
 
 get() { curl --silent --show-error --fail --max-time 60 "$@"; }
 over_https() { get --cacert ca.crt --connect-to "::$(address "$1"):" https://shop.test/; }
-over_port() { get "http://$(address "$1"):8080/"; }
+over_port() { get --connect-timeout 20 "http://$(address "$1"):${2:-8080}/"; }
 
 # in_web MACHINE COMMAND: runs the command in a web container of that machine.
 in_web() { on "$1" "orca exec \$(orca ps -q -f name=shop_web | head -n 1) $2"; }
+
+reaches_laptop() { prints 'FROM scratch*' in_web "$1" "timeout 60 wget -qO- http://$LAPTOP:8000/Dockerfile"; }
 
 wait_for_site() {
   local machine
@@ -46,6 +48,19 @@ wait_for_boot() {
   on "$1" 'systemctl is-system-running --wait || { systemctl --failed; false; }'
 }
 
+# allow PORT/PROTOCOL...: opens the ports in the firewalls of both machines.
+allow() {
+  local script
+  case $SERVER in
+    *-ufw) script="for port in $*; do ufw allow \$port; done" ;;
+    *-firewalld) script="firewall-cmd ${*/#/--add-port=}; firewall-cmd --permanent ${*/#/--add-port=}" ;;
+  esac
+
+  on one "$script" &
+  on two "$script"
+  wait $!
+}
+
 # The steps
 
 boot() {
@@ -57,18 +72,8 @@ boot() {
   done
 }
 
-# These are the ports of docs/guides/servers.md, and one published port.
-open_firewall() {
-  local script
-  case $SERVER in
-    *-ufw) script='ufw allow 80,443,2377,8080/tcp; ufw allow 2378/udp; ufw status | grep "Status: active"' ;;
-    *-firewalld) script='firewall-cmd --permanent --add-port={{80,443,2377,8080}/tcp,2378/udp}; firewall-cmd --reload' ;;
-  esac
-
-  on one "$script" &
-  on two "$script"
-  wait $!
-}
+# These are the ports of docs/guides/servers.md, and one of the two published ports.
+open_firewall() { allow {80,443,2377,8080}/tcp 2378/udp; }
 
 add_nodes() {
   orca node add alice@one alice@two
@@ -90,22 +95,42 @@ check_hosts() {
     prints 'docker-default (enforce)' in_web "$machine" 'cat /proc/self/attr/current'
     prints '*memory*pids*' in_web "$machine" 'cat /sys/fs/cgroup/cgroup.controllers'
     prints '*mesh*' on "$machine" 'ip -brief link show type wireguard'
-    prints 'FROM scratch*' in_web "$machine" "wget -qO- http://$LAPTOP:8000/Dockerfile"
+    reaches_laptop "$machine"
+  done
+}
 
-    prints first on "$machine" 'exec 3<>/dev/tcp/127.0.0.1/8090; printf "GET / HTTP/1.0\r\n\r\n" >&3; tail -n 1 <&3'
-    ! get --max-time 10 "http://$(address "$machine"):8090/" 2>/dev/null || fail "the firewall of $machine lets 8090 in"
+open_second_port() {
+  local machine
+  ! orca network doctor >report 2>&1 || fail "the doctor does not notice the closed port"
+  for machine in one two; do
+    grep "^BROKEN *$machine .* 8090/tcp" report || fail "$(<report)"
+    ! over_port "$machine" 8090 2>/dev/null || fail "the firewall of $machine does not apply to port 8090"
   done
 
+  allow 8090/tcp
+  for machine in one two; do eventually prints first over_port "$machine" 8090; done
   orca network doctor
 }
 
+# shellcheck disable=SC2016
 reload_host_services() {
+  local machine
   case $SERVER in
-    *-ufw) on one 'ufw reload; systemctl restart systemd-networkd' ;;
-    *-firewalld) on one 'firewall-cmd --reload; systemctl restart NetworkManager' ;;
+    *-ufw)
+      on one 'ufw reload' &
+      on two 'systemctl restart systemd-networkd'
+      ;;
+    *-firewalld)
+      # `firewall-cmd --reload` makes the same call, but waits for only 25 seconds.
+      on one 'name=org.fedoraproject.FirewallD1; busctl --timeout 600 call $name /${name//.//} $name reload' &
+      on two 'systemctl restart firewalld NetworkManager'
+      ;;
   esac
+  wait $!
   on one 'udevadm trigger --settle --action add --subsystem-match net; sysctl --quiet --system'
+
   wait_for_site first
+  for machine in one two; do eventually reaches_laptop "$machine"; done
 }
 
 # send_requests FUNCTION: asks both machines in turn until the file `enough` exists, and once more after that.
@@ -177,8 +202,8 @@ reboot_each() {
   eventually orca network doctor
 }
 
-(($#)) || set -- boot open_firewall add_nodes deploy check_hosts reload_host_services update_under_load add_database \
-  fail_over reboot_each
+(($#)) || set -- boot open_firewall add_nodes deploy check_hosts open_second_port reload_host_services \
+  update_under_load add_database fail_over reboot_each
 for step; do
   echo "== $SERVER: $step (at $SECONDS s)"
   "$step"

@@ -4,7 +4,7 @@ services:
       context: .
       args: [RELEASE]
     init: true
-    # The host's firewall opens only the first port.
+    # The host's firewall opens the second port later.
     ports: ['8080:80', '8090:80']
     x-orca-routes: ['shop.test:80']
     networks: [shop]
