@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use model::Setting;
-use nix::errno::Errno;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder, LinuxSeccompBuilder,
     LinuxSeccompFilterFlag, LinuxSeccompOperator, LinuxSyscall, LinuxSyscallBuilder,
@@ -107,14 +106,7 @@ impl TryFrom<String> for NamedErrno {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let named = match text.as_str() {
-            "ENOTSUP" => Some(Errno::ENOTSUP as i32),
-            "EWOULDBLOCK" => Some(Errno::EWOULDBLOCK as i32),
-            "EDEADLOCK" => Some(Errno::EDEADLOCK as i32),
-            name => (1..=Errno::EHWPOISON as i32).find(|number| format!("{:?}", Errno::from_raw(*number)) == name),
-        };
-
-        let number = named.map(i32::cast_unsigned).or_else(|| text.parse().ok());
+        let number = crate::errno_name::parse(&text).or_else(|| text.parse().ok());
         number.map(Self).ok_or_else(|| format!("unknown errno {text:?}: expected a name such as EPERM, or a number"))
     }
 }
