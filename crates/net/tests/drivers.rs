@@ -209,7 +209,7 @@ fn vlan_device_is_created_and_removed_with_its_network() {
     assert_eq!(t.request("m", "tcp", gateway, 99), "outside 198.51.100.21");
     assert_eq!(
         t.request("m", "tcp", IpAddr::from([198, 51, 100, 22]), 80),
-        "OSError",
+        "TimeoutError",
         "private mode must isolate the containers"
     );
 

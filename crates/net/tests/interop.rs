@@ -160,6 +160,9 @@ fn mesh_interoperates_with_wireguard_go() {
         zone: ConntrackZone::NONE,
     };
     let mesh = Mesh { device: key().mesh_device(), port: PORT, mtu: 1420, peers: vec![peer], ingress: None };
+
+    // On a kernel with WireGuard, `ensure_mesh` would choose that.
+    t.ip("host", &format!("tuntap add dev {} mode tun multi_queue vnet_hdr", mesh.device));
     let open = || {
         t.on_host(|| {
             net::netlink::ensure_mesh(&mesh.device, mesh.mtu).unwrap();

@@ -248,6 +248,10 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
 
     let network = Network::new(key());
     apply(&t, &network, &plan);
+
+    // The associations stay half open, and conntrack would forget them within seconds.
+    let keep = "for state in closed cookie_wait; do echo 600 >nf_conntrack_sctp_timeout_$state; done";
+    t.sh("host", &format!("cd /proc/sys/net/netfilter; {keep}"));
     for name in ["a", "b"] {
         t.spawn(name, SCTP, &["serve", name]);
     }
