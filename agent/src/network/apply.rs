@@ -425,8 +425,8 @@ impl ApplyLoop {
         }
 
         // The next pass reports the services whose ports are refused.
-        if self.status.forward_policy.docker_user.conflict() != passage.docker_user.conflict() {
-            if let Some(conflict) = passage.docker_user.conflict() {
+        if self.status.forward_policy.forward_rules.conflict() != passage.forward_rules.conflict() {
+            if let Some(conflict) = passage.forward_rules.conflict() {
                 tracing::error!("published ports are closed to other machines: {conflict}; {}", conflict.remedy());
             }
             self.controller.request_apply();

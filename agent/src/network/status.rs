@@ -36,7 +36,7 @@ pub(super) struct NetworkStatus {
 impl NetworkStatus {
     /// Returns why the host's firewall lets this node publish no port to other machines, with the remedy.
     pub fn port_refusal(&self) -> Option<String> {
-        self.forward_policy.docker_user.conflict().map(|conflict| format!("{conflict}; {}", conflict.remedy()))
+        self.forward_policy.forward_rules.conflict().map(|conflict| format!("{conflict}; {}", conflict.remedy()))
     }
 }
 

@@ -139,7 +139,9 @@ fn created_containers_do_not_run_until_started() {
     for line in [
         "add table inet strict",
         "add chain inet strict gate { type filter hook forward priority 0; }",
-        "add rule inet strict gate reject",
+        "add chain inet strict others",
+        "add rule inet strict others reject",
+        "add rule inet strict gate jump others",
     ] {
         node.in_host(&["nft", line]);
     }

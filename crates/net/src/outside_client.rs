@@ -49,7 +49,7 @@ impl OutsideClient {
         let active = ACTIVE.lock();
         let host_part = 128 + (stable_hash(&[b"probe", key.as_str().as_bytes()]) % 127) as u8;
         let address = Ipv4Addr::new(198, 51, 100, host_part);
-        let Some(uplink) = Uplink::find(key, address)? else { return Ok(None) };
+        let Some(uplink) = Uplink::find(key)? else { return Ok(None) };
 
         let link = OutsideLink::create(&key.probe_device(), address)?;
         Ok(Some(Self { key: key.clone(), link, address: address.into(), uplink, _active: active }))

@@ -240,6 +240,13 @@ fn container_traffic_passes_firewalld() {
     fixture.sh(&format!("nft delete table inet firewalld; nft -f {FIREWALLD}"));
     assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
 
+    // A reload denies new connections on purpose.
+    let reload = "chain filter_forward { type filter hook forward priority 9; policy drop; }";
+    fixture.sh(&format!("nft 'table inet firewalld_policy_drop {{ {reload}; }}'"));
+    assert_eq!(fixture.blocking_chains(), [""; 0]);
+    fixture
+        .sh("! nft list table inet firewalld_policy_drop | grep orca && nft delete table inet firewalld_policy_drop");
+
     // Since firewalld 2.1, only firewalld can modify its table. Orca must report the blocking chain, and notice when
     // the user applies the suggested fix.
     let owned = fixture.t.run_dir().join("owned.nft");

@@ -221,6 +221,12 @@ fn outside_client_takes_the_way_of_another_machine() {
         assert_eq!([8081, 8082].map(|port| rules.name_port(port)), [true, false]);
         assert_eq!(["wg0", "uplink0"].map(|name| rules.name_interface(name)), [true, false]);
 
+        let subnets = ["172.17.0.0/16", "172.18.0.0/16", "172.19.0.0/16", "fd00:d::/64"].map(|it| it.parse().unwrap());
+        t.sh("host", "for from in '-s 172.16.0.0/12' '-s 172.18.0.0/16' '-i docker0'; do iptables-nft -A INPUT $from -j ACCEPT; done");
+        t.sh("host", "ip6tables-legacy -A INPUT -s fd00:d::5 -j ACCEPT; iptables-nft -A INPUT -s 172.19.0.5 -j DROP");
+        let accepted = net::nft::input_rules(&key()).unwrap().accepted_docker_networks(&subnets);
+        assert_eq!(Vec::from_iter(accepted), ["172.18.0.0/16", "docker0", "fd00:d::/64"]);
+
         let connects = |seconds| client.connect(&[at(8081)], Duration::from_secs(seconds)).unwrap()[0].is_ok();
         assert!(connects(30));
         t.ip("host", &format!("link set {} down", key().reinject_rx_device()));

@@ -3,12 +3,12 @@
 
 mod bridge;
 mod cross_node;
-mod docker_user;
 mod drift;
 mod drivers;
 mod exposure;
 mod firewall;
 mod flows;
+mod forward_rules;
 mod host_settings;
 mod hostile;
 mod interop;

@@ -252,6 +252,13 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
     // The associations stay half open, and conntrack would forget them within seconds.
     let keep = "for state in closed cookie_wait; do echo 600 >nf_conntrack_sctp_timeout_$state; done";
     t.sh("host", &format!("cd /proc/sys/net/netfilter; {keep}"));
+
+    // A kernel with SCTP would answer the raw packets with ABORT (chunk type 6), which ends the flow.
+    let no_abort = "chain out { type filter hook output priority -400; meta l4proto sctp @th,96,8 6 drop; }";
+    for name in ["a", "b", "outside"] {
+        t.sh(name, &format!("nft 'table ip quiet {{ {no_abort}; }}'"));
+    }
+
     for name in ["a", "b"] {
         t.spawn(name, SCTP, &["serve", name]);
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use model::Protocol;
-use net::nft::{self, DockerUser, ForwardPolicy, InputRules};
+use net::nft::{self, ForwardPolicy, ForwardRules, InputRules};
 use net::plan::{NodePlan, is_public};
 use net::{HostPort, OutsideClient};
 
@@ -31,7 +31,7 @@ struct Firewall<'a> {
 
 /// Tests the ports of `plan` that have a backend, and that `orca firewall` leaves open to every client. Blocks.
 pub(super) fn check_ports(plan: &NodePlan, policy: &ForwardPolicy) -> Vec<Finding> {
-    if let Some(conflict) = policy.docker_user.conflict()
+    if let Some(conflict) = policy.forward_rules.conflict()
         && plan.ports.iter().any(|port| is_public(port.host_ip))
     {
         return vec![Finding::broken(HOP, "", format!("published ports are closed: {conflict}"), conflict.remedy())];
@@ -79,11 +79,18 @@ fn try_ports(plan: &NodePlan, policy: &ForwardPolicy) -> Result<Vec<Finding>, ne
 fn judge((protocol, address): HostPort, outcome: &Outcome, firewall: &Firewall<'_>) -> Finding {
     let number = address.port();
     let port = format!("{number}/{protocol}");
+    let forward_rules = &firewall.policy.forward_rules;
     match outcome {
+        // A rule for the uplink does not match this client.
+        Outcome::Connected(Ok(())) | Outcome::Admitted
+            if matches!(forward_rules, ForwardRules::ReplacesInputRules(_)) =>
+        {
+            Finding::ok(HOP, port, "the host's forward rules decide who can connect")
+        }
         Outcome::Connected(Ok(())) => Finding::ok(HOP, port, format!("other machines can connect to {address}")),
         Outcome::Admitted => Finding::ok(HOP, port, "the host's firewall admits other machines"),
-        Outcome::Connected(Err(_)) if firewall.policy.docker_user == DockerUser::Restricts => {
-            Finding::ok(HOP, port, "an unknown client cannot connect; the DOCKER-USER chain decides who can")
+        Outcome::Connected(Err(_)) if *forward_rules != ForwardRules::Open => {
+            Finding::ok(HOP, port, "an unknown client cannot connect; the host's forward rules decide who can")
         }
         Outcome::Connected(Err(error)) => {
             let advice = "check the other findings for the port's containers, and the host's forward rules";

@@ -366,9 +366,9 @@ fn firewall(facts: &Facts) -> Vec<Check> {
         ));
     }
 
-    if let Some(conflict) = policy.docker_user.conflict() {
+    if let Some(conflict) = policy.forward_rules.conflict() {
         let message = format!("ports cannot be published: {conflict}");
-        all.push(Topic("firewall", "DOCKER-USER").problem(Level::Error, message, conflict.remedy()));
+        all.push(Topic("firewall", "forward rules").problem(Level::Error, message, conflict.remedy()));
     }
 
     for chain in &policy.default_deny_input {

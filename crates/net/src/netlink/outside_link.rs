@@ -17,6 +17,8 @@ use crate::plan::{Family, NodeKey};
 /// Names the namespace in error messages. It is mounted nowhere.
 const NAME: &str = "of the outside client";
 const CLIENT_DEVICE: &str = "eth0";
+/// An address from a range for documentation (RFC 5737), to which only the default route leads.
+const UNKNOWN_HOST: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 127);
 
 /// The host's interface to other machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,8 +28,8 @@ pub struct Uplink {
 }
 
 impl Uplink {
-    /// Returns the interface of the route to `client`, or else the first one that is not Orca's and has an address.
-    pub(crate) fn find(key: &NodeKey, client: Ipv4Addr) -> Result<Option<Self>, Error> {
+    /// Returns the interface of the default route, or else the first one that is not Orca's and has an address.
+    pub(crate) fn find(key: &NodeKey) -> Result<Option<Self>, Error> {
         let socket = Netlink::route()?;
         let mut devices = Vec::new();
         dump::devices(&socket, |device| devices.push(device))?;
@@ -46,7 +48,7 @@ impl Uplink {
 
         // Connecting a UDP socket selects a route, and sends nothing.
         let routed = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
-            socket.connect((client, 9))?;
+            socket.connect((UNKNOWN_HOST, 9))?;
             socket.local_addr()
         });
         let preferred = all.iter().find(|uplink| routed.as_ref().is_ok_and(|source| source.ip() == uplink.address));

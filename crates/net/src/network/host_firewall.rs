@@ -62,7 +62,9 @@ impl Network {
 
         let can_reinject =
             || self.has_host_firewall.load(Ordering::Relaxed) || nft::supports_reinjection(&self.node_key.table());
-        self.has_host_firewall.store(policy.filters_input && can_reinject(), Ordering::Relaxed);
+        let applies_input =
+            policy.filters_input && !matches!(policy.forward_rules, nft::ForwardRules::ReplacesInputRules(_));
+        self.has_host_firewall.store(applies_input && can_reinject(), Ordering::Relaxed);
         self.firewall_generation.store(first.wrapping_add(nft::commits().wrapping_sub(commits)), Ordering::Relaxed);
         *self.named_bridges.lock() = named_bridges;
         *self.host_policy.lock() = policy.clone();
@@ -71,7 +73,7 @@ impl Network {
 
     /// Returns whether the host's `DOCKER-USER` chain keeps the public ports closed.
     pub(super) fn refuses_public_ports(&self) -> bool {
-        self.host_policy.lock().docker_user.conflict().is_some()
+        self.host_policy.lock().forward_rules.conflict().is_some()
     }
 
     /// Returns the plan adjusted for this host's firewall, and with the host's addresses if the namespace is private.

@@ -24,7 +24,7 @@ const META_SKUID: u32 = 10;
 const META_PKTTYPE: u32 = 19;
 const CT_STATE: u32 = 0;
 const CT_DIRECTION: u32 = 1;
-const CT_STATUS: u32 = 2;
+pub(super) const CT_STATUS: u32 = 2;
 const CT_PROTOCOL: u32 = 10;
 const CT_PROTO_DST: u32 = 12;
 const CT_ZONE: u32 = 17;
@@ -46,7 +46,7 @@ const FIB_ADDRTYPE: u32 = 3;
 const FIB_SADDR: u32 = 1;
 const FIB_DADDR: u32 = 2;
 const RTN_LOCAL: u32 = 2;
-const CMP_EQ: u32 = 0;
+pub(super) const CMP_EQ: u32 = 0;
 pub(super) const CMP_NEQ: u32 = 1;
 
 /// Encodes the matches and the action of a rule.

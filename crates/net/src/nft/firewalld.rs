@@ -10,6 +10,9 @@ use crate::Error;
 /// The name of firewalld's nftables table.
 pub(super) const TABLE: &str = "firewalld";
 
+/// The table that denies new connections while firewalld reloads its rules.
+pub(super) const RELOAD_TABLE: &str = "firewalld_policy_drop";
+
 /// A change to the interfaces of the zone `trusted`.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Binding {

@@ -13,14 +13,16 @@
 //! iptables-legacy tables are only inspected, never modified.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 
-use super::docker_user::{self, Caller, Context, DockerUser};
 use super::firewalld::{self, Binding};
+use super::forward_rules::{self, Caller, Context, DOCKER_USER, ForwardRules};
 use super::host_rules::{FORWARD, HostChain, HostRule, INPUT, OUTPUT, Position, host_chains};
 use super::iptables_legacy::{LegacyTable, UFW_REJECT_CHAINS};
-use super::rule_summary::{InputRules, RuleSummary, Verdict};
+use super::rule_summary::{InputRules, RuleSummary, Verdict, do_more_than_ban};
 use super::{begin, commit, iptables_forward};
 use crate::netlink::message::Batch;
+use crate::netlink::outside_link::Uplink;
 use crate::plan::{Family, NodeKey};
 use crate::ruleset::Match;
 use crate::{Error, netlink};
@@ -40,7 +42,7 @@ pub struct ForwardPolicy {
     pub filters_input: bool,
     /// Input chains that deny packets by default.
     pub default_deny_input: BTreeSet<String>,
-    pub docker_user: DockerUser,
+    pub forward_rules: ForwardRules,
 }
 
 /// The interfaces of a node, and the comments of its rules in other programs' chains.
@@ -91,11 +93,14 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the filter base chains at `hook`, except this node's own. For the input hook, also skips the tables of
-    /// other Orca daemons.
+    /// other Orca daemons. For the other hooks, skips the table that exists only while firewalld reloads.
     fn chains_at<'c>(&self, chains: &'c [HostChain], hook: u32) -> impl Iterator<Item = &'c HostChain> {
         let own_table = self.key.table();
-        let is_orcas = move |table: &str| table == own_table || hook == INPUT && table.starts_with("orca_");
-        chains.iter().filter(move |chain| chain.hook == Some(hook) && !is_orcas(&chain.table))
+        let is_skipped = move |table: &str| match hook {
+            INPUT => table.starts_with("orca_"),
+            _ => table == own_table || table == firewalld::RELOAD_TABLE,
+        };
+        chains.iter().filter(move |chain| chain.hook == Some(hook) && !is_skipped(&chain.table))
     }
 }
 
@@ -104,6 +109,8 @@ struct Changes {
     policy: ForwardPolicy,
     /// An uncommitted transaction.
     batch: Batch,
+    /// Whether the transaction makes the `FORWARD` chain deny by default.
+    sets_policy: bool,
     /// The interfaces that must join firewalld's zone `trusted`.
     untrusted: Vec<String>,
 }
@@ -117,11 +124,16 @@ struct Changes {
 /// Fails if the rules cannot be read or written.
 pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<ForwardPolicy, Error> {
     let node = Node::new(key, named_bridges);
-    let Changes { policy, batch, untrusted } = plan_changes(&node, host_chains()?)?;
+    let Changes { policy, batch, sets_policy, untrusted } = plan_changes(&node, host_chains()?)?;
 
     // The batch always contains the begin message.
     if batch.len() > 1 {
         commit(batch)?;
+    }
+    if sets_policy {
+        tracing::info!(
+            "Orca has turned IP forwarding on, so it sets the policy of the FORWARD chain to DROP; add accept rules there for other traffic"
+        );
     }
     if untrusted.is_empty() {
         return Ok(policy);
@@ -148,7 +160,10 @@ pub fn inspect_firewall(key: &NodeKey) -> Result<ForwardPolicy, Error> {
 
 /// Returns the part of [`inspect_firewall`] that concerns iptables-legacy. It does not make the kernel load nftables.
 pub fn inspect_legacy_firewall(key: &NodeKey) -> ForwardPolicy {
-    legacy_policy(&Node::new(key, &[]))
+    let policy = legacy_policy(&Node::new(key, &[]));
+    let Ok(forward_rules) =
+        policy.forward_rules.with_input_rules(|| Ok::<_, Infallible>(InputRules(legacy_input_rules())));
+    ForwardPolicy { forward_rules, ..policy }
 }
 
 /// Returns the rules that an incoming packet can reach. The interfaces of firewalld's zones are left out, because a
@@ -157,13 +172,18 @@ pub fn inspect_legacy_firewall(key: &NodeKey) -> ForwardPolicy {
 /// # Errors
 /// Fails if the rules cannot be read.
 pub fn input_rules(key: &NodeKey) -> Result<InputRules, Error> {
-    let mut all: Vec<RuleSummary> = LegacyTable::all().flat_map(|table| table.reachable_rules("INPUT")).collect();
+    let mut all = legacy_input_rules();
     for chain in Node::new(key, &[]).chains_at(&host_chains()?, INPUT) {
         let without_zone =
             |rule: RuleSummary| RuleSummary { input: rule.input.filter(|_| chain.table != firewalld::TABLE), ..rule };
         all.extend(chain.reachable_rules()?.into_iter().map(without_zone));
+        all.extend(chain.drops.then(|| RuleSummary { verdict: Verdict::Deny, ..RuleSummary::default() }));
     }
     Ok(InputRules(all))
+}
+
+fn legacy_input_rules() -> Vec<RuleSummary> {
+    LegacyTable::all().flat_map(|table| table.reachable_rules("INPUT")).collect()
 }
 
 fn legacy_policy(node: &Node<'_>) -> ForwardPolicy {
@@ -178,15 +198,15 @@ fn legacy_policy(node: &Node<'_>) -> ForwardPolicy {
 
         let is_reached = table.reachable_rules("FORWARD").iter().any(jumps_to_docker_user);
         let caller = if is_reached { Caller::Host } else { Caller::Nobody(table.program) };
-        let context = Context { caller, has_input_rules: true, own_devices: &node.devices };
-        let effect = docker_user::judge(&table.reachable_rules(docker_user::CHAIN), &context);
-        policy.docker_user = effect.max(policy.docker_user);
+        let context = Context { caller, own_devices: &node.devices };
+        let effect = forward_rules::judge(&table.reachable_rules(DOCKER_USER), &context);
+        policy.forward_rules = effect.max(policy.forward_rules);
     }
     policy
 }
 
 fn jumps_to_docker_user(rule: &RuleSummary) -> bool {
-    matches!(&rule.verdict, Verdict::Jump(chain) if chain == docker_user::CHAIN)
+    matches!(&rule.verdict, Verdict::Jump(chain) if chain == DOCKER_USER)
 }
 
 fn denies_by_default(chain: &HostChain, rules: &[HostRule]) -> bool {
@@ -194,7 +214,8 @@ fn denies_by_default(chain: &HostChain, rules: &[HostRule]) -> bool {
 }
 
 fn plan_changes(node: &Node<'_>, mut chains: Vec<HostChain>) -> Result<Changes, Error> {
-    let mut changes = Changes { policy: legacy_policy(node), batch: begin(), untrusted: Vec::new() };
+    let mut changes =
+        Changes { policy: legacy_policy(node), batch: begin(), sets_policy: false, untrusted: Vec::new() };
     for chain in node.chains_at(&chains, INPUT) {
         let rules = chain.rules_following_jumps()?;
         changes.policy.filters_input |= chain.drops || !rules.is_empty();
@@ -207,6 +228,7 @@ fn plan_changes(node: &Node<'_>, mut chains: Vec<HostChain>) -> Result<Changes, 
         let chain = iptables_forward::ensure(&mut changes.batch, &mut chains, family);
         if !chain.drops {
             iptables_forward::deny_by_default(&mut changes.batch, chain);
+            changes.sets_policy = true;
         }
     }
     for chain in node.chains_at(&chains, FORWARD) {
@@ -215,6 +237,12 @@ fn plan_changes(node: &Node<'_>, mut chains: Vec<HostChain>) -> Result<Changes, 
     for family in Family::ALL {
         changes.call_docker_user(node, &mut chains, family)?;
     }
+    if changes.policy.filters_input && changes.policy.forward_rules <= ForwardRules::Restricts {
+        for chain in node.chains_at(&chains, FORWARD) {
+            changes.policy.forward_rules = uplink_denial(node, chain)?.max(changes.policy.forward_rules);
+        }
+    }
+    changes.policy.forward_rules = changes.policy.forward_rules.with_input_rules(|| input_rules(node.key))?;
 
     for chain in node.chains_at(&chains, OUTPUT).filter(|_| changes.policy.filters_input) {
         let rules = chain.rules_following_jumps()?;
@@ -224,6 +252,25 @@ fn plan_changes(node: &Node<'_>, mut chains: Vec<HostChain>) -> Result<Changes, 
         }
     }
     Ok(changes)
+}
+
+/// Returns the effect of a rule that denies the packets from the host's uplink, if a forward chain has one.
+fn uplink_denial(node: &Node<'_>, chain: &HostChain) -> Result<ForwardRules, Error> {
+    let rules = chain.reachable_rules()?;
+    let denials = forward_rules::interface_denials(&rules, &node.devices);
+    let uplink = if denials.is_empty() { None } else { Uplink::find(node.key)? };
+    let Some(uplink) = uplink else { return Ok(ForwardRules::Open) };
+
+    for rule in denials.into_iter().filter(|rule| rule.input.as_ref().is_some_and(|it| it.names(&uplink.name))) {
+        let denies = match &rule.verdict {
+            Verdict::Jump(next) => do_more_than_ban(&chain.reachable_from(next)?),
+            _ => rule.sources.is_none(),
+        };
+        if denies {
+            return Ok(forward_rules::uplink_effect(&chain.name, &uplink.name));
+        }
+    }
+    Ok(ForwardRules::Open)
 }
 
 impl Changes {
@@ -267,15 +314,15 @@ impl Changes {
     /// Sends the packets from and to other machines through `DOCKER-USER`, unless the host does so itself. As in Swarm,
     /// traffic within overlay networks does not pass the chain.
     fn call_docker_user(&mut self, node: &Node<'_>, chains: &mut Vec<HostChain>, family: Family) -> Result<(), Error> {
-        let user_chain = chains.iter().find(|it| iptables_forward::is_iptables_chain(it, family, docker_user::CHAIN));
+        let user_chain = chains.iter().find(|it| iptables_forward::is_iptables_chain(it, family, DOCKER_USER));
         let Some(user_rules) = user_chain.map(HostChain::reachable_rules).transpose()? else { return Ok(()) };
         let forward = iptables_forward::ensure(&mut self.batch, chains, family);
         let rules = forward.rules()?;
 
-        let is_called = rules.iter().any(|rule| rule.jump_target() == Some(docker_user::CHAIN));
+        let is_called = rules.iter().any(|rule| rule.jump_target() == Some(DOCKER_USER));
         let caller = if is_called { Caller::Host } else { Caller::Orca };
-        let context = Context { caller, has_input_rules: self.policy.filters_input, own_devices: &node.devices };
-        self.policy.docker_user = docker_user::judge(&user_rules, &context).max(self.policy.docker_user.clone());
+        let context = Context { caller, own_devices: &node.devices };
+        self.policy.forward_rules = forward_rules::judge(&user_rules, &context).max(self.policy.forward_rules.clone());
 
         let prefix = node.key.device_prefix();
         let incoming = vec![Match::NotFromDevices(prefix.clone())];
@@ -285,7 +332,7 @@ impl Changes {
         if ours.len() != wanted.len() {
             ours.into_iter().for_each(|rule| forward.delete(&mut self.batch, rule));
             for matches in wanted {
-                forward.add(&mut self.batch, Position::First, &matches, Some(docker_user::CHAIN), &node.jump_mark);
+                forward.add(&mut self.batch, Position::First, &matches, Some(DOCKER_USER), &node.jump_mark);
             }
         }
         Ok(())

@@ -1,8 +1,8 @@
 //! Reads the nftables chains of other programs, and adds and deletes single rules there.
 
-use super::expression::{CMP_NEQ, META_IIFNAME, META_OIFNAME, host_rule_expressions};
+use super::expression::{CMP_EQ, CMP_NEQ, CT_STATUS, META_IIFNAME, META_OIFNAME, host_rule_expressions};
 use super::nfgenmsg;
-use super::rule_summary::{InterfaceMatch, RuleSummary, Verdict, reachable};
+use super::rule_summary::{InterfaceMatch, RuleSummary, Sources, Verdict, reachable};
 use crate::Error;
 use crate::netlink::message::{
     Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, attribute, attributes, read_text, read_u16, read_u32,
@@ -120,7 +120,12 @@ impl HostChain {
 
     /// Returns the rules of all chains that a packet can reach from this one.
     pub fn reachable_rules(&self) -> Result<Vec<RuleSummary>, Error> {
-        reachable(&self.name, |name| Ok(self.rules_of(name)?.into_iter().map(|rule| rule.summary).collect()))
+        self.reachable_from(&self.name)
+    }
+
+    /// Returns the rules that a packet can reach from the chain `start` of the same table.
+    pub fn reachable_from(&self, start: &str) -> Result<Vec<RuleSummary>, Error> {
+        reachable(start, |name| Ok(self.rules_of(name)?.into_iter().map(|rule| rule.summary).collect()))
     }
 
     fn rules_of(&self, name: &str) -> Result<Vec<HostRule>, Error> {
@@ -232,6 +237,17 @@ impl<'a> Expression<'a> {
         }
     }
 
+    /// Returns whether the expression loads the conntrack status, or is iptables' `--ctstate DNAT`.
+    fn tests_dnat(&self) -> bool {
+        // `struct xt_conntrack_mtinfo3` has its states at this offset. The lower byte is the same in revision 2.
+        const STATES_AT: usize = 150;
+        const DNAT: u16 = 1 << 7;
+
+        let info = attribute(self.data, 3).filter(|_| self.extension("match").is_some_and(|it| it == "conntrack"));
+        let states = info.and_then(|info| read_u16(info, STATES_AT)).unwrap_or_default();
+        states & DNAT != 0 || self.name == "ct" && self.number(2) == Some(CT_STATUS)
+    }
+
     /// Returns the value of a comparison.
     fn compared(&self) -> Option<&'a [u8]> {
         attribute(attribute(self.data, 3).filter(|_| self.name == "cmp")?, 1)
@@ -251,6 +267,8 @@ fn parse_rule(table: &str, chain: &str, body: &[u8]) -> Option<HostRule> {
         input: interface_match(&expressions, META_IIFNAME, META_IIF),
         output: interface_match(&expressions, META_OIFNAME, META_OIF),
         port: destination_port(&expressions),
+        sources: sources(&expressions),
+        tests_dnat: expressions.iter().any(Expression::tests_dnat),
         verdict: expressions.iter().find_map(Expression::verdict).unwrap_or_default(),
     };
     let is_unconditional = expressions.iter().find(|it| !it.is_silent()).is_some_and(|it| it.verdict().is_some());
@@ -285,6 +303,29 @@ fn interface_match(expressions: &[Expression<'_>], by_name: u32, by_index: u32) 
         format!("{}+", read_text(value))
     };
     Some(InterfaceMatch { pattern, is_negated: test.number(2) == Some(CMP_NEQ) })
+}
+
+/// Finds the prefix or the set in which the source address must be.
+fn sources(expressions: &[Expression<'_>]) -> Option<Sources> {
+    // In the flags of `struct xt_set_info`, 1 negates the match, and 2 selects the source.
+    if let Some(ipset) = expressions.iter().find(|it| it.extension("match").is_some_and(|name| name == "set")) {
+        return (attribute(ipset.data, 3)?.get(3)? & 3 == 2).then_some(Sources::Set);
+    }
+
+    // The address starts at offset 12 of an IPv4 header, and at offset 8 of an IPv6 header, where IPv4 has the TTL.
+    let address_len = |it: &Expression<'_>| match (it.name.as_str(), [2, 3, 4].map(|kind| it.number(kind))) {
+        ("payload", [Some(1), Some(12), _]) => Some(4),
+        ("payload", [Some(1), Some(8), Some(2..)]) => Some(16),
+        _ => None,
+    };
+    let (load, length) = expressions.iter().enumerate().find_map(|(index, it)| Some((index, address_len(it)?)))?;
+    let test = expressions.iter().skip(load + 1).find(|it| it.name != "bitwise")?;
+    match test.name.as_str() {
+        "cmp" if test.number(2) == Some(CMP_EQ) => Sources::from_prefix(test.compared()?, length),
+        // `NFTA_LOOKUP_FLAGS` has the negation.
+        "lookup" if test.number(5).unwrap_or_default() == 0 => Some(Sources::Set),
+        _ => None,
+    }
 }
 
 fn destination_port(expressions: &[Expression<'_>]) -> Option<u16> {
@@ -345,6 +386,7 @@ mod tests {
             let expressions = expressions.map(|name| Expression { name: name.into(), data: &bytes });
             let _ = interface_match(&expressions, META_IIFNAME, META_IIF);
             let _ = destination_port(&expressions);
+            let _ = sources(&expressions);
             let _ = expressions.iter().find_map(Expression::verdict);
         }
     }

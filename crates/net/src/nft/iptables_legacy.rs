@@ -10,7 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::net::{AddressFamily, SocketType, socket};
 
 use super::host_rules::{FORWARD, INPUT, contains_bytes};
-use super::rule_summary::{InterfaceMatch, RuleSummary, Verdict, reachable};
+use super::rule_summary::{InterfaceMatch, RuleSummary, Sources, Verdict, reachable};
 use crate::netlink::message::{read_text, read_u32};
 
 /// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`. IPv6 uses the same numbers.
@@ -29,6 +29,8 @@ const CHAIN_START_TARGET: &str = "ERROR";
 const DROP: i32 = -1;
 const ACCEPT: i32 = -2;
 const RETURN: i32 = -5;
+/// `IPT_INV_SRCIP`.
+const NOT_SOURCE: u8 = 8;
 /// Byte offset of the offsets of the built-in chains in an `IPT_SO_GET_INFO` response. Their policies' offsets follow.
 const HOOKS_OFFSET: usize = 32 + 4;
 /// The chains in which ufw applies its default reject policy to forwarded packets.
@@ -185,7 +187,13 @@ impl LegacyTable {
             }
             _ => Verdict::Continue,
         };
-        RuleSummary { input: interface(0), output: interface(1), port: None, verdict }
+
+        // The source and the destination address are followed by their masks, and those by the interfaces.
+        let length = self.layout.interfaces_at / 4;
+        let has_mask = rule.get(2 * length).is_some_and(|first| *first != 0);
+        let is_listed = has_mask && rule.get(self.layout.negations_at).is_some_and(|it| it & NOT_SOURCE == 0);
+        let sources = rule.get(..length).filter(|_| is_listed).and_then(|bytes| Sources::from_prefix(bytes, length));
+        RuleSummary { input: interface(0), output: interface(1), sources, verdict, ..RuleSummary::default() }
     }
 
     /// Returns the rules of all chains, each with its target.

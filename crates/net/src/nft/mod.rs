@@ -7,11 +7,11 @@
 //! - [`TableDump`] is a table as read from the kernel, for comparison with the loaded rules.
 
 mod conntrack;
-mod docker_user;
 mod dump;
 mod encode;
 mod expression;
 mod firewalld;
+mod forward_rules;
 mod host_firewall;
 mod host_rules;
 mod iptables_forward;
@@ -29,9 +29,9 @@ use crate::plan::{Family, NodeKey, NodePlan};
 use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
 
 pub use conntrack::{conntrack_usage, delete_stale_flows};
-pub use docker_user::{DockerUser, DockerUserConflict};
 pub use dump::{ChainDigests, TableDump};
 pub(crate) use dump::{chains, counted_packets, table_exists};
+pub use forward_rules::{ForwardRules, RuleConflict, UplinkRule};
 pub use host_firewall::{
     ForwardPolicy, allow_forwarding, input_rules, inspect_firewall, inspect_legacy_firewall, remove_forwarding_rules,
 };

@@ -1,6 +1,9 @@
 //! What Orca understands of another program's rule, whether nftables or iptables-legacy holds it. Pure.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use model::IpSubnet;
 
 /// A condition on the name of an interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +17,31 @@ impl InterfaceMatch {
     /// Returns whether the pattern includes the interface `name`, regardless of negation.
     pub fn names(&self, name: &str) -> bool {
         self.pattern.strip_suffix('+').map_or(self.pattern == name, |prefix| name.starts_with(prefix))
+    }
+
+    /// Returns whether the pattern is for `docker0`, `docker_gwbridge`, or `br-` with a network's ID.
+    pub fn is_docker_bridge(&self) -> bool {
+        let name = self.pattern.trim_end_matches('+');
+        let is_id = |id: &str| id.bytes().all(|it| it.is_ascii_hexdigit());
+        name.starts_with("docker") || name.strip_prefix("br-").is_some_and(is_id)
+    }
+}
+
+/// The source addresses that a rule lists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sources {
+    /// The prefix that starts at this address.
+    Prefix(IpAddr),
+    Set,
+}
+
+impl Sources {
+    /// Parses the leading bytes of an address that has `length` bytes.
+    pub fn from_prefix(leading: &[u8], length: usize) -> Option<Self> {
+        let mut bytes = leading.to_vec();
+        bytes.resize(length, 0);
+        let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+        v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok().map(Self::Prefix)
     }
 }
 
@@ -38,7 +66,16 @@ pub(super) struct RuleSummary {
     pub output: Option<InterfaceMatch>,
     /// The destination port, if the rule names a single one.
     pub port: Option<u16>,
+    /// The source addresses, if the rule matches only those that it lists.
+    pub sources: Option<Sources>,
+    /// Whether the rule matches connections whose destination was translated.
+    pub tests_dnat: bool,
     pub verdict: Verdict,
+}
+
+/// Returns whether `rules` deny more than listed source addresses, which is all that fail2ban does.
+pub(super) fn do_more_than_ban(rules: &[RuleSummary]) -> bool {
+    rules.iter().any(|rule| rule.verdict == Verdict::Deny && rule.sources.is_none())
 }
 
 /// Returns the rules of the chain `start`, and of every chain that a packet can reach from there.
@@ -62,7 +99,7 @@ pub(super) fn reachable<E>(
     Ok(all)
 }
 
-/// The rules of the host's input chains.
+/// The rules of the host's input chains. A policy counts as a rule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InputRules(pub(super) Vec<RuleSummary>);
 
@@ -70,6 +107,19 @@ impl InputRules {
     /// Returns whether a rule is about this port.
     pub fn name_port(&self, port: u16) -> bool {
         self.0.iter().any(|rule| rule.port == Some(port))
+    }
+
+    /// Returns Docker's bridges, and those of `subnets`, from which a rule accepts packets.
+    pub fn accepted_docker_networks(&self, subnets: &[IpSubnet]) -> BTreeSet<String> {
+        let mut accepted = BTreeSet::new();
+        for rule in self.0.iter().filter(|rule| rule.verdict == Verdict::Accept) {
+            let bridge = rule.input.as_ref().filter(|input| !input.is_negated && input.is_docker_bridge());
+            accepted.extend(bridge.map(|bridge| bridge.pattern.clone()));
+            if let Some(Sources::Prefix(first)) = rule.sources {
+                accepted.extend(subnets.iter().filter(|subnet| subnet.contains(first)).map(ToString::to_string));
+            }
+        }
+        accepted
     }
 
     /// Returns whether a rule treats packets differently because they arrive on this interface.

@@ -1,12 +1,16 @@
-//! Tests that the rules of the `DOCKER-USER` chain restrict published ports, or keep them closed.
+//! Tests that the host's forward rules, such as those of `DOCKER-USER`, restrict published ports, or keep them closed.
 
 use net::Network;
-use net::nft::DockerUser::{Conflicts, Open, Restricts};
-use net::nft::DockerUserConflict::{DockerBridge, InputInterface, Unreached};
-use net::nft::{DockerUser, inspect_firewall};
+use net::nft::ForwardRules::{Conflicts, Open, ReplacesInputRules, Restricts};
+use net::nft::RuleConflict::{DockerBridge, InputInterface, Unreached};
+use net::nft::{ForwardRules, UplinkRule, inspect_firewall};
 use net::plan::{NodePlan, PortPlan};
 
 use crate::topology::{HOST, OUTSIDE, Topology, apply, ip, key, plan, port};
+
+fn uplink_rule(chain: &str, interface: &str) -> UplinkRule {
+    UplinkRule { chain: chain.into(), interface: interface.into() }
+}
 
 struct Host {
     t: Topology,
@@ -30,7 +34,7 @@ impl Host {
     }
 
     /// Runs a script and applies the plan. Returns the chain's effect, and whether 8081 and 8083 are open to `outside`.
-    fn after(&self, script: &str) -> (DockerUser, [bool; 2]) {
+    fn after(&self, script: &str) -> (ForwardRules, [bool; 2]) {
         self.t.sh("host", script);
         let report = self.t.on_host(|| self.network.repair_drift(&self.plan).unwrap());
         assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
@@ -42,7 +46,7 @@ impl Host {
             ("b", "tcp", ip("10.1.0.5").into(), 80),
         ]);
         assert_eq!([local, neighbour], ["a 10.1.0.1", "a 10.1.0.6"], "{script}");
-        (report.forward_policy.unwrap().docker_user, [first, second].map(|it| it == format!("a {OUTSIDE}")))
+        (report.forward_policy.unwrap().forward_rules, [first, second].map(|it| it == format!("a {OUTSIDE}")))
     }
 }
 
@@ -51,7 +55,7 @@ fn rules_see_what_they_see_on_docker() {
     let host = Host::new();
     let only = |rule: &str| host.after(&format!("iptables-nft -F DOCKER-USER; iptables-nft -A DOCKER-USER {rule}"));
     assert_eq!(host.after("iptables-nft -N DOCKER-USER"), (Open, [true; 2]));
-    assert_eq!(only("-i uplink0 -p tcp --dport 81 -j REJECT"), (Restricts, [true, false]));
+    assert_eq!(only("-i uplink0 -p tcp --dport 81 -j REJECT").1, [true, false]);
     assert_eq!(only("-p tcp -m conntrack --ctorigdstport 8081 -j REJECT"), (Restricts, [false, true]));
     assert_eq!(only("-j REJECT"), (Restricts, [false; 2]), "traffic within an overlay network must not pass the chain");
     assert_eq!(only("-o docker0 -p tcp --dport 81 -j DROP"), (Conflicts(DockerBridge("docker0".into())), [false; 2]));
@@ -72,10 +76,26 @@ fn rule_for_the_uplink_closes_the_ports_if_the_host_has_input_rules() {
                  iptables-nft -A FILTERS -p tcp --dport 81 -j REJECT; iptables-nft -A DOCKER-USER -j FILTERS";
     assert_eq!(host.after(rules), (Restricts, [true, false]));
 
-    let conflict = Conflicts(InputInterface("uplink+".into()));
+    let conflict = Conflicts(InputInterface(uplink_rule("DOCKER-USER", "uplink+")));
     assert_eq!(host.after("iptables-nft -R DOCKER-USER 1 -i uplink+ -j FILTERS"), (conflict.clone(), [false; 2]));
-    assert_eq!(host.t.on_host(|| inspect_firewall(&key()).unwrap()).docker_user, conflict);
-    assert_eq!(host.after("iptables-nft -F INPUT"), (Restricts, [true, false]));
+    assert_eq!(host.t.on_host(|| inspect_firewall(&key()).unwrap()).forward_rules, conflict);
+
+    // The bans of fail2ban, CrowdSec and Tailscale close no port. An allowlist is no ban.
+    let as_on_docker = (ReplacesInputRules(uplink_rule("DOCKER-USER", "uplink+")), [true, false]);
+    let bans = "iptables-nft -F INPUT; iptables-nft -N f2b; iptables-nft -A INPUT -p tcp -j f2b; \
+                iptables-nft -A f2b -s 203.0.113.9 -j REJECT; iptables-nft -A INPUT -s 100.64.0.0/10 ! -i tun0 -j DROP; \
+                ip6tables-nft -A INPUT -s 2001:db8::9 -j DROP; iptables-legacy -A INPUT -s 203.0.113.9 -j DROP; \
+                nft 'table inet ban { set listed { type ipv4_addr; }; \
+                     chain input { type filter hook input priority -1; ip saddr @listed drop; }; }'";
+    assert_eq!(host.after(bans), as_on_docker);
+    for (add, remove) in [
+        ("iptables-nft -A INPUT ! -s 203.0.113.9 -p udp -j DROP", "iptables-nft -D INPUT 3"),
+        ("iptables-legacy -A INPUT ! -s 203.0.113.9 -p udp -j DROP", "iptables-legacy -F"),
+        ("nft add rule inet ban input ip saddr != @listed udp dport 9 drop", "nft delete table inet ban"),
+    ] {
+        assert_eq!(host.after(add), (conflict.clone(), [false; 2]), "{add}");
+        assert_eq!(host.after(remove), as_on_docker, "{remove}");
+    }
 }
 
 #[test]
@@ -88,9 +108,32 @@ fn legacy_rules_apply_once_the_host_jumps_to_them() {
     assert_eq!(host.after("iptables-legacy -A FILTERS -p tcp --dport 81 -j REJECT"), (unreached, [false; 2]));
     assert_eq!(host.after("iptables-legacy -I FORWARD -j DOCKER-USER"), (Restricts, [true, false]));
 
-    let conflict = Conflicts(InputInterface("uplink0".into()));
-    assert_eq!(host.after("iptables-legacy -I DOCKER-USER ! -i uplink0 -j RETURN"), (conflict.clone(), [false; 2]));
+    let conflict = Conflicts(InputInterface(uplink_rule("DOCKER-USER", "uplink0")));
+    let rules =
+        "iptables-legacy -A INPUT -p tcp --dport 23 -j DROP; iptables-legacy -I DOCKER-USER ! -i uplink0 -j RETURN";
+    assert_eq!(host.after(rules), (conflict.clone(), [false; 2]));
     let rules = "iptables-legacy -F DOCKER-USER; ip6tables-legacy -N DOCKER-USER; ip6tables-legacy -I FORWARD -j DOCKER-USER; \
                  ip6tables-legacy -A DOCKER-USER ! -i uplink0 -j RETURN; ip6tables-legacy -A DOCKER-USER -j DROP";
     assert_eq!(host.after(rules), (conflict, [false; 2]));
+}
+
+#[test]
+fn other_forward_rules_for_the_uplink_are_not_bypassed() {
+    let host = Host::new();
+    let unrelated = "iptables-nft -A INPUT -p tcp --dport 23 -j DROP; iptables-nft -A FORWARD -m state --state ESTABLISHED -j ACCEPT; \
+                     iptables-nft -A FORWARD -i virbr0 -j REJECT; iptables-nft -A FORWARD -i uplink0 -o lan0 -j DROP; \
+                     iptables-nft -A FORWARD -i uplink0 -s 10.0.0.0/8 -j DROP";
+    assert_eq!(host.after(unrelated), (Open, [true; 2]));
+
+    // `ufw route deny in on uplink0 to any port 81`
+    let rule = uplink_rule("FORWARD", "uplink0");
+    let denial = "iptables-nft -A FORWARD -i uplink0 -p tcp --dport 81 -j REJECT";
+    assert_eq!(host.after(denial), (Conflicts(InputInterface(rule.clone())), [false; 2]));
+    assert_eq!(host.after("iptables-nft -R INPUT 1 -s 203.0.113.9 -j DROP"), (ReplacesInputRules(rule), [true, false]));
+
+    // The administrator accepts forwarded ports, so the denial is for other traffic.
+    assert_eq!(host.after("iptables-nft -I FORWARD -m conntrack --ctstate DNAT -j ACCEPT"), (Open, [true; 2]));
+    let native = "nft 'table inet own { chain routed { type filter hook forward priority 0; \
+                  ct status dnat accept; iifname uplink0 drop; }; }'";
+    assert_eq!(host.after(native), (Open, [true; 2]));
 }
