@@ -28,7 +28,7 @@ mod switch;
 mod tree;
 
 pub use error::{Error, Result};
-pub use firewall::docker_user_rules;
+pub use firewall::{docker_user_rules, redirecting_rules};
 pub use journal::Phase;
 pub use migration::recovery::watch;
 pub use migration::{Migration, Prepared};

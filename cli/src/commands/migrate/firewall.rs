@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::node::GetNodeRequest;
 use daemon::host_check::firewall_remedy;
-use migrate::PublishedPort;
+use migrate::{Plan, PublishedPort};
 use model::NodeId;
 use net::plan::{NodeKey, is_public};
 use net::{HostPort, OutsideClient, nft};
@@ -13,8 +13,8 @@ use super::DockerArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 
-/// Returns what the user must resolve in the host's firewall before the containers with these `ports` move.
-pub async fn blockers(host: &DaemonTarget, ports: &[PublishedPort], args: &DockerArgs) -> Result<Vec<String>> {
+/// Returns what the user must resolve in the host's firewall before the plan is carried out.
+pub async fn blockers(host: &DaemonTarget, plan: &Plan, args: &DockerArgs) -> Result<Vec<String>> {
     let mut client = Client::connect(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let id = node.local_id.parse().map_err(|_| Error::Protocol("the daemon reported an invalid node ID".into()))?;
@@ -29,8 +29,8 @@ pub async fn blockers(host: &DaemonTarget, ports: &[PublishedPort], args: &Docke
     };
     let mut blockers: Vec<String> = policy.blocking.iter().map(cut_off).collect();
 
-    let public: Vec<&PublishedPort> = ports.iter().filter(|port| is_public(Some(port.address.ip()))).collect();
-    if let Some(conflict) = policy.docker_user.conflict().filter(|_| !public.is_empty()) {
+    let public: Vec<&PublishedPort> = plan.ports.iter().filter(|port| is_public(Some(port.address.ip()))).collect();
+    if let Some(conflict) = policy.forward_rules.conflict().filter(|_| !public.is_empty()) {
         blockers.push(format!("The firewall would close all published ports: {conflict}; {}.", conflict.remedy()));
     }
     if args.ignore_firewall {
@@ -43,6 +43,24 @@ pub async fn blockers(host: &DaemonTarget, ports: &[PublishedPort], args: &Docke
             "The DOCKER-USER chain also applies to Orca's containers, but they get other interfaces and addresses. \
              Replace each of these rules that names one, and add --ignore-firewall:\n    {}",
             rules.join("\n    ")
+        ));
+    }
+
+    let redirections = Vec::from_iter(migrate::redirecting_rules(&public.iter().map(|it| it.address.port()).collect()));
+    if !redirections.is_empty() {
+        blockers.push(format!(
+            "These rules redirect to a published port, which does not work with Orca. Publish the original port instead, \
+             and delete the rule:\n    {}",
+            redirections.join("\n    ")
+        ));
+    }
+
+    let accepted = nft::input_rules(&key).map_err(failed)?.accepted_docker_networks(&plan.replaced_subnets);
+    if !accepted.is_empty() {
+        blockers.push(format!(
+            "The host's firewall lets containers reach the host from {}, but they get other interfaces and addresses. \
+             Allow the interfaces {devices}+ in the same way, and add --ignore-firewall.",
+            Vec::from_iter(accepted).join(", ")
         ));
     }
     if policy.filters_input && !public.is_empty() {

@@ -47,7 +47,7 @@ pub struct DockerArgs {
     /// Do not copy the settings of Docker's daemon
     #[arg(long)]
     no_settings: bool,
-    /// Continue although the host's firewall closes a published port, or the DOCKER-USER chain has rules
+    /// Continue although the host's firewall closes a published port, or has rules for Docker's containers
     #[arg(long)]
     ignore_firewall: bool,
     /// Directory for the stack files of a swarm
@@ -135,7 +135,8 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     let mut plan = migration.plan().await?;
     let settings = if args.no_settings { None } else { SettingsImport::plan(host, &args.settings, &mut plan).await? };
     check_exposure(&mut plan);
-    plan.blockers.extend(firewall::blockers(host, &plan.ports, args).await?);
+    let blockers = firewall::blockers(host, &plan, args).await?;
+    plan.blockers.extend(blockers);
     if !is_approved(&plan, args, "Move this host to Orca? Containers stop only for the final pass.")? {
         return Ok(());
     }
@@ -148,7 +149,7 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     let prepared = migration.prepare(&plan, &args.stacks, &Steps::open()).await?;
 
     // The copy may have taken hours, and Orca's daemon has changed the firewall in the meantime.
-    fail_if_blocked(&firewall::blockers(host, &plan.ports, args).await?)?;
+    fail_if_blocked(&firewall::blockers(host, &plan, args).await?)?;
     uninterrupted(async |steps| migration.switch(prepared, steps).await).await?;
     format::write(MOVED)
 }

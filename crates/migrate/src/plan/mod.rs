@@ -35,6 +35,8 @@ pub struct Plan {
     pub missing_settings: BTreeMap<&'static str, Value>,
     /// The ports that the running containers publish. Docker's bypass the host's firewall, and Orca's do not.
     pub ports: Vec<PublishedPort>,
+    /// The subnets of running containers that get other addresses in Orca.
+    pub replaced_subnets: Vec<IpSubnet>,
     pub(crate) images: Vec<ImageMove>,
     pub(crate) volumes: Vec<VolumeMove>,
     /// The requests that create the networks.
@@ -301,6 +303,10 @@ impl Plan {
         };
 
         self.ports.extend(published_ports(container));
+        let is_kept = |network: &Value| self.handovers.iter().any(|handover| handover.network == *network);
+        let bridges = facts.docker.networks.iter().filter(|it| it["Driver"] == "bridge" && container.is_on(name(it)));
+        let replaced: Vec<_> = bridges.filter(|it| container.is_up() && !is_kept(it)).flat_map(subnets).collect();
+        self.replaced_subnets.extend(replaced);
 
         let layer = facts.disks.layers.get(container.id()).cloned();
         self.bytes += layer.as_deref().map_or(0, |layer| facts.disks.size(layer));
