@@ -45,6 +45,21 @@ pub async fn connect(runner: &Runner, stored: &StoredTarget, initialize: bool) -
     opened.map_err(|status| about(stored, &status))
 }
 
+/// Fails if a rule of the bucket would delete the files of backups. A bucket that does not answer passes.
+async fn check_lifecycle(runner: &Runner, stored: &StoredTarget) -> Result<(), Status> {
+    let Some(bucket) = stored.target.node.is_none().then(|| s3(runner, stored).ok()).flatten() else { return Ok(()) };
+    match tokio::time::timeout(TEST_TIMEOUT, bucket.expires_current_files()).await {
+        Ok(Ok(true)) => Err(about(
+            stored,
+            &Status::failed_precondition(
+                "a lifecycle rule of the bucket expires current objects, which later backups still need; remove the \
+                 rule, or let it expire only noncurrent versions",
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Asks a target what becomes of deleted files. Returns `None` if it does not answer.
 pub async fn deleted_files(runner: &Runner, stored: &StoredTarget) -> Option<DeletedFiles> {
     if stored.target.node.is_some() {
@@ -78,6 +93,7 @@ pub async fn create(
     if !state.requests.contains(meta.request_id) {
         let stored = new_target(runner, &state, request)?;
         let store = test(runner, &stored, true).await?;
+        check_lifecycle(runner, &stored).await?;
 
         let found = Discovery::search(&store, &stored.password).await;
         let found = found.map_err(|error| about(&stored, &Status::from(error)))?;

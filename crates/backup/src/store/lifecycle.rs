@@ -14,9 +14,39 @@ pub fn expires_old_versions(xml: &str, directory: &str) -> bool {
     })
 }
 
+/// Returns whether a rule in the configuration `xml` deletes current files below `directory` because of their age.
+pub fn expires_current_files(xml: &str, directory: &str) -> bool {
+    let directory = format!("{directory}/");
+    xml.split("<Rule>").skip(1).any(|rule| {
+        let prefix = element(rule, "Prefix").unwrap_or_default();
+        let overlaps = directory.starts_with(prefix) || prefix.starts_with(directory.trim_start_matches('/'));
+        let expiration = rule.split_once("<Expiration>").and_then(|(_, rest)| rest.split("</Expiration>").next());
+        let expiration = expiration.unwrap_or_default();
+        let is_by_age = expiration.contains("<Days>") || expiration.contains("<Date>");
+
+        // Orca's files have no tags.
+        is_by_age && overlaps && element(rule, "Status") != Some("Disabled") && !rule.contains("<Tag>")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rule_that_deletes_current_files_is_recognized() {
+        let expire = "<Expiration><Days>30</Days></Expiration>";
+        for (rule, expected) in [
+            (format!("<Filter/>{expire}"), true),
+            (format!("<Prefix>orca/clusters/</Prefix>{expire}"), true),
+            (format!("<Prefix>logs/</Prefix>{expire}"), false),
+            (format!("<Status>Disabled</Status>{expire}"), false),
+            ("<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>".to_owned(), false),
+        ] {
+            let xml = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
+            assert_eq!(expires_current_files(&xml, "orca"), expected, "{rule}");
+        }
+    }
 
     #[test]
     fn only_an_enabled_rule_for_all_old_versions_counts() {

@@ -161,6 +161,12 @@ impl S3 {
         })
     }
 
+    /// Returns whether a lifecycle rule that the keys may read deletes current files. Later backups need the earlier
+    /// ones' files, so that destroys them.
+    pub async fn expires_current_files(&self) -> Result<bool, Error> {
+        Ok(lifecycle::expires_current_files(&self.setting("lifecycle").await?, &self.prefix))
+    }
+
     /// Tries a deletion, because the keys may not be allowed to read the bucket's settings.
     async fn keeps_versions(&self) -> Result<bool, Error> {
         let key = self.key(VERSION_PROBE)?;
