@@ -201,7 +201,7 @@ pub enum Error {
         "the nftables rules exceed the host's limit for socket buffers: run `sudo sysctl -w net.core.wmem_max={bytes}`"
     )]
     RulesTooLarge { bytes: usize },
-    /// firewalld could not be told about the node's interfaces.
+    /// `firewall-cmd` could not change the zone of the node's interfaces.
     #[error("`firewall-cmd {arguments}` failed: {reason}")]
     Firewalld { arguments: String, reason: String },
     /// The host lacks pasta or its device.

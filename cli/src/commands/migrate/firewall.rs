@@ -13,7 +13,7 @@ use super::DockerArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 
-/// Returns what the user must resolve in the host's firewall before the plan is carried out.
+/// Returns what the user must resolve in the host's firewall before the migration.
 pub async fn blockers(host: &DaemonTarget, plan: &Plan, args: &DockerArgs) -> Result<Vec<String>> {
     let mut client = Client::connect(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();

@@ -185,7 +185,7 @@ impl Server {
         fail_with_errors(findings)
     }
 
-    /// Fails if the server's firewall cuts off its containers. Only a daemon that has run can tell.
+    /// Fails if the server's firewall cuts off its containers. The check needs a daemon that has run.
     pub async fn check_firewall(&self) -> io::Result<()> {
         fail_with_errors(self.findings().await?.into_iter().filter(|finding| finding.hop == "firewall"))
     }

@@ -76,7 +76,7 @@ pub(super) enum Caller {
     /// Docker's daemon, or a rule of the administrator.
     Host,
     Orca,
-    /// Nobody does, in the tables of this iptables-legacy program.
+    /// No rule does, in the tables of this iptables-legacy program.
     Nobody(&'static str),
 }
 

@@ -9,7 +9,7 @@ use super::{Drift, DriftKind};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkProperty {
     Mac([u8; 6]),
-    /// The MTU in bytes. A larger one is no drift, because netd raises it to measure a path.
+    /// The MTU in bytes. A larger one is accepted, because netd raises it to measure a path.
     Mtu(u32),
     Forwards,
     /// Reverse-path filtering is off or loose.
