@@ -63,6 +63,8 @@ fn registry_code(error: &registry::Error) -> Code {
         E::Image(error) => image_code(error),
         E::ManifestUnknown { .. } | E::NoLocalImage(_) => Code::NotFound,
         E::PullDenied { .. } | E::PushDenied { .. } | E::Forbidden { .. } => Code::PermissionDenied,
+        // A refusal by a CDN or a firewall is not an outage, during which a build may use an earlier base image.
+        E::Pull { error, .. } if matches!(**error, E::Status { status: 401 | 403, .. }) => Code::PermissionDenied,
         E::Login { .. } => Code::Unauthenticated,
         E::Oci(_) | E::InvalidSetting { .. } => Code::InvalidArgument,
         // Avoid `Unavailable`, which would mean that the daemon itself is unavailable.

@@ -161,7 +161,7 @@ fn cached_base_image_is_used_only_while_its_registry_is_broken() {
     node.ok(&["image", "prune", "-af"]);
 
     *status.lock().unwrap() = 403;
-    assert!(node.fails(1, &build).contains("denied"));
+    assert!(node.fails(1, &build).contains("403"));
 
     // Unlike 503, this status is not retried.
     *status.lock().unwrap() = 418;
