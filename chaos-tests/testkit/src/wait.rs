@@ -15,7 +15,7 @@ pub struct Wait {
 
 impl Wait {
     /// A wait for a condition that runs the CLI or asks a daemon. Such a check takes tens of milliseconds of CPU time,
-    /// which other tests need, so the checks become rarer as the wait goes on.
+    /// which other tests need, so the checks become less frequent over time.
     pub const BACKING_OFF: Self = Self { longest_pause: Duration::from_millis(300), ..Self::every_millis(25) };
 
     /// Creates a wait that pauses for `millis` between checks, and gives up after [`TIMEOUT`].

@@ -80,7 +80,7 @@ fn rule_for_the_uplink_closes_the_ports_if_the_host_has_input_rules() {
     assert_eq!(host.after("iptables-nft -R DOCKER-USER 1 -i uplink+ -j FILTERS"), (conflict.clone(), [false; 2]));
     assert_eq!(host.t.on_host(|| inspect_firewall(&key()).unwrap()).forward_rules, conflict);
 
-    // The bans of fail2ban, CrowdSec and Tailscale close no port. An allowlist is no ban.
+    // The bans of fail2ban, CrowdSec and Tailscale leave the ports open. An allowlist does not count as a ban.
     let as_on_docker = (ReplacesInputRules(uplink_rule("DOCKER-USER", "uplink+")), [true, false]);
     let bans = "iptables-nft -F INPUT; iptables-nft -N f2b; iptables-nft -A INPUT -p tcp -j f2b; \
                 iptables-nft -A f2b -s 203.0.113.9 -j REJECT; iptables-nft -A INPUT -s 100.64.0.0/10 ! -i tun0 -j DROP; \

@@ -16,7 +16,7 @@ pub fn describe(found: DeletedFiles) -> Option<String> {
         DeletedFiles::Freed => None,
         DeletedFiles::Kept => Some(format!("{OLD_VERSIONS}: {advice}")),
         DeletedFiles::KeptUnderUnknownRules => Some(format!(
-            "{OLD_VERSIONS} by itself: {advice}, and let the keys read the rules (s3:GetLifecycleConfiguration)"
+            "{OLD_VERSIONS} automatically: {advice}, and let the keys read the rules (s3:GetLifecycleConfiguration)"
         )),
     }
 }

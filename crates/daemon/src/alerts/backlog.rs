@@ -1,6 +1,6 @@
 //! Remembers which alerts the single recipients of a target have missed. Pure.
 //!
-//! The log counts an alert as sent once any recipient has it, so that nobody gets it twice.
+//! The log counts an alert as sent once any recipient has it, so that no recipient gets it twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -33,7 +33,7 @@ const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Sends `message` to the target, or only to its recipient `only`. Fails if nobody has received it.
+/// Sends `message` to the target, or only to its recipient `only`. Fails if no recipient accepts it.
 ///
 /// No error contains the URL's path or the password.
 pub async fn send(
