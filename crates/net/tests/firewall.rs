@@ -12,7 +12,7 @@ use net::plan::{NodePlan, PortPlan};
 use crate::topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_stack_plan, key, port};
 
 /// Parses rules such as `allow 192.0.2.0/24 8080`.
-fn firewall(rules: &[&str]) -> Firewall {
+pub fn firewall(rules: &[&str]) -> Firewall {
     let rule = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
         let port = words.get(2).map(|port| (Protocol::Tcp, port.parse().unwrap()));

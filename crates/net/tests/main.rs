@@ -14,5 +14,6 @@ mod hostile;
 mod interop;
 mod netd;
 mod routing_mesh;
+mod saved_rules;
 mod topology;
 mod traffic;

@@ -67,17 +67,22 @@ fn mesh(node: u128, peers: Vec<Peer>) -> Mesh {
 
 /// A two-node cluster: the host with task a, and the node "outside" with task r. A client is attached to another link
 /// of the host.
-struct Cluster {
+pub struct Cluster {
     tunnels: [MeshBackend; 2],
     network: Network,
     plan: NodePlan,
     /// The plan of the other node.
     other: NodePlan,
-    t: Topology,
+    pub t: Topology,
 }
 
 impl Cluster {
     fn new() -> Self {
+        Self::start(|_, _| {})
+    }
+
+    /// Starts the cluster. `prepare` runs before Orca changes anything on the host, and may change the host's plan.
+    pub fn start(prepare: impl FnOnce(&Topology, &mut NodePlan)) -> Self {
         let mut t = Topology::new();
         let mut plan = dual_stack_plan(&mut t);
         let client = t.namespace("client");
@@ -120,6 +125,7 @@ impl Cluster {
         let ingress = IngressPlan { remote_backends, local_backends: [(local[0], Protocol::Udp, 99)].into() };
         let remote_prefixes = [(network_id, [leased, third].concat())].into();
         plan.mesh = Some(MeshPlan { mesh: host_mesh(unknown), remote_prefixes, ingress });
+        prepare(&t, &mut plan);
         let network = Network::new(key());
         apply(&t, &network, &plan);
 
@@ -158,12 +164,17 @@ impl Cluster {
     /// Replaces the host's firewall, as a reload does, and lets the node repair its own rules.
     fn load(&self, script: &str) {
         self.t.sh("host", &format!("nft flush ruleset\n{script}\n{PROBE}"));
+        self.repair();
+    }
+
+    /// Lets the host restore its rules.
+    pub fn repair(&self) {
         let report = self.t.on_host(|| self.network.repair_drift(&self.plan).unwrap());
-        assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
+        assert!(report.failures.is_empty(), "{:?}", report.failures);
     }
 
     /// Sends requests to both tasks over TCP and UDP, IPv4 and IPv6. The first four responses are from the local task.
-    fn request_all(&self, from: &str) -> [String; 8] {
+    pub fn request_all(&self, from: &str) -> [String; 8] {
         let addresses = |(kind, port)| [IpAddr::from(HOST), HOST6.into()].map(|to| (from, kind, to, port));
         let requests = [("tcp", LOCAL), ("udp", LOCAL), ("tcp", REMOTE), ("udp", REMOTE)].map(addresses);
         self.t.request_all(requests.concat().try_into().unwrap())

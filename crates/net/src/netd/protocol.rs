@@ -432,11 +432,6 @@ mod tests {
 
     fn golden<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(name: &str, messages: &[T]) {
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/netd/golden").join(name);
-        if std::env::var_os("ORCA_BLESS").is_some() {
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(&path, serde_json::to_string_pretty(messages).unwrap() + "\n").unwrap();
-        }
-
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(
             serde_json::from_str::<Vec<T>>(&text).unwrap(),

@@ -21,13 +21,18 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
     let socket = Netlink::route()?;
     let tx_name = key.reinject_tx_device();
     let rx_name = key.reinject_rx_device();
-    let is_new = rtnetlink::find(&socket, &tx_name)?.is_none();
+
+    // The rules refer to the interface by its index, so a pair with another index is replaced.
+    let index = key.reinject_tx_index();
+    let is_new = rtnetlink::find(&socket, &tx_name)?.is_none_or(|tx| tx.index != index);
     if is_new {
+        super::remove_device(&tx_name)?;
+
         // Both ends stay in this namespace.
         let host_netns = netns::open(Path::new("/proc/thread-self/ns/net"))?;
         let peer = rtnetlink::Peer { name: &rx_name, netns: host_netns.as_fd(), mac: Some(RX_MAC) };
         let mut batch = Batch::default();
-        rtnetlink::create_veth(&mut batch, &tx_name, &peer, None);
+        rtnetlink::create_veth_with_index(&mut batch, &tx_name, index, &peer, None);
         socket.execute(&batch, &[])?;
     }
 

@@ -85,11 +85,16 @@ pub(super) fn veth_mac(name: &str) -> [u8; 6] {
 ///
 /// The MAC address is part of the request, because udev replaces a random one shortly after the interface appears.
 pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: Option<u32>) {
+    create_veth_with_index(batch, name, 0, peer, mtu);
+}
+
+/// Creates a veth pair like [`create_veth`]. The interface `name` gets `index`, or the next free index if that is 0.
+pub(super) fn create_veth_with_index(batch: &mut Batch, name: &str, index: u32, peer: &Peer<'_>, mtu: Option<u32>) {
     let Peer { name: peer, netns, mac } = peer;
     let label = format!("create veth {name} with peer {peer}");
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let set_mtu = |a: &mut Attributes| mtu.into_iter().for_each(|mtu| a.number(IFLA_MTU, mtu));
-    batch.message(label, NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(label, NEWLINK, flags, &link_header(index, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.bytes(IFLA_ADDRESS, &veth_mac(name));
         set_mtu(a);

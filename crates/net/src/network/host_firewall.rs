@@ -105,8 +105,6 @@ impl Network {
             Ok(is_new) => {
                 self.reinject_ready.store(true, Ordering::Relaxed);
                 if is_new {
-                    // The rules refer to the interface by its index, so they must be reloaded.
-                    self.loaded.lock().iter_mut().for_each(|loaded| loaded.current = false);
                     self.invalidate();
                 }
             }

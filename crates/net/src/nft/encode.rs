@@ -6,6 +6,7 @@ use model::{IpSubnet, Protocol};
 
 use super::dump::ObjectNames;
 use super::expression::rule_expressions;
+use super::set_types::typeof_user_data;
 use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, family_name, nfgenmsg, nfproto};
 use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, Received, attribute, octets, read_text};
 use crate::plan::Family;
@@ -35,6 +36,8 @@ pub(super) const RULE_COMMENT: u8 = 0;
 pub(super) const CHAIN_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_SET_KEYBYTEORDER`.
 const SET_KEY_BYTE_ORDER: u8 = 0;
+/// `NFTNL_UDATA_SET_DATABYTEORDER`.
+const SET_VALUE_BYTE_ORDER: u8 = 1;
 /// `BYTEORDER_HOST_ENDIAN` in the source of `nft`.
 const HOST_ENDIAN: u32 = 1;
 /// `NFTNL_UDATA_SET_COMMENT`.
@@ -204,14 +207,20 @@ fn add_set(
         }
 
         a.be32(10, id);
-        // `nft` assumes network byte order for a key with one part, and would list interface names as empty strings.
-        let byte_order =
-            (set.key == [Type::IfName]).then(|| [&[SET_KEY_BYTE_ORDER, 4][..], &HOST_ENDIAN.to_ne_bytes()].concat());
-        let data: Vec<u8> = byte_order.into_iter().chain(comment).flatten().collect();
+        let key_order = byte_order(SET_KEY_BYTE_ORDER, &set.key);
+        let value_order = byte_order(SET_VALUE_BYTE_ORDER, &set.value);
+        let fields = [key_order, value_order, typeof_user_data(family, set), comment];
+        let data: Vec<u8> = fields.into_iter().flatten().flatten().collect();
         if !data.is_empty() {
             a.bytes(13, &data);
         }
     });
+}
+
+/// Returns the user data that declares a key or value to be in host byte order, if it needs any. `nft` assumes network
+/// byte order unless there are several parts, and would list interface names as empty strings and marks reversed.
+fn byte_order(kind: u8, types: &[Type]) -> Option<Vec<u8>> {
+    matches!(types, [Type::IfName | Type::Mark]).then(|| [&[kind, 4][..], &HOST_ENDIAN.to_ne_bytes()].concat())
 }
 
 /// Returns the `nft` data type ID, with six bits per field for a concatenation. The kernel does not interpret the ID;
@@ -226,7 +235,8 @@ fn type_number(family: Family, types: &[Type]) -> u32 {
         Type::Address | Type::Prefix => number << 6 | address,
         Type::Protocol => number << 6 | 12,
         Type::Port => number << 6 | 13,
-        Type::Slot => number << 6 | 19,
+        // A slot is an integer, but nft 0.9.8 aborts when it lists one in a concatenation.
+        Type::Slot(_) | Type::Mark => number << 6 | 19,
         Type::IfName => number << 6 | 41,
     })
 }
@@ -236,7 +246,7 @@ const fn width(family: Family, part: Type) -> u32 {
     match part {
         Type::IfName | Type::Verdict => IFNAME_LEN as u32,
         Type::Address | Type::Prefix => family.width() as u32 / 8,
-        Type::Slot => 4,
+        Type::Slot(_) | Type::Mark => 4,
         Type::Port => 2,
         Type::Protocol => 1,
     }
@@ -335,7 +345,7 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
             Datum::Address(address) => bytes.extend(octets(*address)),
             Datum::Protocol(protocol) => bytes.push(protocol_number(*protocol)),
             Datum::Port(port) => bytes.extend(port.to_be_bytes()),
-            Datum::Slot(slot) => bytes.extend(slot.to_ne_bytes()),
+            Datum::Slot(number) | Datum::Mark(number) => bytes.extend(number.to_ne_bytes()),
             // Verdicts and prefixes never occur in a concatenation (see `Ruleset::new`).
             Datum::Prefix(_) | Datum::Jump(_) => {}
         }

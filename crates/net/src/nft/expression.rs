@@ -162,6 +162,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
             load(a, family, &[Field::Protocol]);
             compare(a, CMP_EQ, &[protocol_number(*protocol)]);
         }
+        Match::OriginalProtocolIs(protocol) => {
+            load(a, family, &[Field::OriginalProtocol]);
+            compare(a, CMP_EQ, &[protocol_number(*protocol)]);
+        }
         Match::PortIs(field, port) => {
             payload(a, Header::Transport, port_offset(*field), 2, FIRST_REGISTER);
             compare(a, CMP_EQ, &port.to_be_bytes());
@@ -212,7 +216,10 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
             set_mark(a);
         }
         Action::MarkFromZone(mark) => {
+            // Use two steps, because nft cannot parse an operation on a 16-bit zone and a 32-bit number.
             ct_original(a, CT_ZONE, FIRST_REGISTER);
+            set_mark(a);
+            meta(a, META_MARK, FIRST_REGISTER);
             bitwise(a, &[0xff; 4], &mark.to_ne_bytes());
             set_mark(a);
         }
@@ -239,13 +246,11 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
             });
             lower_mss(a);
         }
-        Action::Duplicate { to, device } => {
-            // If the device does not exist, use an unused index so that no copy is sent. Index 0 would mean any device
-            // and send the copy to the default gateway.
-            let index = nix::net::if_::if_nametoindex(device.as_str()).unwrap_or(i32::MAX.unsigned_abs());
+        Action::Duplicate { to, device_index } => {
             let device_register = FIRST_REGISTER + u32::from(family.width()) / 32;
             immediate(a, &octets(*to));
-            immediate_in(a, device_register, &index.to_ne_bytes());
+            // nft would list a constant as the interface's name, and could not load that while the interface is missing.
+            random_number(a, device_register, *device_index, 1);
             expression(a, "dup", |a| {
                 a.be32(1, FIRST_REGISTER);
                 a.be32(2, device_register);
@@ -298,11 +303,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             // IPv6 extension headers may precede the transport header.
             Field::Protocol => meta(a, META_L4PROTO, register),
             Field::Port | Field::SourcePort => payload(a, Header::Transport, port_offset(*field), 2, register),
-            Field::RandomSlot(count) => expression(a, "numgen", |a| {
-                a.be32(1, register);
-                a.be32(2, *count);
-                a.be32(3, 1); // NFT_NG_RANDOM
-            }),
+            Field::RandomSlot(count) => random_number(a, register, 0, *count),
             // The hash overwrites the address in the same register.
             Field::SourceHashSlot(count) => {
                 let (offset, length) = address_location(family, Field::Source);
@@ -324,6 +325,16 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             Field::Mark | Field::RandomSlot(_) | Field::SourceHashSlot(_) => 1,
         };
     }
+}
+
+/// Loads one of the `count` numbers that start at `first`.
+fn random_number(a: &mut Attributes, register: u32, first: u32, count: u32) {
+    expression(a, "numgen", |a| {
+        a.be32(1, register);
+        a.be32(2, count);
+        a.be32(3, 1); // NFT_NG_RANDOM
+        a.be32(4, first);
+    });
 }
 
 fn meta(a: &mut Attributes, key: u32, register: u32) {

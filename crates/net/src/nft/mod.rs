@@ -17,6 +17,7 @@ mod host_rules;
 mod iptables_forward;
 mod iptables_legacy;
 mod rule_summary;
+mod set_types;
 mod tcp_reset;
 
 use std::collections::BTreeMap;
@@ -151,7 +152,7 @@ pub fn remove(kind: TableFamily, table: &str) -> Result<(), Error> {
 /// Returns whether the kernel supports re-injecting packets ([`crate::ruleset::Action::Duplicate`]). Tests this by
 /// creating and deleting a table in one transaction.
 pub(crate) fn supports_reinjection(table: &str) -> bool {
-    let reinject = Action::Duplicate { to: Family::V4.reinject_addresses()[0], device: "lo".into() };
+    let reinject = Action::Duplicate { to: Family::V4.reinject_addresses()[0], device_index: 1 };
     let rules = [reinject, Action::Track].map(|action| Rule { comment: "try", matches: Vec::new(), action });
     let chain = Chain { name: "try".into(), hook: None, rules: rules.into() };
     let table_family = TableFamily::Host(Family::V4);

@@ -64,6 +64,15 @@ impl NodeKey {
         format!("q{}asks", self.0)
     }
 
+    /// Returns the interface index of [`Self::reinject_tx_device`].
+    ///
+    /// The index is far above those that the kernel assigns after a boot, so a saved rule that has it cannot send
+    /// packets through another interface.
+    pub fn reinject_tx_index(&self) -> u32 {
+        const FIRST: u32 = 1 << 24;
+        FIRST + (stable_hash(&[b"reinject", self.0.as_bytes()]) % u64::from(FIRST)) as u32
+    }
+
     /// Returns the name of the receiving side of the veth pair that re-injects packets accepted by the host firewall.
     pub fn reinject_rx_device(&self) -> String {
         format!("q{}asked", self.0)

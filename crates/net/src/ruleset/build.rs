@@ -474,7 +474,7 @@ fn nat_postrouting(family: Family, plan: &NodePlan, ingress: Option<&IngressRule
     }
 
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
-    let snat = SNAT_PORTS.either_original().map(|port| vec![Match::IsDnat, not_a_vip.clone(), port]);
+    let snat = SNAT_PORTS.any_original().map(|[protocol, port]| vec![Match::IsDnat, protocol, not_a_vip.clone(), port]);
     let snat = snat_ports(family, plan).map(|_| snat).into_iter().flatten();
     rules.extend(ingress.into_iter().flat_map(|ingress| ingress.snat_rules(family, snat.clone())));
     rules.extend(snat.map(|matches| rule("published with snat", matches, as_gateway())));

@@ -50,7 +50,7 @@ pub(super) fn skip_dnat(plan: &NodePlan) -> impl Iterator<Item = Rule> {
 pub(super) fn reinject_chain(family: Family, plan: &NodePlan) -> Option<Chain> {
     let with_backends = |matches: Vec<Match>| {
         let duplicate =
-            Action::Duplicate { to: family.reinject_addresses()[0], device: plan.node_key.reinject_tx_device() };
+            Action::Duplicate { to: family.reinject_addresses()[0], device_index: plan.node_key.reinject_tx_index() };
         let reinject = rule("accepted by the host firewall: re-inject for DNAT", matches.clone(), duplicate);
         [reinject, rule("original of a re-injected packet", matches, Action::Drop)]
     };

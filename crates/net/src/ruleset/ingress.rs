@@ -14,7 +14,7 @@ use model::Protocol;
 
 use super::bridge::{BRIDGED_SUBNETS, from_bridge};
 use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
-use super::ports::{PortSets, port_key_shape};
+use super::ports::{PROTOCOLS, PortSets, port_key_shape};
 use super::proxy::ProxyRules;
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type};
 use crate::peers::ConntrackZone;
@@ -90,7 +90,7 @@ impl IngressRules {
         let remote = |((protocol, port, address), zone): (&(Protocol, u16, IpAddr), &ConntrackZone)| {
             (
                 vec![Datum::Protocol(*protocol), Datum::Port(*port), Datum::Address(*address)],
-                vec![Datum::Slot(zone.mark())],
+                vec![Datum::Mark(zone.mark())],
             )
         };
 
@@ -104,7 +104,7 @@ impl IngressRules {
             map(
                 REMOTE_MARKS_MAP,
                 &[Type::Protocol, Type::Port, Type::Address],
-                &[Type::Slot],
+                &[Type::Mark],
                 self.remote.iter().map(remote),
             ),
             set(
@@ -231,19 +231,7 @@ impl IngressRules {
         let from_container = [Match::FromDevices(prefix.into()), from_bridge()]
             .map(|device| mark_reply(reply().into_iter().chain([device]).collect()));
 
-        // An original destination in a container network is a VIP, unless it is the node's own address there.
-        let not_a_vip = [("subnets", true), (GATEWAY_ADDRESSES, false)];
-        let mark_remote = not_a_vip.map(|(set, negate)| {
-            let to_port = Match::OriginalDestination { set: set.into(), negate };
-            // Use the connection's protocol and port instead of the packet's, so that ICMP errors are routed like their
-            // connection.
-            let fields = vec![Field::OriginalProtocol, Field::OriginalPort, Field::Destination];
-            rule(
-                "route to the node that runs the backend",
-                vec![Match::OriginalDirection, Match::IsDnat, to_port],
-                Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() },
-            )
-        });
+        let mark_remote: Vec<Rule> = PROTOCOLS.into_iter().flat_map(mark_remote_rules).collect();
 
         // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
         // placeholder mark that has a route to any destination.
@@ -253,7 +241,7 @@ impl IngressRules {
             rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
 
-        let mut own = mark_remote.to_vec();
+        let mut own = mark_remote.clone();
         own.extend(self.proxy.iter().flat_map(ProxyRules::mark_rules));
         own.extend([
             rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
@@ -273,4 +261,23 @@ impl IngressRules {
             chain("clamp_mss", Hook::ManglePostrouting, vec![clamp]),
         ]
     }
+}
+
+/// Returns the rules that mark the packets of one protocol with the node that runs their backend.
+///
+/// They use the connection's protocol and port instead of the packet's, so that ICMP errors are routed like their
+/// connection.
+fn mark_remote_rules(protocol: Protocol) -> [Rule; 2] {
+    // An original destination in a container network is a VIP, unless it is the node's own address there.
+    let not_a_vip = [("subnets", true), (GATEWAY_ADDRESSES, false)];
+
+    not_a_vip.map(|(set, negate)| {
+        let to_port = Match::OriginalDestination { set: set.into(), negate };
+        let fields = vec![Field::OriginalProtocol, Field::OriginalPort, Field::Destination];
+        rule(
+            "route to the node that runs the backend",
+            vec![Match::OriginalProtocolIs(protocol), Match::OriginalDirection, Match::IsDnat, to_port],
+            Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() },
+        )
+    })
 }

@@ -37,7 +37,7 @@ pub(super) fn balancer_sets(
             let value = |backend: &IpAddr| vec![Datum::Address(*backend)];
             balancer_entries(before, vec![Datum::Address(vip.address)], &vip.backends, selector, value)
         });
-        let vips = map(&name, &[Type::Address, Type::Slot], &[Type::Address], entries);
+        let vips = map(&name, &[Type::Address, selector.slot_type()], &[Type::Address], entries);
 
         if !vips.elements.is_empty() {
             let fields = vec![Field::Destination, selector.field()];
@@ -86,6 +86,10 @@ impl SlotSelector {
 
     fn map_name(self, what: &str) -> String {
         format!("{}{what}{}", if self.affinity { "sticky_" } else { "" }, self.class.slots())
+    }
+
+    const fn slot_type(self) -> Type {
+        Type::Slot(self.class.slots())
     }
 
     const fn field(self) -> Field {
@@ -139,7 +143,7 @@ fn vip_port_map(family: Family, previous: Option<&Ruleset>, plan: &NodePlan, sel
     }
 
     let (mut key, mut fields) = port_key_shape(true);
-    key.push(Type::Slot);
+    key.push(selector.slot_type());
     fields.push(selector.field());
 
     let ports = map(&name, &key, &[Type::Address, Type::Port], entries.into_iter());
@@ -162,7 +166,7 @@ fn port_map(
     let entries =
         busy.flat_map(|(port, backends)| balancer_entries(before, port_key(port), &backends, selector, value));
     let (mut key, mut fields) = port_key_shape(bound);
-    key.push(Type::Slot);
+    key.push(selector.slot_type());
     fields.push(selector.field());
 
     let ports = map(name, &key, &[Type::Address, Type::Port], entries);

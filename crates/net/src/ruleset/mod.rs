@@ -98,6 +98,13 @@ pub struct Set {
     pub capacity: u32,
 }
 
+impl Set {
+    /// Returns whether this is the map of a load balancer.
+    pub(crate) fn has_slots(&self) -> bool {
+        self.key.iter().any(|part| matches!(part, Type::Slot(_)))
+    }
+}
+
 /// The nftables data type of one part of a key or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
@@ -110,8 +117,10 @@ pub enum Type {
     /// A transport protocol.
     Protocol,
     Port,
-    /// A load balancer slot: a 32-bit number in host byte order, like nft's `mark` type.
-    Slot,
+    /// A load balancer slot below the given count: a 32-bit number in host byte order.
+    Slot(u32),
+    /// A packet mark.
+    Mark,
     /// An nftables verdict, such as a jump.
     Verdict,
 }
@@ -134,8 +143,10 @@ pub enum Datum {
     Prefix(IpSubnet),
     Protocol(Protocol),
     Port(u16),
-    /// A load balancer slot or a packet mark.
+    /// A load balancer slot.
     Slot(u32),
+    /// A packet mark.
+    Mark(u32),
     /// A jump to the named chain.
     Jump(String),
 }
@@ -212,7 +223,8 @@ pub enum Field {
     SourcePort,
     /// The connection's original destination address, before DNAT.
     OriginalDestination,
-    /// The connection's original destination port, before DNAT.
+    /// The connection's original destination port, before DNAT. nft can load a rule with this field only if
+    /// [`Match::OriginalProtocolIs`] precedes it.
     OriginalPort,
     /// The transport protocol of the connection's first packet.
     OriginalProtocol,
@@ -302,6 +314,8 @@ pub enum Match {
     LocalDestination(bool),
     /// The packet has this transport protocol.
     ProtocolIs(Protocol),
+    /// The connection's first packet had this transport protocol.
+    OriginalProtocolIs(Protocol),
     /// The port in the field equals this number.
     PortIs(Field, u16),
 }
@@ -390,8 +404,8 @@ pub enum Action {
     Duplicate {
         /// The address that the copy is routed to. The copy keeps its destination address.
         to: IpAddr,
-        /// The output interface of the copy.
-        device: String,
+        /// The index of the copy's output interface. No copy is sent if that interface does not exist.
+        device_index: u32,
     },
     /// Rejects the packet with a TCP reset.
     RejectTcp,

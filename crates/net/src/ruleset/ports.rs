@@ -1,8 +1,13 @@
 //! Sets of host ports. A port bound to one address does not affect the same port number on other addresses. Pure.
 
+use model::Protocol;
+
 use super::build::{in_set, not_in_set, set};
 use super::{Datum, Field, Match, Set, Type};
 use crate::plan::PortPlan;
+
+/// The protocols that a port can have.
+pub(super) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 
 /// The names of two sets: ports bound to one host address, and ports on all host addresses.
 #[derive(Debug, Clone, Copy)]
@@ -34,16 +39,18 @@ impl PortSets {
         self.named().map(|(name, bound)| not_in_set(&port_key_shape(bound).1, name))
     }
 
-    /// Returns two alternative matches for connections whose original destination, before DNAT, is one of the ports.
-    pub(super) fn either_original(self) -> [Match; 2] {
+    /// Returns the matches of several rules. A connection whose original destination, before DNAT, is one of the ports
+    /// satisfies at least one rule.
+    pub(super) fn any_original(self) -> impl Iterator<Item = [Match; 2]> + Clone {
         let original = |field| match field {
             Field::Destination => Field::OriginalDestination,
             Field::Port => Field::OriginalPort,
             other => other,
         };
-        self.named().map(|(name, bound)| {
+
+        self.named().into_iter().flat_map(move |(name, bound)| {
             let fields: Vec<Field> = port_key_shape(bound).1.into_iter().map(original).collect();
-            in_set(&fields, name)
+            PROTOCOLS.map(|protocol| [Match::OriginalProtocolIs(protocol), in_set(&fields, name)])
         })
     }
 }

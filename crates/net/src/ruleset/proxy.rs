@@ -78,11 +78,11 @@ impl ProxyRules {
         let targets = targets.map(|target| vec![Datum::Address(target.ip()), Datum::Port(target.port())]);
         let sources = mesh.peers.iter().map(|peer| vec![Datum::Address(peer.zone.proxy_source().into())]);
         let relay =
-            |zone: ConntrackZone| (vec![Datum::Slot(zone.mark())], vec![Datum::Address(zone.proxy_source().into())]);
+            |zone: ConntrackZone| (vec![Datum::Mark(zone.mark())], vec![Datum::Address(zone.proxy_source().into())]);
         let sets = [
-            by_source(MARKS_MAP, Type::Slot, |zone| Datum::Slot(zone.mark())),
+            by_source(MARKS_MAP, Type::Mark, |zone| Datum::Mark(zone.mark())),
             by_source(SOURCES_MAP, Type::Address, |_| Datum::Address(TRANSIT_SOURCE)),
-            map(RELAYS_MAP, &[Type::Slot], &[Type::Address], mesh.peers.iter().map(|peer| relay(peer.zone))),
+            map(RELAYS_MAP, &[Type::Mark], &[Type::Address], mesh.peers.iter().map(|peer| relay(peer.zone))),
             set(RESERVED_SET, &[Type::Address], sources),
             set(TARGETS_SET, &[Type::Address, Type::Port], targets),
         ];

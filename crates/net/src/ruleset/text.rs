@@ -48,12 +48,7 @@ fn to_ipv6_keywords(text: String) -> String {
 
 fn set_text(set: &Set, comment: &str) -> String {
     let keyword = if set.value.is_empty() { "set" } else { "map" };
-    let mut text = format!("\t{keyword} {} {{\n\t\ttype {}", set.name, join(&set.key, " . "));
-    if !set.value.is_empty() {
-        let _ = write!(text, " : {}", join(&set.value, " . "));
-    }
-
-    text.push('\n');
+    let mut text = format!("\t{keyword} {} {{\n\t\t{}\n", set.name, declaration(set));
     if set.key.contains(&Type::Prefix) {
         text.push_str("\t\tflags interval\n");
     } else {
@@ -73,6 +68,21 @@ fn set_text(set: &Set, comment: &str) -> String {
 
     text.push_str("\t}\n");
     text
+}
+
+/// Formats the types of a set. Those of a load balancer's map are given by example expressions.
+fn declaration(set: &Set) -> String {
+    let name = |part: &Type| match part {
+        Type::Address if set.has_slots() => "ip daddr".into(),
+        Type::Protocol if set.has_slots() => "meta l4proto".into(),
+        Type::Port if set.has_slots() => "th dport".into(),
+        other => other.to_string(),
+    };
+    let names = |parts: &[Type]| parts.iter().map(name).collect::<Vec<_>>().join(" . ");
+
+    let keyword = if set.has_slots() { "typeof" } else { "type" };
+    let value = if set.value.is_empty() { String::new() } else { format!(" : {}", names(&set.value)) };
+    format!("{keyword} {}{value}", names(&set.key))
 }
 
 fn chain_text(chain: &Chain, comment: &str) -> String {
@@ -105,7 +115,8 @@ impl fmt::Display for Type {
             Self::Address | Self::Prefix => "ipv4_addr",
             Self::Protocol => "inet_proto",
             Self::Port => "inet_service",
-            Self::Slot => "mark",
+            Self::Slot(count) => return Field::RandomSlot(*count).fmt(f),
+            Self::Mark => "mark",
             Self::Verdict => "verdict",
         })
     }
@@ -119,7 +130,8 @@ impl fmt::Display for Datum {
             Self::Prefix(subnet) => f.write_str(&prefix(subnet)),
             Self::Protocol(protocol) => write!(f, "{protocol}"),
             Self::Port(port) => write!(f, "{port}"),
-            Self::Slot(slot) => write!(f, "0x{slot:08x}"),
+            Self::Slot(slot) => write!(f, "{slot}"),
+            Self::Mark(mark) => write!(f, "0x{mark:08x}"),
             Self::Jump(chain) => write!(f, "jump {chain}"),
         }
     }
@@ -214,6 +226,7 @@ impl fmt::Display for Match {
             Self::RemoteSource => f.write_str("fib saddr type != local"),
             Self::LocalDestination(local) => write!(f, "fib daddr type {}local", if *local { "" } else { "!= " }),
             Self::ProtocolIs(protocol) => write!(f, "ip protocol {protocol}"),
+            Self::OriginalProtocolIs(protocol) => write!(f, "ct protocol {protocol}"),
             Self::PortIs(field, port) => write!(f, "{field} {port}"),
         }
     }
@@ -239,11 +252,15 @@ impl fmt::Display for Action {
             Self::Track => f.write_str("ct zone set 0"),
             Self::NoTrack => f.write_str("notrack"),
             Self::Mark(mark) => write!(f, "meta mark set 0x{mark:08x}"),
-            Self::MarkFromZone(mark) => write!(f, "meta mark set ct original zone ^ 0x{mark:08x}"),
+            Self::MarkFromZone(mark) => {
+                write!(f, "meta mark set ct original zone meta mark set meta mark ^ 0x{mark:08x}")
+            }
             Self::MarkFromMap { fields, map } => write!(f, "meta mark set {} map @{map}", join(fields, " . ")),
             Self::ClampMss(size) => write!(f, "tcp option maxseg size set {size}"),
             Self::ClampMssToRoute => f.write_str("tcp option maxseg size set rt mtu"),
-            Self::Duplicate { to, device } => write!(f, "dup to {to} device \"{device}\""),
+            Self::Duplicate { to, device_index } => {
+                write!(f, "dup to {to} device numgen random mod 1 offset {device_index}")
+            }
             Self::RejectTcp => f.write_str("reject with tcp reset"),
             Self::RejectPort => f.write_str("reject with icmp port-unreachable"),
         }
