@@ -1,0 +1,66 @@
+//! Conversions for the records of backups.
+
+use super::encoding::{Encoding, List, Message, Nanos, OmitDefault, Optional, Same, Text, Time, messages};
+use crate::api::{Error, backup as types};
+
+messages! {
+    BackupTarget as "backup_target" {
+        name,
+        location,
+        node: Optional<Text>,
+        is_held,
+        held_at: Time,
+        node_limit_bytes,
+        created_at: Time,
+    }
+
+    BackupRepository as "backup_repository" {
+        id: Text,
+        version,
+        target,
+        path,
+        volume,
+        owner: Text,
+        stack,
+        node: Text,
+        hostname,
+        services: List<Same>,
+        backups: List<Message>,
+        failures: List<Message>,
+        due_at: Time,
+        verified_at: Time,
+        restored_at: Time,
+        upkeep: OmitDefault,
+    }
+
+    RepositoryUpkeep as "repository_upkeep" {
+        key_id,
+        discarded,
+        prune_at: Time,
+        verify_at: Time,
+        policy: Optional<Message>,
+        volume_id: Optional<Text>,
+        labels,
+        is_inherited,
+        is_outdated,
+        saved_version,
+        restore: Optional<Message>,
+    }
+
+    RestoreIntent as "restore_intent" { backup: Text, volume, node: Text, accepts_data_loss, moves_slots }
+
+    Backup as "backup" {
+        id: Text,
+        at: Time,
+        snapshot,
+        kind: Text,
+        files,
+        bytes,
+        added_bytes,
+        is_incomplete,
+        is_damaged,
+        grace: Nanos,
+    }
+
+    BackupFailure as "backup_failure" { operation: Text, at: Time, count, error }
+}

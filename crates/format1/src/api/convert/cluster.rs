@@ -1,0 +1,305 @@
+//! Conversions for the cluster, its nodes, its users, its CA and its firewall rules.
+
+use crate::model;
+use crate::model::SecretData;
+
+use super::encoding::{
+    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Same, Text, Time, messages,
+};
+use super::{WireEnum, parse_field, parse_optional, port, to_wire_list};
+use crate::api::{Error, types};
+
+messages! {
+    Cluster as "cluster" {
+        id: Text,
+        meta: OrDefault,
+        address_pools: List<Message>,
+        spec: OmitDefault,
+        identity: Optional<Message>,
+        removed: Map<Text, Time>,
+        data_path_port: DataPathPort,
+        level,
+        firewall: Rules,
+        outstanding_leases: Map<Time, Nanos>,
+        certificates_expire_by: Time,
+    }
+
+    ClusterSpec as "cluster_spec" {
+        task_history,
+        heartbeat: Nanos,
+        certificate_expiry: Nanos,
+        rebalance,
+        proxy_ports: OmitDefault,
+        edge: OmitDefault,
+        recorded: OmitDefault,
+    }
+
+    EdgeSettings as "edge" {
+        trusted_proxies: List<Text>,
+        protocol_sources: List<Text>,
+        default_host,
+        stop_delay: Nanos,
+    }
+
+    RecordedSettings as "recorded" {
+        snapshot_interval,
+        keep_old_snapshots,
+        log_entries_for_slow_followers,
+        force_rotate,
+        labels,
+        election_tick,
+        heartbeat_tick,
+    }
+
+    Node as "node" {
+        id: Text,
+        meta: OrDefault,
+        description: OrDefault,
+        state: Enum,
+        spec: OmitDefault,
+        key,
+        manager: Optional<Message>,
+        address,
+        agent_key,
+        stale_since,
+        lost_in_outage,
+    }
+
+    NodeSpec as "node_spec" { role: Enum, availability: Enum, labels, name }
+
+    ProjectBackup as "project_backup" { volume, service, project, policy: Required }
+
+    NodeDescription as "node_description" {
+        hostname,
+        architecture,
+        os,
+        engine_version,
+        nano_cpus,
+        memory,
+        mesh: Optional<Message>,
+        conditions: OmitDefault,
+        unreachable_peers: List<Text>,
+        rejected_clone,
+        assignment_error,
+        boot_id,
+        labels,
+        generic,
+        authority,
+        volume_plugins: List<Same>,
+        missing_volume_plugins: List<Same>,
+        volumes: List<Same>,
+        project_backups: List<Message>,
+        volume_ids: Map<Same, Text>,
+        handovers: Map<Same, Text>,
+        replaced_volumes: Map<Same, Time>,
+        proxy: OmitDefault,
+        port_conflicts: Map<Text, Same>,
+        move_reports: List<Message>,
+        standby_reports: List<Message>,
+        is_exiting,
+        subnets: Map<NodeSubnet, Same>,
+        attached: List<Message>,
+        claims: List<Message>,
+        images: List<Same>,
+    }
+
+    NodeConditions as "conditions" {
+        disk_pressure,
+        memory_pressure,
+        mesh_unreachable,
+        raft_stalled,
+        disk_failed,
+        assignments_failed,
+        peer_unreachable,
+        cloned,
+        stopping,
+        safe_mode,
+    }
+
+    RaftMember as "raft_member" { raft, address }
+
+    ApiUser as "ApiUser" {
+        name,
+        role: Text,
+        stacks: List<Same>,
+        read_all,
+        certificate,
+        created_at: Time,
+        expires_at: Time,
+        previous: List<Message>,
+    }
+
+    UserCertificate as "user_certificate" { pem, expires_at: Time }
+}
+
+/// The data path port. The default port is sent as 0.
+struct DataPathPort;
+
+impl Encoding<u16, u32> for DataPathPort {
+    fn encode(value: u16) -> u32 {
+        if value == model::MESH_PORT { 0 } else { value.into() }
+    }
+
+    fn decode(_: &'static str, wire: u32) -> Result<u16, Error> {
+        if wire == 0 { Ok(model::MESH_PORT) } else { port("data_path_port", wire) }
+    }
+}
+
+/// A firewall as the list of its rules.
+struct Rules;
+
+impl Encoding<model::Firewall, Vec<types::FirewallRule>> for Rules {
+    fn encode(value: model::Firewall) -> Vec<types::FirewallRule> {
+        to_wire_list(value.rules().iter().copied())
+    }
+
+    fn decode(_: &'static str, wire: Vec<types::FirewallRule>) -> Result<model::Firewall, Error> {
+        wire.into_iter().map(model::FirewallRule::try_from).collect()
+    }
+}
+
+impl From<model::proxy::ProxyStatus> for types::ProxyStatus {
+    fn from(model::proxy::ProxyStatus { error, warnings, project_hosts }: model::proxy::ProxyStatus) -> Self {
+        Self {
+            error,
+            warnings: warnings.into_iter().map(|(service, text)| (service.to_string(), text)).collect(),
+            project_hosts: project_hosts.into_iter().collect(),
+        }
+    }
+}
+
+impl TryFrom<types::ProxyStatus> for model::proxy::ProxyStatus {
+    type Error = Error;
+
+    fn try_from(types::ProxyStatus { error, warnings, project_hosts }: types::ProxyStatus) -> Result<Self, Error> {
+        let warnings = warnings.into_iter().map(|(service, text)| Ok((parse_field("proxy.warnings", service)?, text)));
+        Ok(Self {
+            error,
+            warnings: warnings.collect::<Result<_, Error>>()?,
+            project_hosts: project_hosts.into_iter().collect(),
+        })
+    }
+}
+
+/// A subnet that is in use on a node.
+struct NodeSubnet;
+
+impl Encoding<model::IpSubnet, String> for NodeSubnet {
+    fn encode(value: model::IpSubnet) -> String {
+        value.to_string()
+    }
+
+    fn decode(_: &'static str, wire: String) -> Result<model::IpSubnet, Error> {
+        parse_field("node.subnets", wire)
+    }
+}
+
+impl From<model::FirewallRule> for types::FirewallRule {
+    fn from(model::FirewallRule { clients, access }: model::FirewallRule) -> Self {
+        let model::FirewallMatch { source, port, node } = clients;
+        let (protocol, port) = port.unwrap_or_default();
+        Self {
+            source: source.map(|source| source.to_string()).unwrap_or_default(),
+            port: port.into(),
+            protocol: protocol.number(),
+            node: node.map(|node| node.to_string()).unwrap_or_default(),
+            allow: access == model::FirewallAction::Allow,
+        }
+    }
+}
+
+impl TryFrom<types::FirewallRule> for model::FirewallRule {
+    type Error = Error;
+
+    fn try_from(rule: types::FirewallRule) -> Result<Self, Error> {
+        let types::FirewallRule { source, port: number, protocol, node, allow } = rule;
+        let number = port("firewall.port", number)?;
+        let protocol = WireEnum::from_number("firewall.protocol", protocol)?;
+        let clients = model::FirewallMatch {
+            source: parse_optional("firewall.source", Some(source).filter(|source| !source.is_empty()))?,
+            port: (number != 0).then_some((protocol, number)),
+            node: parse_optional("firewall.node", Some(node).filter(|node| !node.is_empty()))?,
+        };
+        Ok(Self { clients, access: if allow { model::FirewallAction::Allow } else { model::FirewallAction::Deny } })
+    }
+}
+
+impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
+    fn from(endpoint: model::WireGuardEndpoint) -> Self {
+        let model::WireGuardEndpoint { key, address, port, images, mtu, stale_since, terminates_tls } = endpoint;
+        let images = images.map(|images| images.to_string()).unwrap_or_default();
+        Self {
+            key: key.bytes().to_vec(),
+            address: address.to_string(),
+            port: port.into(),
+            images,
+            mtu: mtu.unwrap_or_default(),
+            stale_since,
+            terminates_tls,
+        }
+    }
+}
+
+impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
+    type Error = Error;
+
+    fn try_from(endpoint: types::WireGuardEndpoint) -> Result<Self, Error> {
+        let types::WireGuardEndpoint { key, address, port: number, images, mtu, stale_since, terminates_tls } =
+            endpoint;
+        let bytes =
+            key.try_into().map_err(|key: Vec<u8>| Error::invalid("mesh.key", format!("{} bytes", key.len())))?;
+        let address = parse_field("mesh.address", address)?;
+        let number = port("mesh.port", number)?;
+        if number == 0 {
+            return Err(Error::invalid("mesh.port", number));
+        }
+        let images = Some(images).filter(|images| !images.is_empty());
+        let images = images.map(|images| parse_field("mesh.images", images)).transpose()?;
+        let mtu = Some(mtu).filter(|mtu| *mtu != 0);
+        Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu, stale_since, terminates_tls })
+    }
+}
+
+impl From<model::RootCa> for types::RootCa {
+    fn from(identity: model::RootCa) -> Self {
+        let model::RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next } = identity;
+        let bytes = |data: SecretData| data.reveal().to_vec();
+        let worker_secret = bytes(worker_secret);
+        let manager_secret = bytes(manager_secret);
+        Self {
+            ca,
+            ca_key: bytes(ca_key),
+            worker_secret,
+            manager_secret,
+            unlock_key: bytes(unlock_key),
+            next: next.map(Into::into),
+            signer,
+        }
+    }
+}
+
+impl TryFrom<types::RootCa> for model::RootCa {
+    type Error = Error;
+
+    fn try_from(identity: types::RootCa) -> Result<Self, Error> {
+        let types::RootCa { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = identity;
+        let worker_secret = SecretData::new(worker_secret);
+        let manager_secret = SecretData::new(manager_secret);
+        let ca_key = SecretData::new(ca_key);
+        let unlock_key = SecretData::new(unlock_key);
+        let next = next.map(Into::into);
+        Ok(Self { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next })
+    }
+}
+
+impl From<model::RootRotation> for types::RootRotation {
+    fn from(model::RootRotation { ca, ca_key, cross, signer }: model::RootRotation) -> Self {
+        Self { ca, ca_key: ca_key.reveal().to_vec(), cross, signer }
+    }
+}
+
+impl From<types::RootRotation> for model::RootRotation {
+    fn from(types::RootRotation { ca, ca_key, cross, signer }: types::RootRotation) -> Self {
+        Self { ca, ca_key: SecretData::new(ca_key), cross, signer }
+    }
+}

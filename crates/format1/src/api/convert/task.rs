@@ -1,0 +1,190 @@
+//! Conversions for tasks and task statuses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::model::{self, ServiceId, TaskSpec, TaskState};
+
+use super::encoding::{
+    Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Required, Same, Text, Time, messages,
+};
+use super::volume::Claim;
+use super::{or_default, parse_field, parse_optional, required};
+use crate::api::{Error, types};
+
+messages! {
+    TaskSpec as "task_spec" {
+        container: Required,
+        group: OmitDefault,
+        network: Required,
+        has_own_endpoint,
+        ports: List<Message>,
+        required_ports: List<Narrow>,
+        auth_check: Optional<Message>,
+        backend_cas: List<Text>,
+    }
+
+    TaskStatus as "task_status" {
+        state: State,
+        revision,
+        at: Time,
+        message,
+        error & public_error,
+        container: Optional<Message>,
+        members: Map<Same, Message>,
+        volumes: Map<Same, Text>,
+        has_anonymous_volume,
+        failed_handshakes: List<Message>,
+        wants_write_permit,
+    }
+
+    ContainerStatus as "container_status" {
+        id: Text,
+        phase: Enum,
+        pid,
+        exit_code,
+        oom_killed,
+        health: Enum,
+        restart_count,
+        restarts_done,
+        started_at: Time,
+        finished_at: Time,
+        attachments: List<Message>,
+    }
+
+    RunRequest as "intent" { stopped, restarts }
+}
+
+/// A task state that is sent as its number.
+struct State;
+
+impl Encoding<TaskState, u32> for State {
+    fn encode(value: TaskState) -> u32 {
+        u32::from(value as u16)
+    }
+
+    fn decode(field: &'static str, wire: u32) -> Result<TaskState, Error> {
+        let state = u16::try_from(wire).ok().and_then(TaskState::from_number);
+        state.ok_or_else(|| Error::invalid(field, wire))
+    }
+}
+
+/// Converts the tasks of one message, in order. The first task of a revision carries its spec, and the others refer to
+/// the revision, so that the message does not grow with the product of replicas and spec size.
+#[derive(Default)]
+pub struct RevisionSpecs(BTreeMap<(ServiceId, u64), Arc<TaskSpec>>);
+
+impl RevisionSpecs {
+    /// Encodes the next task, without its spec if the previous task of its revision had an equal one.
+    pub fn encode(&mut self, task: model::Task) -> types::Task {
+        let model::Task {
+            id,
+            meta,
+            service,
+            slot,
+            name,
+            spec,
+            spec_version,
+            node,
+            desired,
+            intent,
+            predecessor,
+            volumes_since,
+            failed_attempts,
+            pinned_node,
+            fencing_token,
+            run,
+            volumes,
+            needs_write_permit,
+            status,
+        } = task;
+        let is_known = self.0.insert((service, spec_version), spec.clone()).is_some_and(|known| known == spec);
+
+        types::Task {
+            id: id.to_string(),
+            meta: Some(meta.into()),
+            service: service.to_string(),
+            slot,
+            name,
+            spec: (!is_known).then(|| Arc::unwrap_or_clone(spec).into()),
+            spec_version,
+            node: node.map(|node| node.to_string()),
+            desired: State::encode(desired),
+            intent: Some(intent.into()),
+            predecessor: predecessor.map(|task| task.to_string()),
+            volumes_since,
+            failed_attempts,
+            pinned_node: pinned_node.map(|node| node.to_string()),
+            fencing_token,
+            run,
+            volumes: Map::<Same, Claim>::encode(volumes),
+            needs_write_permit,
+            status: Some(status.into()),
+        }
+    }
+
+    /// Decodes the next task. The tasks of a revision share their spec.
+    ///
+    /// # Errors
+    /// Fails if a field is invalid, or if the task refers to a revision whose spec has not been given.
+    pub fn decode(&mut self, task: types::Task) -> Result<model::Task, Error> {
+        let types::Task {
+            id,
+            meta,
+            service,
+            slot,
+            name,
+            spec,
+            spec_version,
+            node,
+            desired,
+            intent,
+            predecessor,
+            volumes_since,
+            failed_attempts,
+            pinned_node,
+            fencing_token,
+            run,
+            volumes,
+            needs_write_permit,
+            status,
+        } = task;
+        let id = parse_field("task.id", id)?;
+        let service = parse_field("task.service", service)?;
+
+        Ok(model::Task {
+            id,
+            meta: or_default(meta)?,
+            service,
+            slot,
+            name,
+            spec: self.resolve((service, spec_version), spec)?,
+            spec_version,
+            node: parse_optional("task.node", node)?,
+            desired: State::decode("task.desired", desired)?,
+            intent: or_default(intent)?,
+            predecessor: parse_optional("task.predecessor", predecessor)?,
+            volumes_since,
+            failed_attempts,
+            pinned_node: parse_optional("task.pinned_node", pinned_node)?,
+            fencing_token,
+            run,
+            volumes: Map::<Same, Claim>::decode("task.volumes", volumes)?,
+            needs_write_permit,
+            status: or_default(status)?,
+        })
+    }
+
+    fn resolve(&mut self, revision: (ServiceId, u64), given: Option<types::TaskSpec>) -> Result<Arc<TaskSpec>, Error> {
+        if let (None, Some(known)) = (&given, self.0.get(&revision)) {
+            return Ok(known.clone());
+        }
+
+        let given: Arc<TaskSpec> = Arc::new(required(given, "task.spec")?);
+        let known = self.0.entry(revision).or_insert_with(|| given.clone());
+        if *known != given {
+            *known = given;
+        }
+        Ok(known.clone())
+    }
+}

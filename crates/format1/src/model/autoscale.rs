@@ -1,0 +1,195 @@
+//! The settings of autoscaling, and the record of its changes.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::model::{MemberRole, Resources, Service, ServiceMode, ServiceSpec, Timestamp};
+
+const IDLE_MIN: Duration = Duration::from_secs(1);
+const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// How the replica count follows the load (`deploy.x-orca-autoscale`). The targets are per replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Autoscale {
+    pub min: u32,
+    pub max: u32,
+    /// The CPU use, in billionths of a CPU.
+    pub cpu: Option<ScalingTarget>,
+    /// The working set, in bytes.
+    pub memory: Option<ScalingTarget>,
+    /// The number of requests in progress.
+    pub concurrency: Option<u32>,
+    /// How long a replica must have been unneeded before it is removed.
+    pub idle: Duration,
+}
+
+/// How much of a resource one replica should use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ScalingTarget {
+    pub amount: u64,
+    /// Whether `amount` is a percentage of the reservation or, without one, of the limit.
+    pub is_percent: bool,
+}
+
+/// What the managers record about an autoscaled service. The replica count itself is in [`ServiceSpec::mode`].
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Scaling {
+    /// Whether a user has stopped the service while it had no replicas, so that requests do not start one.
+    pub is_stopped: bool,
+    /// The latest changes, oldest first.
+    pub changes: Vec<ScalingChange>,
+}
+
+/// One change of the replica count.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScalingChange {
+    pub at: Timestamp,
+    pub from: u32,
+    pub to: u32,
+    pub reason: String,
+}
+
+impl Scaling {
+    /// The number of changes that a service keeps.
+    pub const CHANGES_MAX: usize = 10;
+}
+
+impl ScalingTarget {
+    fn format(self, format_amount: fn(u64) -> String) -> String {
+        if self.is_percent { format!("{}%", self.amount) } else { format_amount(self.amount) }
+    }
+
+    fn resolve(self, whole: u64) -> u64 {
+        if self.is_percent { whole.saturating_mul(self.amount).div_ceil(100) } else { self.amount }
+    }
+}
+
+/// Formats a size so that it parses to the same number.
+fn format_bytes(bytes: u64) -> String {
+    if bytes.is_multiple_of(1 << 20) { format!("{}M", bytes >> 20) } else { bytes.to_string() }
+}
+
+impl Autoscale {
+    /// Formats [`Self::idle`] as a Go duration.
+    pub fn idle_text(&self) -> String {
+        crate::model::duration::format_duration(self.idle)
+    }
+
+    /// Returns why these settings are invalid for any service, if they are.
+    pub fn violation(&self) -> Option<&'static str> {
+        let targets = [self.cpu.map(|it| it.amount), self.memory.map(|it| it.amount), self.concurrency.map(u64::from)];
+        if self.max < self.min.max(1) {
+            Some("autoscaling needs a max of at least 1 that is not below min")
+        } else if targets.contains(&Some(0)) {
+            Some("an autoscaling target must be greater than 0")
+        } else if targets == [None; 3] && (1..self.max).contains(&self.min) {
+            Some("autoscaling needs a target: set cpu, memory or concurrency")
+        } else if !(IDLE_MIN..=IDLE_MAX).contains(&self.idle) {
+            Some("the idle time of autoscaling must be from 1s to 24h")
+        } else {
+            None
+        }
+    }
+}
+
+impl fmt::Display for Autoscale {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "min={},max={}", self.min, self.max)?;
+        if let Some(cpu) = self.cpu {
+            write!(f, ",cpu={}", cpu.format(crate::model::format_cpus))?;
+        }
+        if let Some(memory) = self.memory {
+            write!(f, ",memory={}", memory.format(format_bytes))?;
+        }
+        if let Some(concurrency) = self.concurrency {
+            write!(f, ",concurrency={concurrency}")?;
+        }
+        write!(f, ",idle={}", self.idle_text())
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the most slots that the service can get without another request, or `None` for the global modes.
+    pub fn max_slots(&self) -> Option<u32> {
+        self.mode.slots().map(|slots| self.autoscale.map_or(slots, |autoscale| autoscale.max))
+    }
+
+    /// Returns the spec with the most replicas that it permits. Autoscaling never changes the result.
+    pub fn at_max_scale(&self) -> Self {
+        let mode = self.max_slots().and_then(|slots| self.mode.scaled(slots));
+        Self { mode: mode.unwrap_or(self.mode), ..self.clone() }
+    }
+
+    /// Returns the spec as a user scales it to `mode`, which ends autoscaling.
+    pub fn manually_scaled(&self, mode: ServiceMode) -> Self {
+        let mut spec = Self { mode, autoscale: None, ..self.clone() };
+        spec.labels.remove(crate::model::setting_label::AUTOSCALE);
+        spec
+    }
+
+    /// Returns the memory target of one replica in bytes.
+    pub fn memory_target(&self) -> Option<u64> {
+        Some(self.autoscale?.memory?.resolve(self.allotted(|it| (it.reservations.memory, it.limits.memory))))
+    }
+
+    /// Sums the reservation, or else the limit, of each container that keeps running.
+    fn allotted(&self, reservation_and_limit: impl Fn(&Resources) -> (u64, Option<u64>)) -> u64 {
+        let sidecars = self.group.members().filter(|it| it.role == MemberRole::Sidecar).map(|it| &it.container);
+        let amounts = sidecars.chain([&self.container]).map(|it| match reservation_and_limit(&it.resources) {
+            (0, limit) => limit.unwrap_or(0),
+            (reservation, _) => reservation,
+        });
+        amounts.fold(0, u64::saturating_add)
+    }
+
+    /// Checks that the service can be autoscaled as it asks.
+    ///
+    /// # Errors
+    /// Returns the reason, and what to change.
+    pub fn validate_autoscale(&self) -> Result<(), &'static str> {
+        let Some(autoscale) = self.autoscale else { return Ok(()) };
+        let has_route = self.routes.iter().any(|route| route.redirect.is_none());
+        let has_own_port = self.container_ports().unwrap_or_default().iter().any(|port| port.published.is_some());
+
+        if let Some(reason) = autoscale.violation() {
+            Err(reason)
+        } else if !matches!(self.mode, ServiceMode::Replicated { .. }) {
+            Err("autoscaling needs a replicated service, not a job or a global service")
+        } else if !has_route && (autoscale.min == 0 || autoscale.concurrency.is_some()) {
+            Err("autoscaling by concurrency or with min 0 counts the requests of HTTP routes: add a route")
+        } else if autoscale.min == 0 && !self.ports.is_empty() {
+            Err("a connection to a published port cannot start a replica: remove the ports, or set min to 1")
+        } else if autoscale.max > 1 && has_own_port {
+            Err("autoscaled containers cannot share a published port: use a route, or deploy a stack")
+        } else if autoscale.max > 1 && self.singleton {
+            Err("a singleton has one replica at most: set the max of autoscaling to 1")
+        } else if self.memory_target() == Some(0) {
+            Err("a memory target in percent needs a memory reservation or limit: set one, or give a size")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Service {
+    /// Returns whether a request starts a replica when the service has none.
+    pub fn wakes_on_request(&self) -> bool {
+        self.spec.autoscale.is_some_and(|it| it.min == 0) && !self.scaling.is_stopped && !self.removing
+    }
+
+    /// Returns whether the service has no replicas until the next request.
+    pub fn is_idle(&self) -> bool {
+        self.wakes_on_request() && self.spec.mode.slots() == Some(0)
+    }
+
+    /// Returns whether this is a project's service that has scaled to zero. Its last containers stay, so that its
+    /// volumes and images are in use and its logs are readable.
+    pub fn keeps_idle_containers(&self) -> bool {
+        self.spec.autoscale.is_some() && self.spec.mode.slots() == Some(0) && !self.spec.is_swarm() && !self.removing
+    }
+
+    /// Returns whether the service should have containers, or gets one with the next request.
+    pub fn may_have_containers(&self) -> bool {
+        self.wants_containers() || self.wakes_on_request()
+    }
+}

@@ -1,0 +1,62 @@
+//! Canary releases, in which a new version runs alongside the stable one before it replaces it.
+
+mod config;
+mod status;
+mod values;
+
+pub use config::*;
+pub use status::*;
+pub use values::*;
+
+use crate::model::proxy::TrafficSplit;
+use crate::model::{Revision, Service, Task, UpdateState};
+
+/// Canary tasks occupy the slots above this number, which is far above the largest replica count.
+pub const CANARY_SLOT_BASE: u32 = 1_000_000;
+
+impl Task {
+    /// Returns whether a canary release started the task in addition to the service's replicas.
+    pub fn is_canary(&self) -> bool {
+        self.slot > CANARY_SLOT_BASE
+    }
+}
+
+impl Service {
+    /// Returns the canary release of the current or most recent update.
+    pub fn canary(&self) -> Option<&CanaryStatus> {
+        self.update.as_ref()?.canary.as_deref()
+    }
+
+    /// Returns the canary release if its update has neither completed nor been rolled back.
+    pub fn unfinished_canary(&self) -> Option<&CanaryStatus> {
+        let state = self.update.as_ref()?.state;
+        self.canary().filter(|_| matches!(state, UpdateState::Updating | UpdateState::Paused))
+    }
+
+    /// Returns the version that the replicas must keep running, because its successor has not been promoted.
+    pub fn stable(&self) -> Option<&Revision> {
+        self.unfinished_canary().filter(|canary| canary.phase != CanaryPhase::Promoted).and(self.serving())
+    }
+
+    /// Returns whether the canary has been promoted, and its rolling update is in progress.
+    pub fn is_promoting(&self) -> bool {
+        !self.is_paused() && self.unfinished_canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
+    }
+
+    /// Returns whether a blue-green release has been promoted, so that its routes apply and old tasks get no traffic.
+    /// After any other promotion both versions serve, as in a rolling update.
+    pub fn has_switched(&self) -> bool {
+        self.is_promoting() && self.spec.canary().is_some_and(|config| config.is_blue_green())
+    }
+
+    /// Returns how proxies divide the requests. The canary gets its share once all of its tasks are ready.
+    pub fn traffic_split(&self) -> Option<TrafficSplit> {
+        let canary = self.stable().and(self.canary())?;
+        Some(match self.spec.canary().filter(|_| canary.phase.is_observed()) {
+            Some(config) => {
+                TrafficSplit { release: canary.release, weight: config.weight_at(canary.step), preview: config.preview }
+            }
+            None => TrafficSplit { release: 0, weight: 0, preview: None },
+        })
+    }
+}

@@ -1,0 +1,248 @@
+//! Container specs: the part of a service spec that an agent executes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::model::changed_keys::changed_keys;
+use crate::model::{
+    CgroupnsMode, ConfigId, Device, DeviceRequest, Healthcheck, IpcMode, LogConfig, Mount, NameServer, NamespaceMode,
+    PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode, UsernsMode,
+};
+
+/// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ContainerSpec {
+    /// The image reference as the user wrote it.
+    pub image: String,
+    /// Overrides the image's entrypoint and discards the image's command. An empty list clears the entrypoint.
+    pub entrypoint: Option<Vec<String>>,
+    /// Overrides the image's command. An empty list clears the command.
+    pub command: Option<Vec<String>>,
+    /// Environment variables, merged over those of the image.
+    pub env: BTreeMap<String, String>,
+    /// Names of the image's environment variables to unset.
+    pub unset_env: Vec<String>,
+    /// Replace `$(NAME)` in `env`, `entrypoint` and `command` at each start. See [`crate::model::variables`].
+    pub expand: bool,
+    /// Working directory inside the container.
+    pub working_dir: Option<String>,
+    /// The user to run as: `USER[:GROUP]`, by name or id.
+    pub user: Option<String>,
+    /// Supplementary groups, by name or id.
+    pub group_add: Vec<String>,
+    /// A supplementary group that also gets access to the container's volumes, secrets and configs.
+    pub fs_group: Option<u32>,
+    /// Refuse to start if the user resolves to root.
+    pub non_root: bool,
+    /// Empty the writable layer at each start.
+    pub fresh_root: bool,
+    /// The hostname. Defaults to the short container id.
+    pub hostname: Option<String>,
+    /// NIS domain name.
+    pub domainname: Option<String>,
+    pub labels: BTreeMap<String, String>,
+    /// OCI annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// Allocate a pseudo-terminal.
+    pub tty: bool,
+    /// Keep standard input open.
+    pub open_stdin: bool,
+    /// The signal that stops the container, such as `SIGTERM`. Defaults to the image's stop signal, or else `SIGTERM`.
+    pub stop_signal: Option<String>,
+    /// The time between the stop signal and `SIGKILL`. Docker's default is 10 s.
+    pub stop_grace_period: Option<Duration>,
+    /// Mount the root filesystem read-only.
+    pub read_only: bool,
+    /// Grant all capabilities and devices, and disable confinement.
+    pub privileged: bool,
+    /// Capabilities to add to Docker's 14 defaults. `ALL` adds every capability.
+    pub cap_add: Vec<String>,
+    /// Capabilities to drop. `ALL` drops every capability.
+    pub cap_drop: Vec<String>,
+    /// Seccomp, AppArmor, SELinux and privilege settings.
+    pub security: SecurityOptions,
+    /// Volume, bind and tmpfs mounts.
+    pub mounts: Vec<Mount>,
+    /// Secrets to mount as files, by default at `/run/secrets/NAME`, or to set as [variables](SecretFile::variable).
+    pub secrets: Vec<SecretFile>,
+    /// Configs to mount as files, by default at `/NAME`.
+    pub configs: Vec<ConfigFile>,
+    /// The health check. `None` uses the image's health check.
+    pub healthcheck: Option<Healthcheck>,
+    /// The startup, readiness and liveness probes. If there are any, no health check runs.
+    pub probes: crate::model::Probes,
+    /// Additional entries for `/etc/hosts`.
+    pub extra_hosts: Vec<HostEntry>,
+    /// Upstream DNS servers for external names. Empty uses the host's DNS servers.
+    pub dns: Vec<NameServer>,
+    /// DNS search domains.
+    pub dns_search: Vec<String>,
+    /// resolv.conf(5) options.
+    pub dns_options: Vec<String>,
+    /// Namespaced kernel parameters.
+    pub sysctls: BTreeMap<String, String>,
+    /// Resource limits of the process, keyed by lowercase name without the `RLIMIT_` prefix.
+    pub ulimits: BTreeMap<String, Ulimit>,
+    /// The size of `/dev/shm` in bytes. Docker's default is 64 MiB.
+    pub shm_size: Option<u64>,
+    /// Host devices to expose in the container.
+    pub devices: Vec<Device>,
+    /// Requests for GPUs and CDI devices, which the node selects and prepares.
+    pub device_requests: Vec<DeviceRequest>,
+    /// Limits and reservations.
+    pub resources: Resources,
+    /// Additional device cgroup rules, such as `c 189:* rwm`.
+    pub device_cgroup_rules: Vec<String>,
+    /// The PID namespace mode.
+    pub pid: PidMode,
+    /// The IPC namespace mode.
+    pub ipc: IpcMode,
+    /// The UTS (hostname) namespace mode.
+    pub uts: NamespaceMode,
+    /// The user namespace mode. `Private` applies the node's user remapping.
+    pub userns: UsernsMode,
+    /// The cgroup namespace mode.
+    pub cgroupns: CgroupnsMode,
+    /// The parent cgroup. A path without a leading slash is relative to the node's cgroup.
+    pub cgroup_parent: Option<String>,
+    /// The name of the OCI runtime. `None` uses the node's default runtime.
+    pub runtime: Option<String>,
+    /// Adjustment of the OOM killer's score, -1000 to 1000.
+    pub oom_score_adj: Option<i32>,
+    /// The restart policy, applied when the process exits.
+    pub restart: RestartPolicy,
+    /// The logging driver and its options.
+    pub log: LogConfig,
+    /// Ports to expose in addition to those of the image, as `PORT/PROTOCOL`.
+    pub exposed: Vec<String>,
+    /// Run the command under an init process that forwards signals and reaps zombies.
+    pub init: bool,
+    /// Whether the container gets the cgroups, mounts and stop signal that systemd needs.
+    pub systemd: SystemdMode,
+    /// Hooks that run in order after the container's process starts. The container counts as started once all of them
+    /// succeed.
+    pub post_start: Vec<Hook>,
+    /// Hooks that run in order before the stop signal is sent.
+    pub pre_stop: Vec<Hook>,
+}
+
+impl ContainerSpec {
+    /// Returns the Compose keys whose values differ in `after`, for `plan` to show.
+    pub(crate) fn changed_keys(&self, after: &Self) -> Vec<&'static str> {
+        // Compose's own labels change whenever anything else changes, so they are ignored.
+        let labels = |spec: &ContainerSpec| {
+            let labels = spec.labels.clone().into_iter();
+            labels.filter(|(key, _)| !key.starts_with(crate::model::compose_label::PREFIX)).collect::<BTreeMap<_, _>>()
+        };
+
+        let mut words = changed_keys!(
+            ContainerSpec, self, after,
+            image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
+            working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname",
+            fs_group: "x-orca-fs-group", non_root: "x-orca-non-root", expand: "x-orca-expand",
+            fresh_root: "x-orca-fresh-root",
+            domainname: "domainname", annotations: "annotations", tty: "tty", open_stdin: "stdin_open",
+            stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
+            privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",
+            mounts: "volumes", secrets: "secrets", configs: "configs", healthcheck: "healthcheck",
+            probes: "x-orca-probes",
+            extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search", dns_options: "dns_opt",
+            sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
+            device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
+            pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup",
+            cgroup_parent: "cgroup_parent", runtime: "runtime", oom_score_adj: "oom_score_adj",
+            restart: "deploy.restart_policy", log: "logging", exposed: "expose", init: "init",
+            systemd: "x-orca-systemd", post_start: "post_start", pre_stop: "pre_stop"; labels
+        );
+
+        words.extend((labels(self) != labels(after)).then_some("labels"));
+        words
+    }
+}
+
+/// A lifecycle hook: a command that runs in the container after it starts or before it stops.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Hook {
+    /// The command and its arguments. It is empty if `builtin` is set.
+    pub command: Vec<String>,
+    pub builtin: Option<BuiltinHook>,
+    /// The user to run as: `USER[:GROUP]`. Defaults to the container's user.
+    pub user: Option<String>,
+    /// Run the hook with all capabilities.
+    pub privileged: bool,
+    /// The working directory. Defaults to that of the container.
+    pub working_dir: Option<String>,
+    /// Environment variables, merged over those of the container.
+    pub env: BTreeMap<String, String>,
+}
+
+/// A hook that the node performs itself, so that the image needs no program for it.
+#[derive(Clone, PartialEq, Eq)]
+pub enum BuiltinHook {
+    Sleep(Duration),
+    /// A request to the container, with the reach of a probe.
+    Http(crate::model::HttpProbe),
+}
+
+/// An entry in `/etc/hosts`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct HostEntry {
+    pub host: String,
+    /// An IP address, or `host-gateway` for the address at which containers reach the node.
+    pub address: HostAddress,
+}
+
+/// The address of an extra `/etc/hosts` entry.
+#[derive(Clone, PartialEq, Eq)]
+pub enum HostAddress {
+    Ip(IpAddr),
+    /// The address at which containers reach their node.
+    HostGateway,
+}
+
+/// A process resource limit (getrlimit(2)). -1 means unlimited.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Ulimit {
+    /// The limit that the kernel enforces.
+    pub soft: i64,
+    /// The ceiling to which the process may raise the soft limit.
+    pub hard: i64,
+}
+
+/// A secret mounted as an in-memory file, or set as an environment variable.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretFile {
+    /// The secret's name in the store, including the project prefix.
+    pub secret: String,
+    /// The secret's id, which the manager resolves when the service is created or updated.
+    pub id: Option<SecretId>,
+    /// Whether the content is a template. The manager sets this when it resolves `id`.
+    pub template: bool,
+    pub file: FileTarget,
+}
+
+/// A config mounted as a file.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ConfigFile {
+    /// The config's name in the store, including the project prefix.
+    pub config: String,
+    /// The config's id, which the manager resolves when the service is created or updated.
+    pub id: Option<ConfigId>,
+    /// Whether the content is a template. The manager sets this when it resolves `id`.
+    pub template: bool,
+    pub file: FileTarget,
+}
+
+/// The path, owner and mode of a secret or config file in a container.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FileTarget {
+    /// Absolute path in the container, or `env:NAME` for a secret that sets a variable.
+    pub path: String,
+    /// The owner: a uid, or a name in the image's `/etc/passwd`.
+    pub uid: String,
+    /// The group: a gid, or a name in the image's `/etc/group`.
+    pub gid: String,
+    /// Permission bits.
+    pub mode: u32,
+}

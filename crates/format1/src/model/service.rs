@@ -1,0 +1,387 @@
+//! The specs of services, secrets, configs and stacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{
+    ContainerSpec, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode, SecretData, UpdateConfig,
+};
+
+/// Whether a service follows the rules of Compose or those of Swarm.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum ServiceKind {
+    /// A service of a Compose project, or a `pre_start` step, which follows these rules in a stack too. Its containers
+    /// are replaced together, and each is removed before its replacement is created.
+    #[default]
+    Project,
+    /// A swarm service, alone or in a stack. It keeps a task history, and has rolling updates with these settings.
+    Swarm(UpdateConfig),
+}
+
+/// The user-specified configuration of a service. Orca modifies only the replica count, when it autoscales.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ServiceSpec {
+    /// The name, unique in the cluster: `STACK_SERVICE`, or `PROJECT-SERVICE` in a Compose project.
+    pub name: String,
+    /// Labels of the service (`deploy.labels`).
+    pub labels: BTreeMap<String, String>,
+    /// The stack or project that the service belongs to, and the service's key in it.
+    pub stack: Option<StackMember>,
+    /// The service mode, including the replica count.
+    pub mode: ServiceMode,
+    /// How the replica count follows the load. With it, a submitted count applies only to a new service.
+    pub autoscale: Option<crate::model::Autoscale>,
+    /// When a job runs. A job without a schedule runs whenever it is created or its containers change.
+    pub schedule: Option<crate::model::Schedule>,
+    /// The main container of each task. Rules about images, mounts or privileges need [`Self::containers`].
+    pub container: ContainerSpec,
+    /// The init steps and sidecars of each task.
+    pub group: crate::model::TaskGroup,
+    /// A container name that replaces the generated one. Only valid with a single replica.
+    pub container_name: Option<String>,
+    /// The part of generated container names before the slot number. Defaults to the service name followed by a dash.
+    pub container_prefix: Option<String>,
+    /// The network mode of the tasks.
+    pub network: NetworkMode,
+    /// Published ports.
+    pub ports: Vec<PortSpec>,
+    /// HTTP routes through the proxy. Changing them does not recreate containers.
+    pub routes: Vec<crate::model::RouteSpec>,
+    /// The versions of the routes' `backend_ca` secrets that verify this revision. The managers set them, and ignore
+    /// what a client submits.
+    pub backend_cas: BTreeSet<crate::model::BackendCa>,
+    /// Further names on the service's networks. Changing them does not recreate containers.
+    pub endpoints: Vec<crate::model::NamedEndpoint>,
+    /// The backups and standby copies of the mounted volumes, by their names as in the mounts.
+    pub volume_policies: BTreeMap<String, crate::model::VolumePolicy>,
+    /// How clients reach the tasks by name and on published ports.
+    pub endpoint_mode: EndpointMode,
+    /// The policy that selects a task for a new connection.
+    pub balancing: LoadBalancingPolicy,
+    /// Conditions that must be met before tasks start, keyed by service key within the stack.
+    pub depends_on: BTreeMap<String, Dependency>,
+    pub placement: Placement,
+    /// For a `pre_start` step, the key of the service that owns it. The step runs to completion once, before that
+    /// service's containers start, and is removed with that service.
+    pub step_of: Option<String>,
+    pub kind: ServiceKind,
+    /// The settings for a rollback.
+    pub rollback: Option<UpdateConfig>,
+    /// The number of replicas that updates, drains and moves leave available. With `None`, at most the update's
+    /// parallelism may be unavailable.
+    pub min_available: Option<u32>,
+    /// Whether new replicas start in ascending order, and replicas are updated and removed in descending order.
+    pub ordered: bool,
+    /// A counter that is incremented to recreate the tasks without any other change.
+    pub force_update: u64,
+    /// Whether at most one container of the service may run at any time, even during node failures and network
+    /// partitions.
+    pub singleton: bool,
+    /// How an Engine API client spelled the spec, in JSON. It is only returned to such clients and never
+    /// affects a task.
+    pub verbatim: String,
+}
+
+impl ServiceSpec {
+    /// Returns the name of the container in `slot`.
+    pub fn container_name_of(&self, slot: u32) -> String {
+        match (&self.container_name, &self.container_prefix) {
+            (Some(name), _) => name.clone(),
+            (None, Some(prefix)) => format!("{prefix}{slot}"),
+            (None, None) => format!("{}-{slot}", self.name),
+        }
+    }
+
+    /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
+    /// node would differ, or because they must listen on another port or pass another TLS handshake.
+    pub fn needs_recreate(&self, after: &Self) -> bool {
+        self.has_other_writers(after) || self.group != after.group || self.has_untested_target(after)
+    }
+
+    /// Returns whether the main container of `after`, or a member with a writable mount, would have another
+    /// configuration or node, or is forced to be new.
+    pub(crate) fn has_other_writers(&self, after: &Self) -> bool {
+        self.container != after.container
+            || self.group.writers().ne(after.group.writers())
+            || self.network != after.network
+            || self.container_name != after.container_name
+            || self.placement.node != after.placement.node
+            || self.force_update != after.force_update
+            || self.singleton != after.singleton
+            || self.has_failover_lease() != after.has_failover_lease()
+            || self.container_ports() != after.container_ports()
+    }
+
+    /// Returns whether the specs are equal, apart from how a client spelled them and from an autoscaled count.
+    pub fn has_same_settings(&self, other: &Self) -> bool {
+        let mode = if self.autoscale.is_some() { self.mode } else { other.mode };
+        if self.verbatim == other.verbatim && mode == other.mode {
+            return self == other;
+        }
+        *self == Self { verbatim: self.verbatim.clone(), mode, ..other.clone() }
+    }
+
+    /// Returns the ports that each container publishes for itself, or `None` if the ports belong to the service.
+    pub fn container_ports(&self) -> Option<&[PortSpec]> {
+        (self.endpoint_mode == EndpointMode::Container).then_some(&self.ports)
+    }
+
+    /// Returns whether the service is part of a Compose project, which belongs to its node and not to a swarm.
+    pub fn belongs_to_node(&self) -> bool {
+        self.placement.node.is_some()
+    }
+
+    /// Returns whether this is a [swarm service](ServiceKind::Swarm).
+    pub fn is_swarm(&self) -> bool {
+        matches!(self.kind, ServiceKind::Swarm(_))
+    }
+
+    /// Returns the settings for rolling updates, which a project's service does not have.
+    pub fn update_config(&self) -> Option<UpdateConfig> {
+        match self.kind {
+            ServiceKind::Project => None,
+            ServiceKind::Swarm(config) => Some(config),
+        }
+    }
+
+    /// Returns whether the service is a replicated job whose tasks must not be repeated, even on another node.
+    pub fn runs_at_most_once(&self) -> bool {
+        matches!(self.mode, ServiceMode::ReplicatedJob { .. })
+            && self.container.restart.condition == crate::model::RestartCondition::No
+    }
+
+    /// Returns the name that other services in the stack use for this service. That is its key under `services:`, or
+    /// its full name if it has no stack.
+    pub fn key(&self) -> &str {
+        self.stack.as_ref().map_or(&self.name, |member| &member.key)
+    }
+
+    /// Returns whether the containers may run only while their node holds a lease from the managers. A pinned singleton
+    /// needs no lease, because it cannot run on another node.
+    pub fn needs_lease(&self) -> bool {
+        self.singleton && self.placement.node.is_none()
+    }
+
+    /// Returns the reason why the service cannot be rebalanced, or `None` if it can.
+    ///
+    /// A task can move without downtime only if its replacement can start first and it stores no data on its node.
+    pub fn rebalance_blocker(&self) -> Option<&'static str> {
+        let is_local_volume =
+            |mount: &crate::model::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.is_local());
+        let has_static_ip = |on: &crate::model::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
+        let has_host_port = || self.ports.iter().any(|port| port.mode == PublishMode::Host && port.published.is_some());
+        match self.mode {
+            ServiceMode::Global | ServiceMode::GlobalJob => Some("it has a task on every node"),
+            ServiceMode::ReplicatedJob { .. } => Some("it is a job"),
+            _ if self.placement.node.is_some() || !self.is_swarm() => {
+                Some("it is pinned to the node where it was deployed")
+            }
+            _ if self.mounts().any(is_local_volume) => Some("it uses node-local volumes"),
+            _ if self.has_exclusive_volume() => Some("it writes to a plugin volume, so it would have to stop first"),
+            _ if self.singleton => Some("it is a singleton, so its container would have to stop first"),
+            _ if self.container_name.is_some()
+                || self.network.attachments().iter().any(has_static_ip)
+                || has_host_port() =>
+            {
+                Some("its container name, static address or host port is not free until the old container stops")
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the key of the service that the user declared in the Compose file. This is the service's own key or, for
+    /// a `pre_start` step, the key of the service that owns the step.
+    pub fn owner(&self) -> &str {
+        self.step_of.as_deref().unwrap_or_else(|| self.key())
+    }
+}
+
+/// A service's membership in a stack or Compose project.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StackMember {
+    /// Name of the stack or project.
+    pub stack: String,
+    /// The service's key under `services:`.
+    pub key: String,
+}
+
+/// The mode of a service, which determines how many tasks it has and whether they run to completion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ServiceMode {
+    /// A fixed number of long-running tasks.
+    Replicated {
+        /// Number of slots.
+        replicas: u32,
+    },
+    /// One long-running task on every eligible node.
+    Global,
+    /// A fixed number of tasks, each run until it succeeds.
+    ReplicatedJob {
+        /// The maximum number of tasks that run concurrently.
+        max_concurrent: u32,
+        /// The total number of tasks that must succeed.
+        total_completions: u32,
+    },
+    /// One task on every eligible node, each run until it succeeds.
+    GlobalJob,
+}
+
+impl ServiceMode {
+    /// Returns whether the tasks run to completion.
+    pub fn is_job(self) -> bool {
+        matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
+    }
+
+    /// Returns whether the service has a task on every eligible node.
+    pub fn is_global(self) -> bool {
+        matches!(self, Self::Global | Self::GlobalJob)
+    }
+
+    /// Returns the number of slots, or `None` for the global modes, which have one task per node.
+    pub fn slots(self) -> Option<u32> {
+        match self {
+            Self::Replicated { replicas } => Some(replicas),
+            Self::ReplicatedJob { total_completions, .. } => Some(total_completions),
+            Self::Global | Self::GlobalJob => None,
+        }
+    }
+
+    /// Returns the mode with `slots` slots, or `None` for the global modes, which cannot be scaled.
+    pub fn scaled(self, slots: u32) -> Option<Self> {
+        match self {
+            Self::Replicated { .. } => Some(Self::Replicated { replicas: slots }),
+            Self::ReplicatedJob { max_concurrent, .. } => {
+                Some(Self::ReplicatedJob { max_concurrent, total_completions: slots })
+            }
+            Self::Global | Self::GlobalJob => None,
+        }
+    }
+
+    /// Returns Docker's name for the mode.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Replicated { .. } => "replicated",
+            Self::Global => "global",
+            Self::ReplicatedJob { .. } => "replicated-job",
+            Self::GlobalJob => "global-job",
+        }
+    }
+}
+
+impl Default for ServiceMode {
+    fn default() -> Self {
+        Self::Replicated { replicas: 1 }
+    }
+}
+
+/// The way in which clients reach the tasks of a service.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum EndpointMode {
+    /// The name resolves to one VIP, which is load-balanced in the kernel.
+    #[default]
+    Vip,
+    /// The name resolves to the addresses of all healthy tasks (DNS round-robin).
+    Dnsrr,
+    /// As in Docker Compose, each container has its own DNS names and published ports for as long as it runs. Health
+    /// checks do not affect traffic, and connections are not drained.
+    Container,
+}
+
+/// The policy that selects a task for a new connection to a service's VIPs or published ports.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct LoadBalancingPolicy {
+    /// Route all connections from one client address to the same task, as long as the set of backends is unchanged.
+    pub affinity: bool,
+    /// Prefer tasks on the node where the connection originates or enters the cluster, if that node has an available
+    /// backend.
+    pub local_first: bool,
+}
+
+/// A dependency on another service in the stack (`depends_on`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Dependency {
+    /// The condition that the other service must meet.
+    pub condition: DependencyCondition,
+    /// Restart this service when Orca recreates or restarts the dependency.
+    pub restart: bool,
+    /// If `false`, a missing or failed dependency only causes a warning.
+    pub required: bool,
+    /// Whether the deployment left the other service out, because of `--no-deps` or an inactive profile. The managers
+    /// then start this service without waiting for the condition, but still stop it first.
+    pub skipped: bool,
+}
+
+/// The condition that a `depends_on` entry waits for.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[expect(clippy::enum_variant_names, reason = "they match the variants on the wire")]
+pub enum DependencyCondition {
+    /// The dependency's containers are running.
+    #[default]
+    ServiceStarted,
+    /// The dependency's containers are healthy.
+    ServiceHealthy,
+    /// The dependency's containers have exited with code 0.
+    ServiceCompletedSuccessfully,
+}
+
+/// The user-specified name, labels and payload of a secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SecretSpec {
+    /// The name, unique in the cluster.
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    /// The stack that the secret belongs to.
+    pub stack: Option<String>,
+    pub data: SecretData,
+    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
+    pub template: bool,
+}
+
+/// The user-specified name, labels and payload of a config.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ConfigSpec {
+    /// The name, unique in the cluster.
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    /// The stack that the config belongs to.
+    pub stack: Option<String>,
+    pub data: Vec<u8>,
+    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
+    pub template: bool,
+}
+
+impl SecretSpec {
+    /// The maximum payload size in bytes, as in Docker.
+    pub const MAX_SIZE: usize = 500 * 1024;
+
+    /// Returns the payload size in bytes.
+    pub fn size(&self) -> usize {
+        self.data.reveal().len()
+    }
+}
+
+impl ConfigSpec {
+    /// The maximum payload size in bytes, as in Docker.
+    pub const MAX_SIZE: usize = 1000 * 1024;
+
+    /// Returns the payload size in bytes.
+    pub fn size(&self) -> usize {
+        self.data.len()
+    }
+}
+
+/// The contents of a Compose file, translated to model types. Only enabled services are included.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Stack {
+    /// The project's name.
+    pub name: String,
+    /// The services, sorted so that dependencies come first.
+    pub services: Vec<ServiceSpec>,
+    /// The networks that the services use, excluding external networks.
+    pub networks: Vec<NetworkSpec>,
+    /// The names of networks that must already exist.
+    pub external_networks: Vec<String>,
+    /// Secrets that the services use.
+    pub secrets: Vec<SecretSpec>,
+    /// Configs that the services use.
+    pub configs: Vec<ConfigSpec>,
+}

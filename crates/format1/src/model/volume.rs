@@ -1,0 +1,182 @@
+//! The cluster's record of which node holds the data of each service slot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::volume_access::is_per_task;
+use crate::model::{Mount, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId};
+
+/// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
+/// affect placement, so a task may find it empty.
+pub const CACHE_VOLUME_LABEL: &str = "io.orca.volume.cache";
+
+/// The volumes that a task must use, by name. Each has the ID that the node's copy must have, or `None` if the node may
+/// create the volume.
+pub type VolumeClaims = BTreeMap<String, Option<VolumeId>>;
+
+/// One copy of a named local volume that services use. Copies with the same name on other nodes have different data.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClusterVolume {
+    pub name: String,
+    /// The node that holds the data. It may have been removed from the cluster.
+    pub node: NodeId,
+    /// The node's hostname, which is kept so that a removed node can still be named.
+    pub hostname: String,
+    /// The identity of the data. `None` until a task has started on the volume, and once no service needs it.
+    pub id: Option<VolumeId>,
+    /// The identity that the data had when a service last needed it. Tasks do not require it, but it still finds
+    /// the data if the machine joins as another node.
+    pub released_id: Option<VolumeId>,
+    /// Whether a task may have written to the volume. Until then, the record only reserves the node.
+    pub may_have_data: bool,
+    /// The slots that are bound to this copy, including those of services that were scaled down or removed.
+    pub users: BTreeSet<VolumeUser>,
+}
+
+impl ClusterVolume {
+    /// Creates the record of a copy without identity or users.
+    pub fn new(name: String, node: NodeId, hostname: String) -> Self {
+        Self { name, node, hostname, id: None, released_id: None, may_have_data: false, users: BTreeSet::new() }
+    }
+}
+
+/// An ID consists of a lineage (64 bits), a generation (16 bits) and 48 bits that identify a copy in its generation.
+/// All are random in a volume's first copy, so only a node that has had the volume can claim a newer copy.
+impl VolumeId {
+    const LINEAGE_SHIFT: u32 = 64;
+    const GENERATION_SHIFT: u32 = 48;
+
+    fn lineage(self) -> u128 {
+        self.bits() >> Self::LINEAGE_SHIFT
+    }
+
+    fn generation(self) -> u16 {
+        (self.bits() >> Self::GENERATION_SHIFT) as u16
+    }
+
+    /// Returns an ID for the copy that takes the place of this one.
+    pub fn successor(self, random: u128) -> Self {
+        let generation = u128::from(self.generation().wrapping_add(1)) << Self::GENERATION_SHIFT;
+        let unique = random % (1 << Self::GENERATION_SHIFT);
+        Self::from_random((self.lineage() << Self::LINEAGE_SHIFT) | generation | unique)
+    }
+
+    /// Returns whether this is a later generation of `other`. Generations wrap around, as in RFC 1982.
+    pub fn supersedes(self, other: Self) -> bool {
+        self.lineage() == other.lineage() && self.generation().wrapping_sub(other.generation()).cast_signed() > 0
+    }
+}
+
+/// A service slot that uses a volume.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct VolumeUser {
+    /// The service's name rather than its ID, so that a stack finds its data when it is removed and deployed again.
+    pub service: String,
+    /// The replica number, or 0 for all tasks of a job.
+    pub slot: u32,
+}
+
+/// A mount of a named local volume in one slot of a service.
+#[derive(Clone, Copy)]
+pub struct SlotVolume<'a> {
+    service: &'a Service,
+    /// The revision that has the mount.
+    revision: &'a ServiceSpec,
+    slot: u32,
+    /// The volume's name before its templates are expanded.
+    template: &'a str,
+}
+
+impl<'a> SlotVolume<'a> {
+    /// Returns the volumes that tie the task's slot to a node, according to the task's own revision.
+    ///
+    /// Global services and Compose projects have none, because their tasks cannot change nodes. Caches, volumes that
+    /// are not local and volumes that are named after a single task are also excluded.
+    pub fn of_task(service: &'a Service, task: &'a Task) -> impl Iterator<Item = Self> {
+        Self::mounted(service, service.spec_for(task.spec_version), task.spec.mounts(), task.slot)
+    }
+
+    /// Like [`of_task`](Self::of_task), for both revisions. A volume that both mount is returned twice.
+    pub fn of_slot(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
+        let revisions = [&service.spec].into_iter().chain(service.serving().map(|serving| &serving.spec));
+        revisions.flat_map(move |revision| Self::mounted(service, revision, revision.mounts(), slot))
+    }
+
+    /// Like [`of_slot`](Self::of_slot), with the volumes of the older revision that a rollback would restore.
+    pub fn needed_by(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
+        let older = service.earlier_revisions().filter(|earlier| earlier.spec_version < service.spec_version);
+        let older = older.flat_map(move |it| Self::mounted(service, &it.spec, it.spec.mounts(), slot));
+        Self::of_slot(service, slot).chain(older)
+    }
+
+    fn mounted(
+        service: &'a Service,
+        revision: &'a ServiceSpec,
+        mounts: impl Iterator<Item = &'a Mount>,
+        slot: u32,
+    ) -> impl Iterator<Item = Self> {
+        let is_cache =
+            |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
+        mounts.filter_map(move |mount| {
+            let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
+            let can_move = !service.spec.mode.is_global() && revision.placement.node.is_none();
+            let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&revision.labels);
+            (can_move && spec.is_local() && !is_disposable).then_some(Self { service, revision, slot, template })
+        })
+    }
+
+    /// Returns the volume's own `x-orca-standby` settings.
+    pub fn standby_policy(&self) -> Option<crate::model::StandbyPolicy> {
+        self.service.volume_policies().find(|(name, _)| name.as_str() == self.template)?.1.standby
+    }
+
+    /// Returns whether each slot has its own name for the volume.
+    pub fn is_per_slot(&self) -> bool {
+        crate::model::depends_on_slot(self.template)
+    }
+
+    /// Returns whether `copy` is a copy of this volume.
+    pub fn matches(&self, copy: &ClusterVolume) -> bool {
+        // A copy outlives the record of its node, so the node's architecture is not known here.
+        let node = copy.node.to_string();
+        ["x86_64", "aarch64"].iter().any(|architecture| copy.name == self.expand(&node, &copy.hostname, architecture))
+    }
+
+    /// Returns the slot as it is recorded in [`ClusterVolume::users`].
+    pub fn user(&self) -> VolumeUser {
+        let is_whole_job = self.service.spec.mode.is_job() && !self.is_per_slot();
+        VolumeUser { service: self.service.spec.name.clone(), slot: if is_whole_job { 0 } else { self.slot } }
+    }
+
+    /// Returns the volume's name on `node`.
+    pub fn name_on(&self, node: &Node) -> String {
+        self.expand(&node.id.to_string(), &node.description.hostname, &node.description.architecture)
+    }
+
+    /// Returns the volume's name before a node is chosen. Placeholders for the node stay in it.
+    pub fn name(&self) -> String {
+        self.expand("{{.Node.ID}}", "{{.Node.Hostname}}", "{{.Node.Platform.Architecture}}")
+    }
+
+    /// Returns a key that is equal for services that share the volume, also if each slot has its own.
+    pub fn sharing_key(&self) -> String {
+        Self { slot: 1, ..*self }.name()
+    }
+
+    fn expand(&self, node_id: &str, hostname: &str, architecture: &str) -> String {
+        if !self.template.contains("{{") {
+            return self.template.to_owned();
+        }
+
+        let context = TemplateContext {
+            node_id: node_id.into(),
+            node_hostname: hostname.into(),
+            node_architecture: architecture.into(),
+            service_id: self.service.id.to_string(),
+            service_name: self.service.spec.name.clone(),
+            service_labels: self.revision.labels.clone(),
+            task_slot: self.slot.to_string(),
+            ..TemplateContext::default()
+        };
+        context.expand(self.template)
+    }
+}

@@ -1,0 +1,108 @@
+//! Which volumes are local to a node, and which of them allow only one writer per slot.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{CACHE_VOLUME_LABEL, Mount, MountSource, Node, Service, ServiceSpec, TemplateContext, VolumeSpec};
+
+/// The label that lets a task write to a volume while its predecessor still does, if it is `true`. On a service, it
+/// applies to all volumes.
+pub const SHARED_VOLUME_LABEL: &str = "io.orca.volume.shared";
+
+/// The types of network and cluster file systems, without the prefix `fuse.`.
+const NETWORK_FILE_SYSTEMS: &str = "9p afs beegfs ceph ceph-fuse cifs davfs gcsfuse gfs2 glusterfs gpfs juicefs \
+    lustre mfs nfs nfs4 ocfs2 rclone s3fs seaweedfs smb3 sshfs virtiofs";
+
+/// Returns whether a file system of this type, as in mount(8), has the same files on every node that mounts it.
+pub fn is_network_file_system(kind: &str) -> bool {
+    let kind = kind.strip_prefix("fuse.").unwrap_or(kind);
+    NETWORK_FILE_SYSTEMS.split(' ').any(|known| known == kind)
+}
+
+/// Returns whether the labels of a volume or service set [`SHARED_VOLUME_LABEL`].
+pub fn has_shared_label(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(SHARED_VOLUME_LABEL).is_some_and(|value| value == "true")
+}
+
+/// Returns whether each task expands this volume name differently.
+pub(crate) fn is_per_task(template: &str) -> bool {
+    template.contains(".Task.ID") || template.contains(".Task.ShortID") || template.contains(".Task.Name")
+}
+
+impl VolumeSpec {
+    /// Returns whether the options mount a network file system.
+    pub fn is_network(&self) -> bool {
+        self.driver_opts.get("type").is_some_and(|kind| is_network_file_system(kind))
+    }
+
+    /// Returns whether the data is on a disk of one node, according to the options. Only the node knows whether the
+    /// directory of a bind-backed volume is on a network file system.
+    pub fn is_local(&self) -> bool {
+        let is_in_memory = self.driver_opts.get("type").is_some_and(|kind| kind == "tmpfs" || kind == "ramfs");
+        self.driver.is_none() && !is_in_memory && !self.is_network()
+    }
+}
+
+impl Mount {
+    /// Returns the name of the volume, if this is a writable mount of a named volume.
+    pub fn writable_volume(&self) -> Option<&str> {
+        let MountSource::Volume { name, .. } = &self.source else { return None };
+        name.as_deref().filter(|_| !self.read_only)
+    }
+
+    /// Returns the path on the host, if this is a writable bind mount.
+    pub fn writable_path(&self) -> Option<&str> {
+        let MountSource::Bind { path, .. } = &self.source else { return None };
+        (!self.read_only).then_some(path)
+    }
+
+    /// Returns the name of the volume, if this is a writable mount of a named local or plugin volume that is not
+    /// marked as shared, and that the next task of the slot would mount too.
+    pub fn exclusive_volume(&self) -> Option<&str> {
+        let MountSource::Volume { spec, .. } = &self.source else { return None };
+        // The volume of a plugin may be a block device.
+        let is_guarded = spec.is_local() || spec.driver.is_some();
+        self.writable_volume().filter(|name| is_guarded && !has_shared_label(&spec.labels) && !is_per_task(name))
+    }
+}
+
+impl ServiceSpec {
+    /// Returns whether a task must stop before its replacement starts, because both would write to one volume.
+    pub fn has_exclusive_volume(&self) -> bool {
+        !has_shared_label(&self.labels) && self.mounts().any(|mount| mount.exclusive_volume().is_some())
+    }
+}
+
+/// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
+/// have none, because their volumes follow Docker's rules.
+pub fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+    if !service.spec.mode.is_global() || !service.spec.is_swarm() || service.removing {
+        return BTreeSet::new();
+    }
+
+    let revisions = [&service.spec, service.serving_spec()].into_iter();
+    revisions.flat_map(|it| data_volumes(it).map(move |name| volume_name(service, it, name, 0, node))).collect()
+}
+
+/// Expands the name of a volume for a task in `slot` on `node`. The slot of a global service is its node.
+pub fn volume_name(service: &Service, revision: &ServiceSpec, template: &str, slot: u32, node: &Node) -> String {
+    let context = TemplateContext {
+        node_id: node.id.to_string(),
+        node_hostname: node.description.hostname.clone(),
+        node_architecture: node.description.architecture.clone(),
+        service_id: service.id.to_string(),
+        service_name: service.spec.name.clone(),
+        service_labels: revision.labels.clone(),
+        task_slot: if service.spec.mode.is_global() { node.id.to_string() } else { slot.to_string() },
+        ..TemplateContext::default()
+    };
+    context.expand(template)
+}
+
+/// Returns the unexpanded names of the local volumes of `service` that are not caches.
+pub fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
+    service.mounts().filter_map(move |mount| {
+        let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
+        (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
+    })
+}

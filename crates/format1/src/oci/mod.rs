@@ -1,0 +1,7 @@
+//! The names of container images.
+
+mod digest;
+mod error;
+mod reference;
+
+pub use reference::Reference;

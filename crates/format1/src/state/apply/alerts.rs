@@ -1,0 +1,134 @@
+//! Changes the settings of alerts, and records what the leader has sent.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::model::{self, AlertChange, AlertFilter, AlertLog, AlertSilence, AlertTarget, Alerts};
+
+use super::{ApplyError, Draft};
+use crate::state::Event;
+
+const AUDIT_KIND: &str = "alert";
+const TARGET: &str = "alert target";
+const SILENCE: &str = "silence";
+const TARGETS_MAX: usize = 16;
+const SILENCES_MAX: usize = 100;
+const SILENCE_BYTES_MAX: usize = 1024;
+const SILENCE_DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(366 * 24 * 3600);
+const DELAYS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
+
+fn invalid(kind: &'static str, name: &str, reason: impl Into<String>) -> ApplyError {
+    ApplyError::Invalid { kind, name: format!("{name:.255}"), reason: reason.into() }
+}
+
+fn detail(text: String) -> BTreeMap<String, String> {
+    [("detail".into(), text)].into()
+}
+
+impl Draft<'_> {
+    pub(super) fn change_alerts(&mut self, change: &AlertChange) -> Result<(), ApplyError> {
+        let now = self.now;
+        self.alerts().silences.retain(|silence| now < silence.until);
+
+        match change {
+            AlertChange::CreateTarget { name, target } => self.create_alert_target(name, target),
+            AlertChange::RemoveTarget(name) => self.remove_alert_target(name),
+            AlertChange::CreateSilence { filter, duration, comment } => self.create_silence(filter, *duration, comment),
+            AlertChange::RemoveSilence(id) => self.remove_silence(*id),
+            AlertChange::SetDelay(delay) => self.set_alert_delay(*delay),
+        }
+    }
+
+    pub(super) fn record_alerts(&mut self, log: &AlertLog) {
+        // After the last target is gone, nothing would resolve these alerts.
+        if !self.state.alerts.targets.is_empty() {
+            self.alerts().log.clone_from(log);
+            self.events.insert(Event::Alerts);
+        }
+    }
+
+    fn alerts(&mut self) -> &mut Alerts {
+        Arc::make_mut(&mut self.state.alerts)
+    }
+
+    fn create_alert_target(&mut self, name: &str, target: &AlertTarget) -> Result<(), ApplyError> {
+        model::check_object_name(TARGET, name)?;
+        target.validate().map_err(|reason| invalid(TARGET, name, reason))?;
+
+        let targets = &mut self.alerts().targets;
+        if targets.insert(name.into(), target.clone()).is_some() {
+            return Err(ApplyError::AlreadyExists { kind: TARGET, name: name.into() });
+        }
+        if targets.len() > TARGETS_MAX {
+            return Err(invalid(TARGET, name, format!("there are already {TARGETS_MAX} targets; remove one")));
+        }
+
+        self.audit_setting(AUDIT_KIND, "create", name, detail(format!("{} target", target.kind)));
+        Ok(())
+    }
+
+    fn remove_alert_target(&mut self, name: &str) -> Result<(), ApplyError> {
+        let alerts = self.alerts();
+        alerts.targets.remove(name).ok_or_else(|| ApplyError::NotFound { kind: TARGET, name: name.into() })?;
+        if alerts.targets.is_empty() {
+            alerts.log = AlertLog::default();
+        }
+
+        self.audit_setting(AUDIT_KIND, "remove", name, BTreeMap::new());
+        Ok(())
+    }
+
+    fn create_silence(&mut self, filter: &AlertFilter, duration: Duration, comment: &str) -> Result<(), ApplyError> {
+        let name = filter.to_string();
+        if !SILENCE_DURATIONS.contains(&duration) {
+            return Err(invalid(SILENCE, &name, "its duration must be between 1s and 366d"));
+        }
+        if name.len() + comment.len() > SILENCE_BYTES_MAX {
+            return Err(invalid(SILENCE, &name, format!("its names and comment exceed {SILENCE_BYTES_MAX} bytes")));
+        }
+        if self.state.alerts.silences.len() >= SILENCES_MAX {
+            return Err(invalid(SILENCE, &name, format!("there are already {SILENCES_MAX} silences; remove one")));
+        }
+
+        // Stacks and services are not checked, because the managers do not know those of Compose projects.
+        if let Some(node) = &filter.node
+            && !self.state.nodes.values().any(|it| it.name() == *node)
+        {
+            return Err(invalid(SILENCE, &name, "no node has this hostname; see `orca node ls`"));
+        }
+
+        let id = self.version;
+        let silence = AlertSilence {
+            id,
+            filter: filter.clone(),
+            until: self.now.plus(duration),
+            actor: self.actor.into(),
+            comment: comment.into(),
+        };
+        self.alerts().silences.push(silence);
+        self.audit_setting(AUDIT_KIND, "silence", &id.to_string(), detail(format!("{name} for {duration:?}")));
+        Ok(())
+    }
+
+    fn remove_silence(&mut self, id: u64) -> Result<(), ApplyError> {
+        let silences = &mut self.alerts().silences;
+        let index = silences.iter().position(|silence| silence.id == id);
+        silences.remove(index.ok_or_else(|| ApplyError::NotFound { kind: SILENCE, name: id.to_string() })?);
+
+        self.audit_setting(AUDIT_KIND, "unsilence", &id.to_string(), BTreeMap::new());
+        Ok(())
+    }
+
+    fn set_alert_delay(&mut self, delay: Duration) -> Result<(), ApplyError> {
+        let text = format!("{delay:?}");
+        if !DELAYS.contains(&delay) {
+            return Err(invalid("alert delay", &text, "it must be between 1s and 1h"));
+        }
+
+        self.alerts().delay = delay;
+        self.audit_setting(AUDIT_KIND, "update", "delay", detail(text));
+        Ok(())
+    }
+}

@@ -1,0 +1,258 @@
+//! Checks for HTTP routes. A deployer shares a host with other stacks only as granted, a host has one certificate, and
+//! no service may publish a port that the proxy needs.
+
+use std::collections::BTreeSet;
+
+use crate::model::grants::{RouteGrant, command};
+use crate::model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
+
+use super::conflicts::are_in_one_stack;
+use super::handover::keeps;
+use super::{ApplyError, Draft};
+use crate::state::State;
+use crate::state::routes::all_routes;
+
+/// More than the longest valid route name, so only an invalid name is truncated in an error.
+const NAME_CHARS_MAX: usize = 512;
+/// The limit on all routes and their secrets. Every node receives them in one message, together with its tasks.
+const CLUSTER_BYTES_MAX: usize = 16 << 20;
+
+pub(super) fn reject(spec: &ServiceSpec, route: &RouteSpec, reason: impl ToString) -> ApplyError {
+    let route = route.name().chars().take(NAME_CHARS_MAX).collect();
+    ApplyError::Route { service: spec.name.clone(), route, reason: reason.to_string() }
+}
+
+/// Describes the stack or project of `holder`.
+fn owner(holder: &ServiceSpec) -> String {
+    match holder.owning_stack() {
+        Some(stack) if holder.is_swarm() => format!("stack {stack} (service {})", holder.name),
+        Some(project) => format!("project {project} (service {})", holder.name),
+        None => format!("service {}", holder.name),
+    }
+}
+
+/// Names the grant with which the stack of `spec` could share a host with `held`. No grant takes `held` away.
+fn grant_hint(state: &State, spec: &ServiceSpec, route: &RouteSpec, held: &RouteSpec) -> Option<String> {
+    let stack = spec.owning_stack().filter(|_| spec.is_swarm())?;
+    if state.route_grant(stack, route).is_some() && state.route_grant(stack, held).is_some() {
+        return Some(format!("; the grant of stack {stack} divides nothing while it also covers {}", held.name()));
+    }
+
+    let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
+    let is_wider = route.host != held.host && route.host.starts_with("*.");
+
+    let part = if is_wider || grant.covers(held) {
+        format!("{}/PATH", held.host)
+    } else {
+        format!("{}{}", grant.host, grant.path)
+    };
+    Some(format!("; an admin can divide the host with `{}`", command(stack, "route", &part)))
+}
+
+/// Returns whether `route` names a certificate although its deployer controls only a path of the host.
+fn imposes_certificate(state: &State, service: &Service, route: &RouteSpec) -> bool {
+    let lacks_host = |stack: &str| !state.is_host_granted(stack, &route.host);
+    route.tls.names_certificate() && !route.path.is_empty() && service.confined_to().is_some_and(lacks_host)
+}
+
+/// Like [`conflict`], for services of different stacks.
+fn conflict_between_stacks(
+    state: &State,
+    service: &Service,
+    route: &RouteSpec,
+    other: &Service,
+    held: &RouteSpec,
+) -> Option<String> {
+    let owner = owner(&other.spec);
+    let host = &held.host;
+
+    // In a cluster, a stack would take the whole host from a project.
+    let is_same_kind = service.spec.is_swarm() == other.spec.is_swarm();
+    let needs_grant = !is_same_kind || service.confined_to().or(other.confined_to()).is_some();
+    if needs_grant && !state.is_divided((service, route), (other, held)) {
+        let hint = grant_hint(state, &service.spec, route, held).unwrap_or_default();
+        return Some(format!(
+            "host {host} belongs to {owner}; use another host, or remove its routes there first{hint}"
+        ));
+    }
+
+    if route.host != held.host || !keeps(service, route) {
+        return None;
+    }
+    if route.path == held.path {
+        return Some(format!("it belongs to {owner}; use another host or path, or remove it there first"));
+    }
+
+    if route.tls == held.tls {
+        None
+    } else if imposes_certificate(state, service, route) {
+        Some(format!(
+            "a grant for a path does not include the certificate of {host}, which {owner} also uses; set tls to auto"
+        ))
+    } else if imposes_certificate(state, other, held) {
+        Some(format!("a deployer chose the certificate of {host} in {owner}; set tls to auto there first"))
+    } else {
+        (route.tls.names_certificate() && held.tls.names_certificate())
+            .then(|| format!("{owner} chooses the certificate of {host}; set tls to auto to use that certificate"))
+    }
+}
+
+/// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
+fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
+    let is_handed_over = are_in_one_stack(service, other) && !keeps(other, held);
+    let name = &other.spec.name;
+    if service.spec.owning_stack() != other.spec.owning_stack() {
+        conflict_between_stacks(state, service, route, other, held)
+    } else if route.host != held.host || !keeps(service, route) || is_handed_over {
+        // Within a stack, two services have a route while one hands it over to the other.
+        None
+    } else if route.path == held.path {
+        Some(format!("service {name} has the same route; use another host or path, or remove it there"))
+    } else {
+        (route.tls != held.tls)
+            .then(|| format!("all routes of a host must have the same tls setting, and service {name} has another"))
+    }
+}
+
+fn check_backend_ca(pem: &[u8]) -> Result<(), &'static str> {
+    if crate::pem::parse_certificates(pem).is_empty() {
+        Err("contains no PEM certificate")
+    } else if String::from_utf8_lossy(pem).contains("PRIVATE KEY-----") {
+        Err("contains a private key, and every node receives a backend_ca; keep only the certificates")
+    } else {
+        Ok(())
+    }
+}
+
+impl Draft<'_> {
+    /// Rejects a change that takes `answers_forward_auth` from service `name` while a route still asks it. That route
+    /// would deny every request, for good if its own update fails.
+    pub(super) fn check_keeps_auth_route(&self, before: &State, name: &str) -> Result<(), ApplyError> {
+        let answers = |service: &&Service| service.spec.auth_check().is_some();
+        let answered = before.service_named(name).filter(answers);
+        let Some(service) = answered.and(self.state.service_named(name)).filter(|it| !answers(it)) else {
+            return Ok(());
+        };
+
+        let mut users = self.state.routed_services().filter(|user| !user.retiring);
+        let Some(user) = users.find(|user| self.state.authenticates_with(user, service)) else { return Ok(()) };
+        let reason = format!(
+            "service {} still asks it in forward_auth, so one of its routes needs answers_forward_auth. To end the \
+             checks, first remove that forward_auth in a deployment of its own",
+            user.spec.name
+        );
+        Err(ApplyError::Invalid { kind: "service", name: name.to_owned(), reason })
+    }
+
+    /// Validates the routes of `spec` and the secrets that they name.
+    pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let reachable =
+            spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
+        spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+        if let Some(route) = spec.routes.iter().find(|route| self.state.lacks_dns_zone(route)) {
+            let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain with \
+                          `orca route zone set`, supply a certificate and key, or set tls to local or off";
+            return Err(reject(spec, route, reason));
+        }
+
+        let mut parsed = BTreeSet::new();
+        let mut parsed_cas = BTreeSet::new();
+        for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
+            let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
+            let secret = self.state.secret_named(name);
+            let secret = &secret.ok_or_else(|| invalid("does not exist; create it with `orca secret create`"))?.spec;
+            if secret.template {
+                return Err(invalid("is a template, which only a container can use"));
+            }
+            if route.options.backend_ca.as_ref() == Some(name) && parsed_cas.insert(name) {
+                check_backend_ca(secret.data.reveal()).map_err(invalid)?;
+            }
+            if route.basic_auth.as_ref() == Some(name) && parsed.insert(name) {
+                let text = std::str::from_utf8(secret.data.reveal()).map_err(|_| invalid("is not UTF-8 text"))?;
+                Htpasswd::parse(text).map_err(|error| invalid(&format!("is not a valid htpasswd file: {error}")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the routes and published ports of `service` against the other services.
+    pub(super) fn check_route_conflicts(&self, service: &Service) -> Result<(), ApplyError> {
+        self.check_leaves_proxy_ports(service)?;
+        let spec = &service.spec;
+        let Some(first) = service.claimed_routes().next() else { return Ok(()) };
+        let kept = self.state.routed_services().filter(|it| !it.removing);
+        if kept.map(|it| it.spec.routes.len()).sum::<usize>() > MAX_CLUSTER_ROUTES {
+            return Err(reject(spec, first, format!("a cluster can have at most {MAX_CLUSTER_ROUTES} routes")));
+        }
+
+        for route in service.claimed_routes() {
+            let mut others = self.state.routes_overlapping(&route.host).filter(|(other, _)| other.id != service.id);
+            if let Some(reason) = others.find_map(|(other, held)| conflict(&self.state, service, route, other, held)) {
+                return Err(reject(spec, route, reason));
+            }
+        }
+        self.check_proxy_ports().map_err(|error| reject(spec, first, error))
+    }
+
+    /// Checks the total size of the cluster's routes. Call this once, after a change to services or secrets.
+    pub(super) fn check_size_of_routes(&self) -> Result<(), ApplyError> {
+        let kept = self.state.routed_services().filter(|it| !it.removing);
+        let sizes = Vec::from_iter(kept.filter_map(|it| Some((self.size_of_routes(it), it, all_routes(it).next()?))));
+        let total: usize = sizes.iter().map(|(size, ..)| size).sum();
+        let largest = sizes.into_iter().max_by_key(|(size, ..)| *size);
+        let Some((size, service, route)) = largest.filter(|_| total > CLUSTER_BYTES_MAX) else { return Ok(()) };
+        let limit = CLUSTER_BYTES_MAX >> 20;
+        let own = size >> 10;
+        let reason = format!(
+            "the cluster's routes and their secrets exceed {limit} MiB, and this service has the most ({own} KiB); \
+             a secret counts once for each host, so use a wildcard host or smaller secrets"
+        );
+        Err(reject(&service.spec, route, reason))
+    }
+
+    /// Estimates the bytes that the routes of `service` add to a node's assignments.
+    fn size_of_routes(&self, service: &Service) -> usize {
+        let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
+        size += service.closed_routes.iter().map(|name| 256 + name.len()).sum::<usize>();
+        let mut counted = BTreeSet::new();
+        for route in all_routes(service) {
+            let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
+            let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
+            let secrets = names.map(|name| self.size_of_route_secret(service, route, name));
+            size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
+        }
+
+        // During an update, the nodes get another copy of the CAs for their handshakes.
+        let tested = service.spec.backend_ca_ids().filter_map(|id| self.state.secret(id));
+        size + tested.map(|ca| ca.spec.size()).sum::<usize>()
+    }
+
+    fn size_of_route_secret(&self, service: &Service, route: &RouteSpec, name: &str) -> usize {
+        let ca = route.options.backend_ca.as_deref().filter(|ca| *ca == name);
+        let former = ca.into_iter().flat_map(|ca| self.state.former_cas(service, ca));
+        former.chain(self.state.secret_named(name)).map(|it| it.spec.size()).sum()
+    }
+
+    /// Checks that no service publishes a port of the proxy.
+    pub(super) fn check_proxy_ports(&self) -> Result<(), ApplyError> {
+        self.state.services.values().try_for_each(|service| self.check_leaves_proxy_ports(service))
+    }
+
+    fn check_leaves_proxy_ports(&self, service: &Service) -> Result<(), ApplyError> {
+        // Within a stack, a release may hand a port over to the proxy, which listens once the release has succeeded.
+        let is_handed_over =
+            || self.state.routed_services().all(|routed| routed.id == service.id || are_in_one_stack(service, routed));
+        let serving = service.serving().filter(|_| !is_handed_over()).into_iter().flat_map(|it| &it.spec.ports);
+        let held = service.spec.ports.iter().chain(serving);
+
+        let proxy = self.state.proxy_ports();
+        let mut ports = held.filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
+        match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
+            Some(port) if self.state.has_routes() && self.needs_ports(service) => {
+                let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };
+                Err(ApplyError::ProxyPort { service: service.spec.name.clone(), port, flag })
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Commands on the schedules and runs of jobs.
+//!
+//! Nothing here evaluates a cron expression, because managers of different releases have different time zone data.
+
+use crate::model::{
+    JobRun, JobRuns, OccurrenceCount, OverlapPolicy, Period, RunState, RunStatus, Service, ServiceId, ServiceSpec,
+    Task, Timestamp,
+};
+
+use super::{ApplyError, Draft};
+use crate::state::{Event, ScheduleStep};
+
+/// The maximum number of handled periods per job.
+pub(super) const MAX_PERIODS: usize = 16;
+
+const IN_PROGRESS: &str = "a run is already in progress; try again when it has finished";
+
+/// Checks that only a job has a schedule, and that the settings are in range.
+pub(super) fn check_schedule(spec: &ServiceSpec) -> Result<(), ApplyError> {
+    let Some(schedule) = &spec.schedule else { return Ok(()) };
+    let invalid = |reason| ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason };
+    if !spec.mode.is_job() {
+        return Err(invalid("only a replicated-job or a global-job can have a schedule".into()));
+    }
+    schedule.check_limits().map_err(|error| invalid(error.reason))
+}
+
+/// Checks that a new task of a scheduled job belongs to the run in progress.
+pub(super) fn check_task_run(service: &Service, task: &Task) -> Result<(), ApplyError> {
+    let current = service.runs.in_state(RunState::Running).map(|run| run.number);
+    if !service.is_scheduled() || current.is_some() && task.run == current {
+        return Ok(());
+    }
+    Err(stale(service, task.run.unwrap_or_default(), current.unwrap_or_default()))
+}
+
+fn stale(service: &Service, expected_version: u64, current_version: u64) -> ApplyError {
+    ApplyError::Stale { kind: "schedule of service", id: service.spec.name.clone(), expected_version, current_version }
+}
+
+fn cannot_run(service: &Service, reason: &'static str) -> ApplyError {
+    ApplyError::CannotRun { service: service.spec.name.clone(), reason }
+}
+
+impl Draft<'_> {
+    fn job(&self, id: ServiceId) -> Result<Service, ApplyError> {
+        let found = self.state.services.get(&id).cloned();
+        found.ok_or_else(|| ApplyError::NotFound { kind: "service", name: id.to_string() })
+    }
+
+    fn job_at_revision(&self, id: ServiceId, revision: u64) -> Result<Service, ApplyError> {
+        let service = self.job(id)?;
+        if service.runs.revision == revision {
+            Ok(service)
+        } else {
+            Err(stale(&service, revision, service.runs.revision))
+        }
+    }
+
+    /// Stores a change to `service.runs`. The service keeps its version, so that a run does not invalidate a concurrent
+    /// update or a saved plan.
+    fn put_runs(&mut self, mut service: Service) {
+        self.sync_schedule(&mut service);
+        self.events.insert(Event::Service(service.id));
+        self.state.put_service(service);
+    }
+
+    /// Adapts the schedule state of a service that is about to be stored to the service's spec.
+    pub(super) fn sync_schedule(&mut self, service: &mut Service) {
+        let before = self.state.services.get(&service.id);
+        let was_scheduled = before.is_some_and(Service::is_scheduled);
+        if !was_scheduled && !service.is_scheduled() {
+            return;
+        }
+
+        service.runs.revision = service.runs.revision.wrapping_add(1);
+        let Some(history) = service.spec.schedule.as_ref().map(|schedule| schedule.history) else {
+            service.runs.history.clear();
+            return;
+        };
+
+        // `up --no-start` does not start a new schedule, and does not stop an existing one.
+        let create_only = std::mem::take(&mut service.create_only);
+        if !was_scheduled {
+            service.runs.paused = create_only;
+        }
+
+        // Occurrences from before the schedule was created, changed or resumed are not due.
+        let times =
+            |it: &Service| it.spec.schedule.as_ref().filter(|_| it.has_active_schedule()).map(ToString::to_string);
+        if service.has_active_schedule() && before.and_then(times) != times(service) {
+            mark_handled(&mut service.runs, self.now, false);
+        }
+        if !was_scheduled && before.is_some_and(|it| it.spec.mode.is_job()) {
+            self.adopt_running_tasks(service);
+        }
+        if service.removing {
+            cancel_unfinished(&mut service.runs, "the service was removed", self.now);
+        }
+        trim_history(&mut service.runs, history);
+    }
+
+    /// Lets a job that gets a schedule finish its current tasks, as a run.
+    fn adopt_running_tasks(&mut self, service: &mut Service) {
+        let live: Vec<Task> = self.state.tasks_of(service.id).filter(|task| task.is_live()).cloned().collect();
+        if live.iter().any(|task| !task.status.state.is_terminal()) {
+            let status = RunStatus::new(RunState::Running, "");
+            push_run(&mut service.runs, JobRun { started_at: self.now, status, ..JobRun::default() });
+            let run = Some(service.runs.last_number);
+            live.into_iter().for_each(|task| self.put_task(Task { run, ..task }));
+        }
+    }
+
+    pub(super) fn advance_schedule(
+        &mut self,
+        id: ServiceId,
+        step: ScheduleStep,
+        revision: u64,
+    ) -> Result<(), ApplyError> {
+        let mut service = self.job_at_revision(id, revision)?;
+        if !service.has_active_schedule() {
+            return Err(cannot_run(&service, "it has no active schedule"));
+        }
+        if service.runs.handled_at(step.to).is_some() {
+            return Err(cannot_run(&service, "this occurrence has already been handled"));
+        }
+
+        mark_handled(&mut service.runs, step.to, step.is_due && step.missed.count == 0);
+        add(&mut service.runs.missed, step.missed);
+        let run = JobRun { scheduled_at: step.to, ..JobRun::default() };
+        if step.is_due && enqueue(&mut service, run, self.now).is_err() {
+            add(&mut service.runs.skipped, OccurrenceCount { count: 1, last: step.to });
+        }
+
+        self.put_runs(service);
+        Ok(())
+    }
+
+    pub(super) fn set_run_status(
+        &mut self,
+        id: ServiceId,
+        number: u64,
+        status: &RunStatus,
+        revision: u64,
+    ) -> Result<(), ApplyError> {
+        let mut service = self.job_at_revision(id, revision)?;
+        let runs = &mut service.runs;
+        let may_start = status.state == RunState::Running && runs.in_state(RunState::Running).is_none();
+        let found = runs.history.iter_mut().find(|run| run.number == number && !run.status.state.is_finished());
+        let Some(run) = found.filter(|_| may_start || status.state.is_finished()) else {
+            return Err(cannot_run(&service, "the run has finished, or another run is in progress"));
+        };
+        run.status = status.clone();
+
+        match may_start {
+            true => run.started_at = self.now,
+            false => run.finished_at = self.now,
+        }
+
+        match status.state {
+            RunState::Succeeded => runs.last_success = self.now,
+            RunState::Missed => add(&mut runs.missed, OccurrenceCount { count: 1, last: run.scheduled_at }),
+            _ => {}
+        }
+
+        self.put_runs(service);
+        Ok(())
+    }
+
+    pub(super) fn run_job(&mut self, id: ServiceId, request: u64) -> Result<(), ApplyError> {
+        let mut service = self.job(id)?;
+        if service.removing {
+            return Err(cannot_run(&service, "it is being removed"));
+        }
+        if service.spec.is_derived() {
+            return Err(cannot_run(&service, super::one_off::RUNS_ONCE));
+        }
+
+        if !service.spec.mode.is_job() {
+            let reason = if service.spec.is_swarm() {
+                "it is not a job; add a command to run, or restart its tasks with `orca service update --force`"
+            } else {
+                "it is not a job; to restart its containers, use `orca compose restart`"
+            };
+            return Err(cannot_run(&service, reason));
+        }
+
+        if service.spec.mode.slots() == Some(0) {
+            return Err(cannot_run(&service, "it has no replicas; scale it up first"));
+        }
+        if !service.is_scheduled() {
+            return self.repeat_job(service);
+        }
+
+        let run = JobRun { request, ..JobRun::default() };
+        enqueue(&mut service, run, self.now).map_err(|reason| cannot_run(&service, reason))?;
+        self.put_runs(service);
+        Ok(())
+    }
+
+    /// Runs a job without a schedule again. Its spec stays the same, so that the next deployment changes nothing.
+    fn repeat_job(&mut self, service: Service) -> Result<(), ApplyError> {
+        let tasks = || self.state.tasks_of(service.id);
+        let has_begun = tasks().any(|task| task.spec_version == service.spec_version);
+        if !has_begun || tasks().any(|task| task.is_live() && !task.status.state.is_terminal()) {
+            return Err(cannot_run(&service, IN_PROGRESS));
+        }
+        self.put_service(Service { spec_version: self.next_version(&service), ..service });
+        Ok(())
+    }
+
+    pub(super) fn pause_schedule(&mut self, id: ServiceId, paused: bool) -> Result<(), ApplyError> {
+        if let Some(service) = self.state.services.get(&id).filter(|it| it.spec.autoscale.is_some()).cloned() {
+            self.set_idle_stopped(service, paused);
+            return Ok(());
+        }
+        self.job(id).map(|service| self.set_paused(service, paused))
+    }
+
+    /// Stops or resumes the service's schedule, if it has one.
+    pub(super) fn set_paused(&mut self, service: Service, paused: bool) {
+        let mut runs = JobRuns { paused, ..service.runs.clone() };
+        if paused {
+            cancel_unfinished(&mut runs, "the job was stopped", self.now);
+        }
+        if service.is_scheduled() && runs != service.runs {
+            self.put_runs(Service { runs, ..service });
+        }
+    }
+}
+
+/// Queues a run, or returns the reason why the overlap policy drops it.
+fn enqueue(service: &mut Service, run: JobRun, now: Timestamp) -> Result<(), &'static str> {
+    let runs = &mut service.runs;
+    match service.spec.schedule.as_ref().map(|schedule| schedule.overlap).unwrap_or_default() {
+        OverlapPolicy::Replace => cancel_unfinished(runs, "a newer run replaced it", now),
+        _ if runs.in_state(RunState::Queued).is_some() => return Err("another run is already waiting to start"),
+        OverlapPolicy::Skip if runs.in_state(RunState::Running).is_some() => return Err(IN_PROGRESS),
+        OverlapPolicy::Skip | OverlapPolicy::Queue => {}
+    }
+    push_run(runs, run);
+    Ok(())
+}
+
+fn push_run(runs: &mut JobRuns, run: JobRun) {
+    runs.last_number += 1;
+    runs.history.push(JobRun { number: runs.last_number, ..run });
+}
+
+fn cancel_unfinished(runs: &mut JobRuns, reason: &'static str, now: Timestamp) {
+    for run in runs.history.iter_mut().filter(|run| !run.status.state.is_finished()) {
+        (run.status, run.finished_at) = (RunStatus::new(RunState::Cancelled, reason), now);
+    }
+}
+
+/// Keeps the newest `limit` finished runs. Queued runs that never started are dropped first, so that they cannot
+/// displace the result of the run that they waited for.
+fn trim_history(runs: &mut JobRuns, limit: u32) {
+    let finished = runs.history.iter().filter(|run| run.status.state.is_finished());
+    let mut dropped: Vec<(bool, u64)> = finished.map(|run| (run.started_at.is_set(), run.number)).collect();
+    dropped.sort_unstable();
+    dropped.truncate(dropped.len().saturating_sub(limit as usize));
+    runs.history.retain(|run| dropped.iter().all(|(_, number)| *number != run.number));
+}
+
+fn add(total: &mut OccurrenceCount, more: OccurrenceCount) {
+    if more.count > 0 {
+        *total = OccurrenceCount { count: total.count.saturating_add(more.count), last: more.last };
+    }
+}
+
+/// Records `time` as handled, by extending the period before it or by starting a new period.
+pub(super) fn mark_handled(runs: &mut JobRuns, time: Timestamp, extends: bool) {
+    if runs.handled_at(time).is_some() {
+        return;
+    }
+
+    let periods = &mut runs.handled;
+    let index = periods.partition_point(|period| period.end < time);
+    match index.checked_sub(1).filter(|_| extends) {
+        Some(previous) => periods[previous].end = time,
+        None => periods.insert(index, Period { start: time, end: time }),
+    }
+
+    // Closing a gap cannot repeat an occurrence. The gaps next to `time` stay, because the real time may be in them.
+    let gaps = (1..periods.len()).filter(|after| *after != index && *after != index + 1);
+    let shortest = gaps.min_by_key(|after| periods[*after].start.since(periods[*after - 1].end));
+    if let Some(after) = shortest.filter(|_| periods.len() > MAX_PERIODS) {
+        let merged = periods.remove(after);
+        periods[after - 1].end = merged.end;
+    }
+}

@@ -1,0 +1,302 @@
+//! Secrets and configs. Their data is immutable: new data creates a new object that takes over the name, and the old
+//! object stays for the tasks that were created with it.
+
+use crate::model::{
+    self, Config, ConfigFile, ConfigId, ConfigSpec, RouteSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec,
+    Stack,
+};
+
+use super::stack::check_owner;
+use super::{ApplyError, Draft, check_version};
+use crate::state::{Event, IdSource, Recreate, SecretsFor, State};
+
+/// Validates the name and size of a secret or config.
+pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: usize) -> Result<(), ApplyError> {
+    model::check_object_name(kind, name)?;
+    if size > limit {
+        return Err(ApplyError::TooLarge { kind, name: name.to_owned(), size, limit });
+    }
+    Ok(())
+}
+
+/// Returns whether one of `routes` uses the secret or config with this name.
+fn is_route_secret<'a>(routes: impl Iterator<Item = &'a RouteSpec>, kind: &str, name: &str) -> bool {
+    kind == "secret" && routes.flat_map(RouteSpec::secrets).any(|used| used == name)
+}
+
+/// Generates the command handlers that secrets and configs have in common.
+macro_rules! contents {
+    ($kind:literal, $field:ident, $object:ident, $spec:ident, $id:ident, $all:ident, $named:ident, $put:ident, $drop:ident,
+     $apply:ident, $create:ident, $update:ident, $withdraw:ident, $remove:ident, $users:ident, $file:ident,
+     $by_id:literal) => {
+        impl Draft<'_> {
+            pub(super) fn $put(&mut self, object: $object) {
+                self.events.insert(Event::$object(object.id));
+                self.state.$put(object);
+            }
+
+            /// Creates or updates a stack's secret or config. Returns whether the name now refers to different data.
+            pub(super) fn $apply(
+                &mut self,
+                spec: &$spec,
+                recreate: Recreate,
+                ids: &mut IdSource,
+            ) -> Result<bool, ApplyError> {
+                check_content($kind, &spec.name, spec.size(), $spec::MAX_SIZE)?;
+                let mut changed = false;
+                if let Some(before) = self.state.$named(&spec.name).cloned() {
+                    check_owner($kind, &spec.name, before.spec.stack.as_deref(), spec.stack.as_deref())?;
+                    if before.spec == *spec || recreate == Recreate::Never {
+                        return Ok(false);
+                    }
+                    changed = before.spec.data != spec.data || before.spec.template != spec.template;
+                    if !changed {
+                        self.$put($object { meta: self.updated_meta(before.meta), spec: spec.clone(), ..before });
+                        return Ok(false);
+                    }
+                    self.$put($object { meta: self.updated_meta(before.meta), superseded: true, ..before });
+                }
+                let is_taken = |bits| self.state.$all.contains_key(&$id::from_random(bits));
+                let id = $id::from_random(ids.next_unused(is_taken));
+                self.$put($object { id, meta: self.new_meta(), spec: spec.clone(), superseded: false });
+                Ok(changed)
+            }
+
+            /// Creates a secret or config that belongs to no stack.
+            pub(super) fn $create(&mut self, spec: &$spec, mut ids: IdSource) -> Result<(), ApplyError> {
+                let name = || spec.name.clone();
+                if let Some(stack) = spec.stack.clone() {
+                    return Err(ApplyError::NotInStack { kind: $kind, name: name(), stack });
+                }
+                if spec.size() == 0 {
+                    return Err(ApplyError::Empty { kind: $kind, name: name() });
+                }
+                if self.state.$named(&spec.name).is_some() {
+                    return Err(ApplyError::AlreadyExists { kind: $kind, name: name() });
+                }
+                self.$apply(spec, Recreate::Changed, &mut ids).map(|_| ())
+            }
+
+            /// Replaces the object's labels. As in Swarm, `spec` must have the same name, and the same data or none.
+            pub(super) fn $update(&mut self, id: $id, spec: &$spec, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id).filter(|object| !object.superseded);
+                let mut object = object
+                    .map(|object| $object::clone(object))
+                    .ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                if spec.name != object.spec.name || spec.size() > 0 && spec.data != object.spec.data {
+                    let reason = "only updates to Labels are allowed".to_owned();
+                    return Err(ApplyError::Invalid { kind: $kind, name: object.spec.name, reason });
+                }
+                (object.spec.labels, object.meta) = (spec.labels.clone(), self.updated_meta(object.meta));
+                self.$put(object);
+                Ok(())
+            }
+
+            /// Returns the names of the services that use the object, except services being removed.
+            fn $users(&self, object: &$object) -> Vec<String> {
+                let id = Some(object.id);
+                let uses = |spec: &ServiceSpec| {
+                    let mut files = spec.containers().flat_map(|container| &container.$all);
+                    files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
+                };
+                let by_route = |it: &model::Service| {
+                    let unfit = it.displaced_revisions().filter(|own| it.unfit_versions.contains(&own.spec_version));
+                    let of_unfit = unfit.flat_map(|revision| &revision.spec.routes);
+                    let routes = it.claimed_routes().chain(&it.interim_routes).chain(of_unfit);
+                    is_route_secret(routes, $kind, &object.spec.name)
+                };
+                let services = self.state.services.values();
+                let services = services.filter(|it| !it.removing && (uses(&it.spec) || by_route(it)));
+                services.map(|service| service.spec.name.clone()).collect()
+            }
+
+            /// Removes the object at a user's request. It is marked as superseded, and deleted once no rollback can
+            /// need it.
+            pub(super) fn $withdraw(&mut self, id: $id, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id).filter(|object| !object.superseded);
+                let object = object
+                    .map(|object| $object::clone(object))
+                    .ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                let users = self.$users(&object);
+                if !users.is_empty() {
+                    return Err(ApplyError::InUse { kind: $kind, name: object.spec.name, users: users.join(", ") });
+                }
+                self.$put($object { meta: self.updated_meta(object.meta), superseded: true, ..object });
+                Ok(())
+            }
+
+            pub(super) fn $remove(&mut self, id: $id, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id);
+                let object = object.ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                let (named, id_of) = (object.spec.name.as_str(), Some(id));
+                let is_named = !object.superseded;
+                let by_route = |spec: &ServiceSpec| is_named && is_route_secret(spec.routes.iter(), $kind, named);
+                let uses = |spec: &ServiceSpec| {
+                    let mut files = spec.containers().flat_map(|container| &container.$all);
+                    files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
+                        || by_route(spec)
+                };
+                self.check_unused($kind, id, expected_version, uses)?;
+                // Releases refer to a config by ID and to a secret by name.
+                let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
+                let has_file = |spec: &ServiceSpec| spec.containers().flat_map(|it| &it.$all).any(is_meant);
+                if self.state.release_specs().any(|spec| has_file(spec) || by_route(spec)) {
+                    return Err(ApplyError::Stale {
+                        kind: $kind,
+                        id: id.to_string(),
+                        expected_version,
+                        current_version: self.state.version,
+                    });
+                }
+                self.events.insert(Event::$object(id));
+                self.state.$drop(id);
+                Ok(())
+            }
+        }
+    };
+}
+
+contents!(
+    "secret",
+    secret,
+    Secret,
+    SecretSpec,
+    SecretId,
+    secrets,
+    secret_named,
+    put_secret,
+    drop_secret,
+    apply_secret,
+    create_secret,
+    update_secret,
+    withdraw_secret,
+    remove_secret,
+    users_of_secret,
+    SecretFile,
+    false
+);
+contents!(
+    "config",
+    config,
+    Config,
+    ConfigSpec,
+    ConfigId,
+    configs,
+    config_named,
+    put_config,
+    drop_config,
+    apply_config,
+    create_config,
+    update_config,
+    withdraw_config,
+    remove_config,
+    users_of_config,
+    ConfigFile,
+    true
+);
+
+/// Gives `spec` the versions of its configs that the service has `now`. The newest may have been rolled back.
+pub(super) fn keep_pinned_configs(spec: &mut ServiceSpec, now: &ServiceSpec) {
+    for file in spec.containers_mut().flat_map(|container| &mut container.configs) {
+        if let Some(kept) = now.config_files().find(|it| it.config == file.config && it.id.is_some()) {
+            (file.id, file.template) = (kept.id, kept.template);
+        }
+    }
+}
+
+/// Gives `spec` the versions of its secrets that `other` has.
+pub(super) fn copy_secret_versions(spec: &mut ServiceSpec, other: &ServiceSpec) {
+    for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
+        if let Some(newer) = other.secret_files().find(|it| it.secret == file.secret) {
+            (file.id, file.template) = (newer.id, newer.template);
+        }
+    }
+}
+
+/// Gives `spec` the versions of its secrets that were in use `before` the change, except for those with a `supplied`
+/// value. Only a change that states a value may try a rejected one again.
+///
+/// In an update, a service with replicas keeps its own version. A job or a new service has proved nothing, and follows
+/// its stack if that agrees on one. A rollback undoes a rotation that has reached only some services, in all of them.
+pub(super) fn keep_pinned_secrets(
+    before: &State,
+    spec: &mut ServiceSpec,
+    supplied: &[SecretSpec],
+    change: SecretsFor<'_>,
+) {
+    let service = before.service_named(&spec.name).filter(|it| !it.removing);
+    let stack = spec.stack.as_ref().map(|member| member.stack.clone());
+
+    let files = spec.containers_mut().flat_map(|container| &mut container.secrets);
+    for file in files.filter(|file| supplied.iter().all(|it| it.name != file.secret)) {
+        let kept = match change {
+            SecretsFor::Rollback(release) => before.secret_after_rollback(release, &file.secret),
+            SecretsFor::Update => {
+                let own = service.and_then(|it| change.version_of(it, &file.secret));
+                let agreed = || {
+                    let versions = before.secret_versions(stack.as_ref()?, &file.secret, change);
+                    versions.keys().next().copied().filter(|_| versions.len() == 1)
+                };
+                let kept = own.filter(|_| service.is_some_and(|it| change.keeps_replicas(it))).or_else(agreed).or(own);
+                kept.and_then(|id| before.secret(id))
+            }
+        };
+        if let Some(kept) = kept {
+            (file.id, file.template) = (Some(kept.id), kept.spec.template);
+        }
+    }
+}
+
+/// Rejects a deployment without the value of a secret on which the stack's services disagree. Only a person knows
+/// whether the rotation or its rollback is right.
+pub(super) fn check_stored_secrets(before: &State, stack: &Stack) -> Result<(), ApplyError> {
+    match stack.services.iter().find_map(|spec| before.disputed_secret(spec, &stack.secrets)) {
+        Some((name, reason)) => Err(ApplyError::Invalid { kind: "secret", name: name.to_owned(), reason }),
+        None => Ok(()),
+    }
+}
+
+impl Draft<'_> {
+    /// Pins each secret and config reference in `spec` to the object that currently has that name. If no object has the
+    /// name, the reference keeps its ID, which must still exist.
+    pub(super) fn pin_secrets_and_configs(&self, spec: &mut ServiceSpec) -> Result<(), ApplyError> {
+        self.pin_secrets(spec);
+        for file in spec.containers_mut().flat_map(|container| &mut container.configs) {
+            if let Some(config) = self.state.config_named(&file.config) {
+                (file.id, file.template) = (Some(config.id), config.spec.template);
+            }
+        }
+        self.check_secrets_and_configs(spec)
+    }
+
+    /// Like [`Self::pin_secrets_and_configs`], but only for secrets, and without the check.
+    pub(super) fn pin_secrets(&self, spec: &mut ServiceSpec) {
+        for file in spec.containers_mut().flat_map(|container| &mut container.secrets) {
+            if let Some(secret) = self.state.secret_named(&file.secret) {
+                (file.id, file.template) = (Some(secret.id), secret.spec.template);
+            }
+        }
+    }
+
+    /// Checks that every secret and config referenced by `spec` exists under the given name.
+    pub(super) fn check_secrets_and_configs(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let missing = |kind, name: &str| Err(ApplyError::NotFound { kind, name: name.to_owned() });
+        for file in spec.secret_files() {
+            let found = file.id.and_then(|id| self.state.secret(id)).or(self.state.secret_named(&file.secret));
+            if found.is_none_or(|secret| secret.spec.name != file.secret) {
+                return missing("secret", &file.secret);
+            }
+        }
+
+        for file in spec.config_files() {
+            let found = file.id.and_then(|id| self.state.config(id)).or(self.state.config_named(&file.config));
+            if found.is_none_or(|config| config.spec.name != file.config) {
+                return missing("config", &file.config);
+            }
+        }
+        Ok(())
+    }
+}

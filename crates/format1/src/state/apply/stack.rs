@@ -1,0 +1,546 @@
+//! Applies a declared stack to the current state. Only services whose containers would change get a new `spec_version`.
+
+use std::collections::BTreeSet;
+
+use crate::model::{
+    self, ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task,
+    TaskId, TaskState, compose_label,
+};
+
+use super::handover::Unclaimed;
+use super::secrets::{check_stored_secrets, keep_pinned_secrets};
+use super::{ApplyError, Draft};
+use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, SecretsFor, State};
+
+impl Draft<'_> {
+    pub(super) fn apply_stack(&mut self, apply: &ApplyStack) -> Result<(), ApplyError> {
+        let before = self.state.clone();
+        let mut ids = apply.ids;
+        model::check_project_name(&apply.stack.name)?;
+        super::validate_stack::check_members(&apply.stack)?;
+        self.check_same_kind(&apply.stack)?;
+        check_stored_secrets(&before, &apply.stack)?;
+        if let Some(expected_version) = apply.expected_version {
+            self.check_unchanged(&apply.stack, expected_version)?;
+        }
+
+        // A Compose project must not take over the objects of a stack that has the same name.
+        if apply.stack.services.iter().any(ServiceSpec::is_swarm) {
+            self.adopt_labelled(&apply.stack.name);
+        }
+
+        let mut changed = ChangedObjects::default();
+        for network in &apply.stack.networks {
+            self.check_host_subnets(network, &apply.stack.services)?;
+            self.apply_network(network, apply.recreate, &mut changed, &mut ids)?;
+        }
+
+        for name in &apply.stack.external_networks {
+            if self.state.network_named(name).is_none() {
+                return Err(ApplyError::NotFound { kind: "external network", name: name.clone() });
+            }
+        }
+
+        for secret in &apply.stack.secrets {
+            if self.apply_secret(secret, apply.recreate, &mut ids)? {
+                changed.secrets.insert(secret.name.clone());
+            }
+        }
+
+        for config in &apply.stack.configs {
+            if self.apply_config(config, apply.recreate, &mut ids)? {
+                changed.configs.insert(config.name.clone());
+            }
+        }
+
+        let mut recreated = BTreeSet::new();
+        for spec in &apply.stack.services {
+            let service = self.apply_service(&before, spec, apply, &changed, &mut ids)?;
+            recreated.extend(service);
+        }
+
+        self.remove_former_steps(&apply.stack);
+        // `up` may declare only some of a project's services, so it lists the orphans.
+        let is_listed = |key: &str| apply.orphans.is_empty() || apply.orphans.iter().any(|orphan| orphan == key);
+        let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
+        if apply.deferred.is_empty() {
+            self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
+            super::orphans::check_renames(&before, &self.state, apply)?;
+        } else if !apply.stack.services.iter().all(|spec| spec.is_swarm() && spec.mode.is_job()) {
+            let reason = "only jobs can be deployed while other services are deferred".into();
+            return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });
+        }
+
+        self.record_passed_hooks(&before, apply);
+        self.roll_other_users(apply, &changed, &mut recreated)?;
+        super::partial_release::check(&before, &self.state, &apply.stack.name)?;
+        self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
+        self.keep_former_endpoints(&before, &apply.stack.name);
+        self.check_size_of_routes()?;
+        for spec in &apply.stack.services {
+            self.check_conflicts(&spec.name)?;
+            self.check_keeps_traffic(&before, &spec.name)?;
+            self.check_keeps_auth_route(&before, &spec.name)?;
+        }
+
+        self.drop_reversed_dependencies(&apply.stack);
+        self.check_dependencies(&apply.stack.name)?;
+        self.restart_dependents(&apply.stack.name, &apply.stack.services, &recreated, &mut ids);
+        if apply.start_stopped {
+            self.start_stopped(&apply.stack.services, &mut ids);
+        }
+
+        self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
+        Ok(())
+    }
+
+    /// Lets the deferred services whose hooks have succeeded finish their rollout. They would otherwise wait for the
+    /// hooks of the next release, and fail with them.
+    fn record_passed_hooks(&mut self, before: &State, apply: &ApplyStack) {
+        let find = |key: &String| before.service_of_stack(&apply.stack.name, key);
+        let has_passed = |service: &&Service| {
+            let mut hooks = service.spec.depends_on.keys().map(find).peekable();
+            hooks.peek().is_some() && hooks.all(|hook| hook.is_some_and(|it| before.is_completed_one_off(it)))
+        };
+        for service in apply.deferred.iter().filter_map(find).filter(has_passed) {
+            self.record_start(service.id, service.spec_version);
+        }
+    }
+
+    /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
+    fn check_unchanged(&self, stack: &Stack, expected_version: u64) -> Result<(), ApplyError> {
+        let is_own = |owner: &Option<String>| owner.as_ref() == Some(&stack.name);
+        let services = self.state.services_of_stack(&stack.name).map(|found| ("service", &found.spec.name, found.meta));
+        let networks = self.state.networks.values().filter(|found| is_own(&found.spec.stack));
+        let networks = networks.map(|found| ("network", &found.spec.name, found.meta));
+        let secrets = self.state.secrets.values().filter(|found| is_own(&found.spec.stack));
+        let secrets = secrets.map(|found| ("secret", &found.spec.name, found.meta));
+        let configs = self.state.configs.values().filter(|found| is_own(&found.spec.stack));
+        let configs = configs.map(|found| ("config", &found.spec.name, found.meta));
+        let mut all = services.chain(networks).chain(secrets).chain(configs);
+        match all.find(|(_, _, meta)| meta.version > expected_version) {
+            None => Ok(()),
+            Some((kind, name, meta)) => {
+                Err(ApplyError::Stale { kind, id: name.clone(), expected_version, current_version: meta.version })
+            }
+        }
+    }
+
+    pub(super) fn apply_network(
+        &mut self,
+        spec: &NetworkSpec,
+        recreate: Recreate,
+        changed: &mut ChangedObjects,
+        ids: &mut IdSource,
+    ) -> Result<(), ApplyError> {
+        super::networks::check_network_spec(spec)?;
+        self.check_subnets(&spec.name, &spec.subnets)?;
+        let Some(network) = self.state.network_named(&spec.name).cloned() else {
+            let is_taken = |bits| self.state.networks.contains_key(&NetworkId::from_random(bits));
+            let id = NetworkId::from_random(ids.next_unused(is_taken));
+            let network = Network {
+                id,
+                meta: self.new_meta(),
+                spec: spec.clone(),
+                subnets: spec.subnets.clone(),
+                leases: Default::default(),
+                claims: Vec::new(),
+            };
+
+            self.put_network(network);
+            return Ok(());
+        };
+
+        check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
+        let mut spec = spec.clone();
+        if recreate == Recreate::Never {
+            let before = network.spec.clone();
+            spec = NetworkSpec {
+                name: spec.name,
+                labels: spec.labels,
+                stack: spec.stack,
+                attachable: spec.attachable,
+                ..before
+            };
+        }
+
+        if network.spec == spec {
+            return Ok(());
+        }
+
+        let of = |spec: &NetworkSpec| {
+            (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone())
+        };
+        let moved = of(&network.spec) != of(&spec);
+        if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
+            changed.networks.insert(spec.name.clone());
+        }
+
+        let mut network = Network { spec: spec.clone(), ..network };
+        if moved {
+            network.subnets.clone_from(&spec.subnets);
+            network.leases.clear();
+            network.claims.clear();
+            self.release_vips(network.id);
+        }
+
+        self.put_network(network);
+        Ok(())
+    }
+
+    /// Creates or updates one service. Returns its ID if its containers must be recreated.
+    fn apply_service(
+        &mut self,
+        earlier: &State,
+        spec: &ServiceSpec,
+        apply: &ApplyStack,
+        changed: &ChangedObjects,
+        ids: &mut IdSource,
+    ) -> Result<Option<ServiceId>, ApplyError> {
+        model::check_object_name("service", &spec.name)?;
+        let mut spec = spec.clone();
+        let before = self.state.service_named(&spec.name).cloned();
+        keep_replicas(&mut spec, before.as_ref(), &apply.keep_replicas);
+        let unchanged = before.as_ref().filter(|_| apply.recreate == Recreate::Never);
+        if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
+            self.pin_secrets_and_configs(&mut spec)?;
+            keep_pinned_secrets(earlier, &mut spec, &apply.stack.secrets, SecretsFor::Update);
+        }
+        self.pin_backend_cas(&mut spec, unchanged.iter().flat_map(|before| &before.spec.backend_cas));
+
+        self.check_service(&spec)?;
+        let Some(before) = before else {
+            let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
+            let id = ServiceId::from_random(ids.next_unused(is_taken));
+            self.put_service(Service::new(id, self.new_meta(), spec, apply.no_start));
+            return Ok(None);
+        };
+
+        let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
+        check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
+        if before.spec.is_swarm() && !spec.is_swarm() {
+            return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
+        }
+
+        self.check_mode(&before, &spec)?;
+        let declared_labels = Vec::from_iter(spec.containers().map(|container| container.labels.clone()));
+        spec.containers_mut().zip(before.spec.containers()).for_each(|(to, from)| copy_descriptive_labels(to, from));
+        let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
+        let (current, outdated) = self.partition_tasks(&before, &spec, &apply.stale_tasks);
+        let recreate = match apply.recreate {
+            Recreate::Changed => is_forced || before.spec.needs_recreate(&spec) || !outdated.is_empty(),
+            Recreate::Force => true,
+            Recreate::Never => false,
+        };
+
+        let is_partial = apply.recreate == Recreate::Changed && !is_forced && !apply.renew_volumes;
+        let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
+        let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
+        let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
+        if recreate {
+            spec.containers_mut().zip(declared_labels).for_each(|(container, labels)| container.labels = labels);
+        }
+
+        self.redeploy_job(&before, &mut spec, recreate)?;
+
+        let id = before.id;
+        let create_only = apply.no_start || before.create_only && !apply.start_stopped;
+        let is_paused = before.is_paused() || before.is_scheduled() && before.has_candidate();
+        // `up` starts an idle service, like any other that has no container.
+        let starts = !spec.is_swarm() && before.spec.mode != spec.mode;
+        if recreate
+            || starts
+            || before.removing
+            || before.retiring
+            || before.create_only != create_only
+            || !before.spec.has_same_settings(&spec)
+            || is_paused
+        {
+            let is_forced = is_forced || apply.recreate == Recreate::Force;
+            let after = self.with_new_spec(before, spec, recreation(recreate, is_forced));
+            let renews = recreate && apply.renew_volumes;
+            let volumes_since = if renews { after.spec_version } else { after.volumes_since };
+            for task in kept {
+                self.put_task(Task { spec_version: after.spec_version, ..task });
+            }
+            self.put_service(Service { volumes_since, removing: false, retiring: false, create_only, ..after });
+        }
+        Ok((recreate && !keeps_all).then_some(id))
+    }
+
+    /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
+    /// A service has both kinds after `up --no-recreate` has added replicas.
+    fn partition_tasks(&self, service: &Service, spec: &ServiceSpec, stale: &[TaskId]) -> (Vec<&Task>, Vec<&Task>) {
+        if spec.is_swarm() || spec.schedule.is_some() {
+            return Default::default();
+        }
+        let tasks =
+            self.state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == service.spec_version);
+        tasks.partition(|task| {
+            !stale.contains(&task.id)
+                && task.spec.network == spec.network
+                && task.spec.ports == spec.container_ports().unwrap_or_default()
+                && task.spec.containers().count() == spec.containers().count()
+                && task.spec.containers().zip(spec.containers()).all(|(own, declared)| is_same_container(own, declared))
+        })
+    }
+
+    /// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
+    /// the deployment themselves.
+    fn roll_other_users(
+        &mut self,
+        apply: &ApplyStack,
+        changed: &ChangedObjects,
+        recreated: &mut BTreeSet<ServiceId>,
+    ) -> Result<(), ApplyError> {
+        if apply.recreate == Recreate::Never {
+            return Ok(());
+        }
+
+        let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
+        let deferred = apply.deferred.iter().filter_map(|key| self.state.service_of_stack(&apply.stack.name, key));
+        let deferred = BTreeSet::from_iter(deferred.map(|service| service.id));
+        let concerned = |service: &&Service| {
+            !declared.contains(service.spec.name.as_str())
+                && !service.retiring
+                && !service.spec.is_derived()
+                && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
+                && (changed.affects(&service.spec) || changed.affects_backend_ca(&service.spec))
+        };
+        for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
+            let is_forced = changed.affects(&service.spec);
+            let mut spec = service.spec.clone();
+            if is_forced {
+                self.pin_secrets_and_configs(&mut spec)?;
+                keep_pinned_secrets(&self.state, &mut spec, &apply.stack.secrets, SecretsFor::Update);
+            }
+            self.pin_backend_cas(&mut spec, []);
+
+            let recreate = is_forced || service.spec.needs_recreate(&spec);
+            recreated.extend(recreate.then_some(service.id));
+            let after = self.with_new_spec(service, spec, recreation(recreate, is_forced));
+            self.put_service(after);
+        }
+        Ok(())
+    }
+
+    /// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless the
+    /// dependents are being recreated too.
+    ///
+    /// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
+    /// that shares the dependency's network namespace is skipped here, because it would join the old container's
+    /// namespace. The node restarts such a dependent once the new container exists.
+    ///
+    /// As in Compose, any other dependent is restarted only if it is one of the `selected` services and is not stopped.
+    pub(super) fn restart_dependents(
+        &mut self,
+        stack: &str,
+        selected: &[ServiceSpec],
+        recreated: &BTreeSet<ServiceId>,
+        ids: &mut IdSource,
+    ) {
+        let keys: BTreeSet<String> = recreated
+            .iter()
+            .filter_map(|id| self.state.services.get(id))
+            .map(|service| service.spec.key().to_owned())
+            .collect();
+
+        let depends = |service: &&Service| {
+            let mut restarting = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
+            let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
+            !recreated.contains(&service.id)
+                && !service.retiring
+                && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
+        };
+
+        let rolls = |service: &Service| service.spec.is_swarm() && !service.spec.mode.is_job() && !service.removing;
+        let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
+        let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
+        for service in rolling {
+            let spec = service.spec.clone();
+            let after = self.with_new_spec(service, spec, Recreate::Force);
+            self.put_service(after);
+        }
+
+        let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
+        let others = others.iter().filter(is_selected).map(|service| service.id).collect();
+        for task in self.live_tasks(others).filter(|task| !task.is_down()).collect::<Vec<_>>() {
+            self.set_run_request(task, IntentAction::Restart, ids);
+        }
+    }
+
+    /// Starts tasks that a user has stopped or that have terminated.
+    pub(super) fn start_stopped(&mut self, specs: &[ServiceSpec], ids: &mut IdSource) {
+        let service = |spec: &ServiceSpec| self.state.service_named(&spec.name);
+        let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
+        let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
+        paused.into_iter().for_each(|service| self.set_paused(service, false));
+
+        for task in self.live_tasks(services).filter(Task::is_down).collect::<Vec<_>>() {
+            let Some(service) = self.state.services.get(&task.service) else { continue };
+            // A completed `pre_start` step or deployment task runs only once per spec version.
+            let once = service.spec.step_of.is_some() || service.spec.is_swarm();
+            let passed = once && task.status.state == TaskState::Complete;
+            if service.spec_version != task.spec_version || passed || !service.has_slot(task.slot) {
+                continue;
+            }
+
+            if !task.is_compose_container() || service.is_scheduled() {
+                self.set_run_request(task, IntentAction::Start, ids);
+            } else {
+                self.start_in_order(task, ids);
+            }
+        }
+    }
+
+    fn live_tasks(&self, services: Vec<ServiceId>) -> impl Iterator<Item = Task> {
+        let tasks = services.into_iter().flat_map(|id| self.state.tasks_of(id));
+        tasks.filter(|task| task.desired <= TaskState::Running).cloned()
+    }
+
+    /// Marks `pre_start` steps for removal if the service that owns them no longer declares them.
+    fn remove_former_steps(&mut self, stack: &Stack) {
+        let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
+        let is_former = |service: &&Service| {
+            let owner = service.spec.step_of.as_deref();
+            !service.removing
+                && !declared.contains(service.spec.key())
+                && owner.is_some_and(|key| declared.contains(key))
+        };
+        let former = self.state.services_of_stack(&stack.name).filter(is_former);
+        for service in former.cloned().collect::<Vec<_>>() {
+            self.put_service(Service { removing: true, ..service });
+        }
+    }
+
+    pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {
+        let found: Vec<Service> = self.state.services_of_stack(stack).cloned().collect();
+        if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
+            self.adopt_labelled(stack);
+        }
+
+        let keys = BTreeSet::from_iter(keys.iter().map(String::as_str));
+        let named = |it: &Service| keys.is_empty() || keys.contains(it.spec.key()) || keys.contains(it.spec.owner());
+        for service in found.into_iter().filter(|service| named(service) && !service.removing) {
+            self.remove_member(service);
+        }
+
+        if self.state.services_of_stack(stack).all(|service| service.removing) {
+            self.forget_services(|spec| spec.owning_stack() == Some(stack));
+            self.withdraw_one_offs(|job| job.spec.owning_stack() == Some(stack));
+        }
+        Ok(())
+    }
+}
+
+/// Says whether the containers of a service are recreated, and whether that has a reason outside their spec.
+pub(super) fn recreation(recreate: bool, is_forced: bool) -> Recreate {
+    match (recreate, is_forced) {
+        (false, _) => Recreate::Never,
+        (true, false) => Recreate::Changed,
+        (true, true) => Recreate::Force,
+    }
+}
+
+/// Names of the networks, secrets and configs that a deployment has changed.
+#[derive(Default)]
+pub(super) struct ChangedObjects {
+    networks: BTreeSet<String>,
+    secrets: BTreeSet<String>,
+    configs: BTreeSet<String>,
+}
+
+impl ChangedObjects {
+    /// Returns whether the service's containers use any of the changed objects.
+    pub(super) fn affects(&self, spec: &ServiceSpec) -> bool {
+        self.affects_network(spec)
+            || spec.secret_files().any(|file| self.secrets.contains(&file.secret))
+            || spec.config_files().any(|file| self.configs.contains(&file.config))
+    }
+
+    fn affects_backend_ca(&self, spec: &ServiceSpec) -> bool {
+        spec.backend_ca_names().into_iter().any(|name| self.secrets.contains(name))
+    }
+
+    fn affects_network(&self, spec: &ServiceSpec) -> bool {
+        spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
+    }
+}
+
+/// Keeps the current replica count if the service is autoscaled or listed in `keys`.
+pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, keys: &[String]) {
+    let keeps = keys.iter().any(|key| key == spec.key());
+    if let Some(before) = before.filter(|before| keeps && before.spec.mode.as_str() == spec.mode.as_str()) {
+        spec.mode = if before.is_idle() { model::ServiceMode::default() } else { before.spec.mode };
+    }
+    super::autoscale::keep_autoscaled_count(spec, before);
+}
+
+/// Copies the fields of `before` into `spec` that cannot change unless the containers are recreated. Returns whether
+/// that includes the container's definition.
+///
+/// In a Compose project it does not, because replicas that are added get the new definition. For a service with rolling
+/// updates, the next deployment detects the pending change by comparing the specs.
+fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) -> bool {
+    spec.container_name.clone_from(&before.container_name);
+    spec.placement.clone_from(&before.placement);
+    if spec.is_swarm() {
+        spec.container.clone_from(&before.container);
+        spec.group.clone_from(&before.group);
+        spec.network.clone_from(&before.network);
+    }
+    spec.is_swarm()
+}
+
+/// Copies the labels that only describe how a container was created. As a result, `up --no-deps`, or deploying the same
+/// file from another directory, changes nothing.
+fn copy_descriptive_labels(to: &mut ContainerSpec, from: &ContainerSpec) {
+    for key in compose_label::DESCRIPTIVE {
+        match from.labels.get(key) {
+            Some(value) => to.labels.insert(key.to_owned(), value.clone()),
+            None => to.labels.remove(key),
+        };
+    }
+}
+
+/// Returns whether a task that has the definition in `after` can move to the new spec version without being replaced.
+fn can_keep(task: &Task, before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let mut of_task = ServiceSpec {
+        container: task.spec.container.clone(),
+        group: task.spec.group.clone(),
+        network: task.spec.network.clone(),
+        ports: task.spec.ports.clone(),
+        ..before.clone()
+    };
+    of_task
+        .containers_mut()
+        .zip(after.containers())
+        .for_each(|(own, declared)| own.labels.clone_from(&declared.labels));
+    !of_task.needs_recreate(after)
+}
+
+/// Returns whether a task's container has the declared definition. Ignores descriptive labels, and the IDs of secrets
+/// and configs, which a task has even if its service has none.
+fn is_same_container(of_task: &ContainerSpec, declared: &ContainerSpec) -> bool {
+    let without_ids = |spec: &ContainerSpec| {
+        let mut spec = spec.clone();
+        copy_descriptive_labels(&mut spec, declared);
+        spec.secrets.iter_mut().for_each(|file| file.id = None);
+        spec.configs.iter_mut().for_each(|file| file.id = None);
+        spec
+    };
+    of_task == declared || without_ids(of_task) == without_ids(declared)
+}
+
+pub(super) fn check_owner(
+    kind: &'static str,
+    name: &str,
+    owner: Option<&str>,
+    requester: Option<&str>,
+) -> Result<(), ApplyError> {
+    if owner == requester {
+        return Ok(());
+    }
+    let owner = owner.map_or_else(|| "no stack".to_owned(), |stack| format!("stack {stack}"));
+    Err(ApplyError::NameConflict { kind, name: name.to_owned(), owner })
+}

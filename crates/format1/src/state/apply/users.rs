@@ -1,0 +1,140 @@
+//! Creates, renews and revokes users.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::model::access::Role;
+use crate::model::{self, ApiUser, AuditEvent, Timestamp, UserCertificate};
+
+use super::{ApplyError, Draft};
+use crate::state::{Event, UserCa, Users};
+
+const KIND: &str = "user";
+const USERS_MAX: usize = 1000;
+const STACKS_MAX: usize = 32;
+/// The maximum number of valid certificates of one user.
+const CERTIFICATES_MAX: usize = 8;
+const SERVER_NAMES_MAX: usize = 64;
+/// The maximum length of a common name in bytes (RFC 5280, `ub-common-name`).
+const NAME_MAX: usize = 64;
+
+/// Returns the reason why `user` cannot be added to `users`, if any.
+fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
+    Some(match (user.role, user.stacks.len()) {
+        (Role::Deployer, 0) => "a deployer needs at least one stack: add --stack".into(),
+        (Role::Admin, 1..) => "an admin cannot be limited to stacks: remove --stack".into(),
+        (Role::Viewer | Role::Admin, _) if user.read_all => "--read-all applies only to a deployer: remove it".into(),
+        (_, stacks) if stacks > STACKS_MAX => format!("at most {STACKS_MAX} stacks are allowed"),
+        _ if user.name.len() > NAME_MAX => format!("the name is longer than {NAME_MAX} characters"),
+        _ if users.by_name.len() >= USERS_MAX && !users.by_name.contains_key(&user.name) => {
+            format!("the cluster already has {USERS_MAX} users: revoke some, such as the expired ones")
+        }
+        _ if user.previous.len() >= CERTIFICATES_MAX => {
+            format!("it already has {CERTIFICATES_MAX} valid certificates: pass --overlap, which ends the oldest now")
+        }
+        _ if ca.server_names.len() > SERVER_NAMES_MAX => {
+            format!("bundles already name {SERVER_NAMES_MAX} different hosts: pass one of them to --address")
+        }
+        _ if users.ca.as_ref().is_some_and(|current| current.certificate != ca.certificate) => {
+            "the user CA was replaced concurrently: try again".into()
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the certificates of `user` that stay valid after a renewal at `now`.
+fn overlapping(user: &ApiUser, overlap_until: Option<Timestamp>, now: Timestamp) -> Vec<UserCertificate> {
+    let mut kept = user.previous.clone();
+    kept.push(UserCertificate { pem: user.certificate.clone(), expires_at: user.expires_at });
+    for certificate in &mut kept {
+        certificate.expires_at = overlap_until.unwrap_or(certificate.expires_at).min(certificate.expires_at);
+    }
+    kept.retain(|certificate| certificate.expires_at > now);
+
+    // Otherwise, a user at the limit could be renewed only by ending the certificate that it uses.
+    if overlap_until.is_some() && kept.len() >= CERTIFICATES_MAX {
+        kept.remove(0);
+    }
+    kept
+}
+
+impl Draft<'_> {
+    pub(super) fn create_user(&mut self, user: &ApiUser, ca: &UserCa) -> Result<(), ApplyError> {
+        model::check_object_name(KIND, &user.name)?;
+        user.stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
+        let users = &mut self.state.users;
+        let name = user.name.clone();
+        if let Some(reason) = problem(users, user, ca) {
+            return Err(ApplyError::Invalid { kind: KIND, name, reason });
+        }
+        if users.by_name.get(&name).is_some_and(|existing| !existing.is_expired(self.now)) {
+            return Err(ApplyError::AlreadyExists { kind: KIND, name });
+        }
+
+        users.ca = Some(Arc::new(ca.clone()));
+        users.by_name.insert(name, Arc::new(user.clone()));
+        let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
+        let reads = if user.read_all { " (reads all)" } else { "" };
+        self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}{reads}", user.role))].into());
+        Ok(())
+    }
+
+    pub(super) fn renew_user(
+        &mut self,
+        name: &str,
+        certificate: &UserCertificate,
+        overlap_until: Option<Timestamp>,
+        ca: &UserCa,
+    ) -> Result<(), ApplyError> {
+        let users = &mut self.state.users;
+        let old = users.by_name.get(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+        let user = ApiUser {
+            certificate: certificate.pem.clone(),
+            expires_at: certificate.expires_at,
+            previous: overlapping(old, overlap_until, self.now),
+            ..ApiUser::clone(old)
+        };
+        if let Some(reason) = problem(users, &user, ca) {
+            return Err(ApplyError::Invalid { kind: KIND, name: name.into(), reason });
+        }
+
+        users.ca = Some(Arc::new(ca.clone()));
+        users.by_name.insert(name.into(), Arc::new(user));
+        self.audit_user("renew", name, BTreeMap::new());
+        Ok(())
+    }
+
+    pub(super) fn revoke_user(&mut self, name: &str) -> Result<(), ApplyError> {
+        self.state.users.by_name.remove(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+        self.audit_user("revoke", name, BTreeMap::new());
+        Ok(())
+    }
+
+    pub(super) fn revoke_all_users(&mut self) -> Result<(), ApplyError> {
+        // One event for all users, because one for each could evict the rest of the audit log.
+        if std::mem::take(&mut self.state.users).ca.is_some() {
+            self.audit_user("revoke", "*", BTreeMap::new());
+        }
+        Ok(())
+    }
+
+    fn audit_user(&mut self, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+        self.audit_setting(KIND, action, name, attributes);
+    }
+
+    /// Records a change to something that no [`Event`] identifies.
+    pub(super) fn audit_setting(&mut self, kind: &str, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+        self.events.insert(Event::Cluster);
+        self.state.audit_log.add(AuditEvent {
+            version: self.version,
+            at: self.now,
+            actor: self.actor.to_owned(),
+            kind: kind.into(),
+            action: action.into(),
+            id: name.into(),
+            name: name.into(),
+            attributes,
+            stack: None,
+        });
+    }
+}

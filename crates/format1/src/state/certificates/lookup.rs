@@ -1,0 +1,76 @@
+//! Finds the credentials and the certificate status of a host.
+
+use std::collections::BTreeSet;
+
+use crate::model::proxy::{HostCredentials, KeyedCertificate};
+use crate::model::{CertificateSource, RouteSpec, RouteTls, Secret, SecretData};
+
+use super::CertificateError;
+use crate::state::State;
+
+impl State {
+    /// Returns the route that selects the certificate of `host`. On a shared host, that is the route of the stack
+    /// that names a certificate, if one does.
+    fn tls_route<'a>(&'a self, host: &'a str) -> Option<&'a RouteSpec> {
+        let with_tls = |state: &'a Self| state.routes_of_host(host).filter(|(_, route)| route.tls != RouteTls::Off);
+        let (_, first) = with_tls(self).next()?;
+
+        // Only a stack's first route counts, so that a candidate does not override its serving revision.
+        let mut seen = BTreeSet::new();
+        let choices = with_tls(self).filter(|&(service, _)| seen.insert(service.spec.owning_stack()));
+        choices.map(|(_, route)| route).find(|route| route.tls.names_certificate()).or(Some(first))
+    }
+
+    /// Returns the source of the certificate of `host`, or `None` if the host has no route with TLS.
+    pub fn certificate_source(&self, host: &str) -> Option<CertificateSource> {
+        self.tls_route(host).and_then(CertificateSource::of)
+    }
+
+    /// Returns the secret material with which proxies serve `host`.
+    pub fn host_credentials(&self, host: &str) -> HostCredentials {
+        let names = BTreeSet::from_iter(self.rules_of_host(host).filter_map(|route| route.basic_auth.as_ref()));
+        let files = names.into_iter().filter_map(|name| self.secret_named(name));
+        let htpasswd = files.map(|secret| (secret.spec.name.clone(), secret.spec.data.clone())).collect();
+        let (certificate, challenge) = match (self.tls_route(host).map(|it| &it.tls), self.certificates.hosts.get(host))
+        {
+            (Some(RouteTls::Secrets { certificate, key }), _) => (self.user_certificate(certificate, key).ok(), None),
+            (Some(_), Some(record)) => (
+                record.retained.clone().or_else(|| Some(record.issued.as_ref()?.pair.clone())),
+                record.order.as_ref().and_then(|order| order.challenge.clone()),
+            ),
+            _ => (None, None),
+        };
+
+        // A route that a candidate drops may connect as any of the candidate's routes does.
+        let rerouted = self.services_of_host(host).filter(|it| it.serving_spec().routes != it.spec.routes);
+        let cas = rerouted.flat_map(|it| &it.spec.routes).filter_map(|route| route.options.backend_ca.as_ref());
+
+        let own = self.rules_of_host(host).flat_map(|route| route.options.public_files());
+        let public = BTreeSet::from_iter(own.chain(cas)).into_iter().filter_map(|name| self.secret_named(name));
+        let public_files = public.map(|secret| (secret.spec.name.clone(), self.public_file(host, secret))).collect();
+        HostCredentials { certificate, challenge, htpasswd, public_files }
+    }
+
+    /// Returns the content of `secret`, followed by its former versions if it is a `backend_ca` of `host`.
+    fn public_file(&self, host: &str, secret: &Secret) -> SecretData {
+        let former = self.routes_of_host(host).flat_map(|(service, _)| self.former_cas(service, &secret.spec.name));
+
+        let mut content = secret.spec.data.reveal().to_vec();
+        for pem in BTreeSet::from_iter(former.map(|ca| ca.spec.data.reveal())) {
+            content.push(b'\n');
+            content.extend(crate::pem::certificates_only(&String::from_utf8_lossy(pem)).bytes());
+        }
+        SecretData::new(content)
+    }
+
+    /// Reads a certificate chain and its key from the secrets with these names.
+    ///
+    /// # Errors
+    /// Fails if a secret does not exist.
+    pub fn user_certificate(&self, certificate: &str, key: &str) -> Result<KeyedCertificate, CertificateError> {
+        let find = |name: &str| self.secret_named(name).ok_or_else(|| CertificateError::MissingSecret(name.to_owned()));
+        // One file may hold both the chain and the key, and the chain is not treated as a secret.
+        let chain = crate::pem::certificates_only(&String::from_utf8_lossy(find(certificate)?.spec.data.reveal()));
+        Ok(KeyedCertificate { chain, key: find(key)?.spec.data.clone() })
+    }
+}

@@ -1,0 +1,129 @@
+//! Conversions from state types to protobuf messages. Values are destructured exhaustively, so that no field is missed.
+
+use std::sync::Arc;
+
+use crate::api::convert::RevisionSpecs;
+use crate::api::{log as wire, types};
+use crate::model;
+use crate::model::Task;
+
+use super::FORMAT;
+use crate::state::{PullCredentials, State, UserCa};
+
+fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+    items.into_iter().map(|item| item.to_string()).collect()
+}
+
+impl From<PullCredentials> for wire::PullCredentials {
+    fn from(credentials: PullCredentials) -> Self {
+        let PullCredentials { registry, data, by_deployer, admin_images } = credentials;
+        Self { registry, data: data.reveal().to_vec(), by_deployer, admin_images: strings(admin_images) }
+    }
+}
+
+fn credentials_list(stored: Vec<PullCredentials>) -> wire::PullCredentialsList {
+    wire::PullCredentialsList { items: stored.into_iter().map(Into::into).collect() }
+}
+
+impl From<UserCa> for wire::UserCa {
+    fn from(UserCa { certificate, key, server_names }: UserCa) -> Self {
+        Self { certificate, key: key.reveal().to_vec(), server_names: strings(server_names) }
+    }
+}
+
+impl From<State> for wire::State {
+    fn from(state: State) -> Self {
+        // The index is not stored. It is rebuilt from the objects.
+        let State {
+            version,
+            cluster,
+            nodes,
+            services,
+            tasks,
+            networks,
+            secrets,
+            configs,
+            audit_log,
+            releases,
+            grants,
+            alerts,
+            requests,
+            backup_images,
+            backups,
+            pull_credentials,
+            former_services,
+            vacant_routes,
+            restricted_paths,
+            restore,
+            volumes,
+            moves,
+            standbys,
+            users,
+            certificates,
+            index: _,
+        } = state;
+
+        let mut specs = RevisionSpecs::default();
+        let releases = releases.into_iter().flat_map(|(_, releases)| releases);
+        Self {
+            format: FORMAT,
+            version,
+            cluster: cluster.as_deref().cloned().map(Into::into),
+            nodes: nodes.values().cloned().map(Into::into).collect(),
+            services: services.into_iter().map(|(_, service)| service.into()).collect(),
+            tasks: tasks.in_order().map(|task| specs.encode(Task::clone(task))).collect(),
+            networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
+            secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
+            configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
+            volumes: volumes.values().cloned().map(Into::into).collect(),
+            abandoned_volumes: volumes.all_abandoned().cloned().map(Into::into).collect(),
+            standbys: standbys.values().map(|it| model::Standby::clone(it).into()).collect(),
+            moves: moves.iter().map(|it| model::VolumeMove::clone(it).into()).collect(),
+            audit_log: audit_log.events().cloned().map(Into::into).collect(),
+            releases: releases.map(|release| (*release).clone().into()).collect(),
+            users: users.by_name.values().map(|user| model::ApiUser::clone(user).into()).collect(),
+            user_ca: users.ca.as_deref().cloned().map(Into::into),
+            certificates: Some(certificates.into()),
+            grants: grants.into_iter().map(|(stack, grants)| (stack, types::Grants::from(&*grants))).collect(),
+            alerts: (*alerts != model::Alerts::default()).then(|| model::Alerts::clone(&alerts).into()),
+            requests: requests.ids().collect(),
+            pull_credentials: pull_credentials
+                .into_iter()
+                .map(|(id, stored)| (id.to_string(), credentials_list(stored)))
+                .collect(),
+            backup_images: backup_images.into_iter().collect(),
+            backup_repositories: backups.all().cloned().map(Into::into).collect(),
+            changed_version: backups.changed_version,
+            rebuild: backups.rebuild.as_deref().cloned().map(Into::into),
+            backup_targets: backups.targets.values().map(|it| (**it).clone().into()).collect(),
+            vacant_routes: vacant_routes
+                .into_iter()
+                .map(|(name, it)| {
+                    let maintenance = Some(it.maintenance.into());
+                    (name, wire::VacantRoute { stack: it.stack, maintenance, expires_at: it.expires_at.0 })
+                })
+                .collect(),
+            restricted_paths: restricted_paths
+                .into_iter()
+                .flat_map(|(owner, paths)| {
+                    paths.into_iter().map(move |(name, path)| wire::RestrictedPath {
+                        owner: owner.clone(),
+                        name,
+                        route: path.route.map(Into::into),
+                        is_confined: path.is_confined,
+                        recorded_at: path.recorded_at.0,
+                        public_since: path.public_since.map(|since| since.0),
+                    })
+                })
+                .collect(),
+            former_services: former_services.values().map(|it| model::Service::clone(it).into()).collect(),
+            restore: (restore != Default::default()).then(|| wire::Restore {
+                at: restore.at.0,
+                unreported: restore.unreported.iter().map(ToString::to_string).collect(),
+                unmounted: restore.unmounted.iter().map(ToString::to_string).collect(),
+                superseded: restore.superseded.iter().map(ToString::to_string).collect(),
+                differences: restore.differences.iter().cloned().collect(),
+            }),
+        }
+    }
+}

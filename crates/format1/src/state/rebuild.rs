@@ -1,0 +1,134 @@
+//! What remains to be done after the cluster was rebuilt on new servers.
+//!
+//! Each copy of a volume that was lost keeps a record on its old node. Tasks wait until a restore or an operator
+//! removes that record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{
+    BackupId, BackupOwner, BackupRepository, ClusterId, ClusterVolume, Node, NodeId, RepositoryId, Service, Timestamp,
+    data_volumes, volume_name,
+};
+
+use super::State;
+
+/// The number of names in one note.
+const NAMES_MAX: usize = 100;
+/// The number of notes from which incomplete restores share one.
+const NOTES_MAX: usize = 200;
+
+/// The origin of a rebuilt cluster, and its plan.
+#[derive(Clone, PartialEq)]
+pub struct Rebuild {
+    /// The cluster that made the backup.
+    pub source: ClusterId,
+    /// The name of the source's repository that had the backup, as `--cluster` takes it: `SOURCE-SUFFIX`.
+    pub history: String,
+    pub saved_at: Timestamp,
+    /// The name of the target that had the backup.
+    pub target: String,
+    /// Managers first, and otherwise in the order in which they had joined.
+    pub places: Vec<Place>,
+    /// The lost copies by name and old node, each with the backup to restore.
+    pub volumes: BTreeMap<(String, NodeId), Option<(RepositoryId, BackupId)>>,
+    /// The hostnames of the servers that will join. No other node takes their places.
+    pub hostnames: Vec<String>,
+    /// How many nodes must have joined before tasks start. They then share the vacant places, and this becomes 0.
+    pub awaited_nodes: u32,
+    /// What the operator should know.
+    pub notes: Vec<String>,
+}
+
+impl Rebuild {
+    /// Adds a note that ends with a list of `names`, unless there are none.
+    pub fn note(&mut self, text: &str, names: impl IntoIterator<Item = String>) {
+        let names = BTreeSet::from_iter(names);
+        if !names.is_empty() {
+            let rest = if names.len() > NAMES_MAX { " and more" } else { "" };
+            self.notes.push(format!("{text}: {}{rest}.", Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ")));
+        }
+    }
+
+    /// Adds a note with a node's `warning` about the files that a restore has left out.
+    pub(super) fn note_omission(&mut self, warning: &str) {
+        let note = if self.notes.len() < NOTES_MAX {
+            format!("A restore is incomplete: {warning}.")
+        } else {
+            "Further restores are incomplete. The leader's log names them.".to_owned()
+        };
+
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+
+    pub(super) fn has_successor(&self, node: NodeId) -> bool {
+        self.places.iter().any(|place| place.successor == Some(node))
+    }
+}
+
+/// A node of the old cluster.
+#[derive(Clone, PartialEq)]
+pub struct Place {
+    pub node: Node,
+    /// The new node that stands in for it.
+    pub successor: Option<NodeId>,
+}
+
+/// Returns whether `repository` has the backups of `copy`.
+pub(super) fn is_backup_of(repository: &BackupRepository, copy: &ClusterVolume) -> bool {
+    repository.volume == copy.name
+        && match &repository.owner {
+            BackupOwner::Cluster => false,
+            BackupOwner::Slot(user) => copy.users.contains(user),
+            BackupOwner::Node(node) => *node == copy.node,
+        }
+}
+
+impl State {
+    /// Returns whether the cluster was rebuilt, and no operator has confirmed that it replaces the original.
+    pub fn is_unconfirmed(&self) -> bool {
+        let target = self.backups.rebuild.as_ref().and_then(|rebuild| self.backups.targets.get(&rebuild.target));
+        target.is_some_and(|stored| stored.target.is_held)
+    }
+
+    /// Returns the copies that were lost with the old cluster, and are neither restored nor given up.
+    pub fn lost_volumes(&self) -> impl Iterator<Item = &ClusterVolume> {
+        let keys = self.backups.rebuild.iter().flat_map(|rebuild| rebuild.volumes.keys());
+        keys.filter_map(|(name, node)| self.volumes.get(name, *node))
+    }
+
+    /// Returns whether nodes may still take the places of lost ones.
+    pub(super) fn has_open_rebuild(&self) -> bool {
+        self.is_unconfirmed() || self.lost_volumes().next().is_some()
+    }
+
+    fn place_of(&self, copy: &ClusterVolume) -> Option<&Place> {
+        self.backups.rebuild.as_ref()?.places.iter().find(|place| place.node.id == copy.node)
+    }
+
+    /// Returns the node that has taken the place of a lost copy's node.
+    pub fn successor_of(&self, copy: &ClusterVolume) -> Option<NodeId> {
+        self.place_of(copy)?.successor
+    }
+
+    /// Returns the repository from which a lost copy is restored, with only the chosen backup.
+    pub fn backup_of_lost(&self, copy: &ClusterVolume) -> Option<BackupRepository> {
+        let (repository, backup) = (*self.backups.rebuild.as_ref()?.volumes.get(&(copy.name.clone(), copy.node))?)?;
+        let chosen = self.backups.repositories.get(&repository)?.public(|it| it.id == backup);
+        chosen.last_good().is_some().then_some(chosen)
+    }
+
+    /// Returns the name that a lost copy needs on `node`. It differs if the volume is named after its node.
+    pub fn name_after_rebuild(&self, copy: &ClusterVolume, node: &Node) -> String {
+        let renamed = |service: &Service| {
+            let old = &self.place_of(copy)?.node;
+            let slot = copy.users.iter().find(|user| user.service == service.spec.name).map_or(0, |user| user.slot);
+            let spec = service.serving_spec();
+            let mut templates = data_volumes(spec).filter(|name| name.contains("{{"));
+            let template = templates.find(|it| volume_name(service, spec, it, slot, old) == copy.name)?;
+            Some(volume_name(service, spec, template, slot, node))
+        };
+        self.services.values().find_map(renamed).unwrap_or_else(|| copy.name.clone())
+    }
+}
