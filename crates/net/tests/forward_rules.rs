@@ -137,3 +137,52 @@ fn other_forward_rules_for_the_uplink_are_not_bypassed() {
                   ct status dnat accept; iifname uplink0 drop; }; }'";
     assert_eq!(host.after(native), (Open, [true; 2]));
 }
+
+#[test]
+fn containers_reach_only_the_published_ports_of_dockers_containers() {
+    let mut host = Host::new();
+    let bridges = ["docker0", "br-0123456789ab", "br-lan"];
+    for (bridge, n) in bridges.into_iter().zip(17..) {
+        let netns = host.t.namespace(bridge);
+        host.t.ip("host", &format!("link add {bridge} type veth peer name eth0 netns {}", netns.display()));
+        host.t.sh("host", &format!("ip addr add 172.{n}.0.1/16 dev {bridge}; ip link set {bridge} up"));
+        host.t.sh(bridge, &format!("ip addr add 172.{n}.0.2/16 dev eth0; ip link set eth0 up"));
+        host.t.ip(bridge, &format!("route add default via 172.{n}.0.1"));
+        host.t.serve(bridge, ip("0.0.0.0"), 80);
+    }
+    host.t.serve("docker0", ip("0.0.0.0"), 81);
+
+    // The rules of Docker 26 for a network, and for `-p 9000:81`.
+    let network = |bridge: &str| {
+        format!(
+            "iptables-nft -I FORWARD -i {bridge} ! -o {bridge} -j ACCEPT; iptables-nft -I FORWARD -o {bridge} -j DOCKER
+             iptables-nft -I FORWARD -o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
+        )
+    };
+    host.after(&format!(
+        "iptables-nft -P FORWARD DROP; iptables-nft -N DOCKER; {}
+         iptables-nft -A DOCKER -d 172.17.0.2 ! -i docker0 -o docker0 -p tcp --dport 81 -j ACCEPT
+         iptables-nft -t nat -A PREROUTING -p tcp --dport 9000 -j DNAT --to 172.17.0.2:81",
+        network(bridges[0])
+    ));
+    host.after(&network(bridges[1]));
+
+    let reached = || {
+        let responses = host.t.request_all([
+            ("a", "tcp", ip("172.17.0.2").into(), 80),
+            ("a", "tcp", ip("172.18.0.2").into(), 80),
+            ("a", "tcp", ip("172.19.0.2").into(), 80),
+            ("a", "tcp", HOST.into(), 9000),
+            ("docker0", "tcp", HOST.into(), 8081),
+        ]);
+        responses.map(|response| !response.ends_with("Error"))
+    };
+    assert_eq!(reached(), [false, false, true, true, true]);
+
+    host.after("iptables-nft -A FORWARD -d 172.17.0.2 -j ACCEPT");
+    assert_eq!(reached(), [true, false, true, true, true], "an explicit rule applies");
+
+    host.t.on_host(|| host.network.teardown_all().unwrap());
+    let rules = host.t.sh("host", "iptables-nft -S FORWARD");
+    assert!(!rules.contains("orca"), "{rules}");
+}

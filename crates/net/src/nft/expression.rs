@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use model::Protocol;
 
 use super::encode::{IFNAME_LEN, protocol_number};
+use super::host_rules::Target;
 use crate::netlink::message::{Attributes, octets};
 use crate::plan::Family;
 use crate::ruleset::{Action, Field, Match, Rule, SLOT_SEED, TableFamily};
@@ -57,17 +58,18 @@ pub(super) fn rule_expressions(a: &mut Attributes, family: Family, rule: &Rule) 
     write_action(a, family, &rule.action);
 }
 
-/// Encodes a rule for another program's chain: it matches interfaces, and then accepts the packet or jumps to a chain.
-pub(super) fn host_rule_expressions(a: &mut Attributes, matches: &[Match], jump: Option<&str>) {
+/// Encodes a rule for another program's chain: it matches interfaces, and then sends the packet to `target`.
+pub(super) fn host_rule_expressions(a: &mut Attributes, matches: &[Match], target: Target<'_>) {
     const NFT_JUMP: i32 = -3;
 
     // Interface matches do not depend on the address family.
     matches.iter().for_each(|condition| write_match(a, Family::V4, condition));
     // Add a counter, because iptables can only list rules in its own format, which includes one.
     write_action(a, Family::V4, &Action::Count);
-    match jump {
-        Some(chain) => verdict(a, NFT_JUMP, Some(chain)),
-        None => write_action(a, Family::V4, &Action::Accept),
+    match target {
+        Target::Accept => write_action(a, Family::V4, &Action::Accept),
+        Target::Drop => write_action(a, Family::V4, &Action::Drop),
+        Target::Jump(chain) => verdict(a, NFT_JUMP, Some(chain)),
     }
 }
 

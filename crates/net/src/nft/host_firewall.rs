@@ -3,6 +3,8 @@
 //! Orca overrides only default denials, so explicit rules still apply. Its own table decides which traffic is allowed.
 //! - A forward chain that denies by default gets two accept rules, and two for each bridge with a custom name. They are
 //!   its last rules, or precede its final rejection, ufw's default rejection, or firewalld's dispatch to zones.
+//! - Docker 26 relies on that denial to close unpublished ports, so a rule before those drops the packets to each of
+//!   its bridges.
 //! - If firewalld's table cannot take the rules, the interfaces join its zone `trusted`.
 //! - Re-injected packets pass the output hook although they are incoming traffic. An output chain that denies by
 //!   default gets one rule at its start that accepts them.
@@ -17,7 +19,7 @@ use std::convert::Infallible;
 
 use super::firewalld::{self, Binding};
 use super::forward_rules::{self, Caller, Context, DOCKER_USER, ForwardRules};
-use super::host_rules::{FORWARD, HostChain, HostRule, INPUT, OUTPUT, Position, host_chains};
+use super::host_rules::{FORWARD, HostChain, HostRule, INPUT, OUTPUT, Position, Target, host_chains};
 use super::iptables_legacy::{LegacyTable, UFW_REJECT_CHAINS};
 use super::rule_summary::{InputRules, RuleSummary, Verdict, do_more_than_ban};
 use super::{begin, commit, iptables_forward};
@@ -29,6 +31,8 @@ use crate::{Error, netlink};
 
 /// The name suffix of the chains in which firewalld 1 dispatches packets to zones.
 const ZONES_SUFFIX: &str = "_ZONES";
+/// The chain in which Docker accepts the packets to its published ports.
+const DOCKER_PORTS: &str = "DOCKER";
 
 /// How the host firewall treats forwarded and incoming packets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,12 +49,19 @@ pub struct ForwardPolicy {
     pub forward_rules: ForwardRules,
 }
 
+/// One of the rules that precede the default denial of a forward chain.
+struct ForwardRule {
+    matches: Vec<Match>,
+    target: Target<'static>,
+    comment: String,
+}
+
 /// The interfaces of a node, and the comments of its rules in other programs' chains.
 struct Node<'a> {
     key: &'a NodeKey,
     /// The name prefix of the interfaces, followed by the custom names of bridges.
     devices: Vec<String>,
-    /// The start of the comments of accept rules.
+    /// The start of the comments of the rules that override a default denial.
     accept_mark: String,
     jump_mark: String,
 }
@@ -74,16 +85,40 @@ impl<'a> Node<'a> {
         self.is_accept(rule) || rule.comment == self.jump_mark
     }
 
-    /// Returns the condition and the comment of each accept rule of a forward chain.
-    fn accept_rules(&self) -> Vec<(Match, String)> {
+    /// Returns the rules that a forward chain needs before its default denial. `existing` are the chain's rules.
+    fn forward_rules(&self, existing: &[HostRule]) -> Vec<ForwardRule> {
         // The terminating NUL turns a prefix into an exact name.
         let named =
             self.devices.iter().skip(1).map(|name| (format!("{name}\0"), format!("{} {name}", self.accept_mark)));
         let patterns = [(self.key.device_prefix(), self.accept_mark.clone())].into_iter().chain(named);
-        let both_ways = |(name, comment): (String, String)| {
-            [(Match::FromDevices(name.clone()), comment.clone()), (Match::ToDevices(name), comment)]
-        };
-        patterns.flat_map(both_ways).collect()
+        let docker_bridges = self.docker_bridges(existing);
+
+        let mut rules = Vec::new();
+        for (name, comment) in patterns {
+            let from = Match::FromDevices(name.clone());
+            rules.extend(docker_bridges.iter().map(|bridge| ForwardRule {
+                matches: vec![from.clone(), Match::ToDevices(format!("{bridge}\0"))],
+                target: Target::Drop,
+                comment: format!("{comment} to {bridge}"),
+            }));
+            rules.extend([from, Match::ToDevices(name)].map(|condition| ForwardRule {
+                matches: vec![condition],
+                target: Target::Accept,
+                comment: comment.clone(),
+            }));
+        }
+        rules
+    }
+
+    /// Returns the bridges for which Docker accepts replies and published ports, and leaves the rest to the chain.
+    ///
+    /// A bridge with a custom name is left out, because `dockerd --bridge` may name the host's uplink.
+    fn docker_bridges<'r>(&self, rules: &'r [HostRule]) -> BTreeSet<&'r str> {
+        let to_ports = |rule: &&HostRule| matches!(&rule.summary.verdict, Verdict::Jump(to) if to == DOCKER_PORTS);
+        let outputs = rules.iter().filter(to_ports).filter_map(|rule| rule.summary.output.as_ref());
+        let bridges =
+            outputs.filter(|it| !it.is_negated && it.is_docker_bridge() && !self.devices.contains(&it.pattern));
+        bridges.map(|bridge| bridge.pattern.as_str()).collect()
     }
 
     /// Returns the interfaces, in firewalld's notation, for which `wanted` accepts the name or the prefix.
@@ -248,7 +283,7 @@ fn plan_changes(node: &Node<'_>, mut chains: Vec<HostChain>) -> Result<Changes, 
         let rules = chain.rules_following_jumps()?;
         if denies_by_default(chain, &rules) && !rules.iter().any(|rule| node.is_accept(rule)) && !chain.is_owned()? {
             let copies = [Match::ToDevices(node.key.reinject_tx_device())];
-            chain.add(&mut changes.batch, Position::First, &copies, None, &node.accept_mark);
+            chain.add(&mut changes.batch, Position::First, &copies, Target::Accept, &node.accept_mark);
         }
     }
     Ok(changes)
@@ -294,18 +329,18 @@ impl Changes {
             }
         };
 
-        let wanted = node.accept_rules();
+        let wanted = node.forward_rules(&rules);
         let (before, after) = rules.split_at(end);
         let ours = || rules.iter().filter(|rule| node.is_accept(rule));
         let last = before.iter().rev().take(wanted.len()).map(|rule| &rule.comment);
-        if ours().count() == wanted.len() && last.eq(wanted.iter().rev().map(|(_, comment)| comment)) {
+        if ours().count() == wanted.len() && last.eq(wanted.iter().rev().map(|rule| &rule.comment)) {
             return Ok(());
         }
 
         ours().for_each(|rule| chain.delete(&mut self.batch, rule));
         let at = after.first().map_or(Position::Last, Position::Before);
-        for (condition, comment) in wanted {
-            chain.add(&mut self.batch, at, &[condition], None, &comment);
+        for rule in wanted {
+            chain.add(&mut self.batch, at, &rule.matches, rule.target, &rule.comment);
         }
         self.policy.opened.insert(chain.label());
         Ok(())
@@ -332,7 +367,7 @@ impl Changes {
         if ours.len() != wanted.len() {
             ours.into_iter().for_each(|rule| forward.delete(&mut self.batch, rule));
             for matches in wanted {
-                forward.add(&mut self.batch, Position::First, &matches, Some(DOCKER_USER), &node.jump_mark);
+                forward.add(&mut self.batch, Position::First, &matches, Target::Jump(DOCKER_USER), &node.jump_mark);
             }
         }
         Ok(())

@@ -83,6 +83,14 @@ pub(super) enum Position<'a> {
     Last,
 }
 
+/// What an added rule does with a packet.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    Accept,
+    Drop,
+    Jump(&'a str),
+}
+
 /// Returns the chains of all tables for IPv4 and IPv6.
 pub(super) fn host_chains() -> Result<Vec<HostChain>, Error> {
     let mut chains = Vec::new();
@@ -151,8 +159,8 @@ impl HostChain {
         Ok(all)
     }
 
-    /// Adds a rule that accepts the packets of some interfaces, or sends them through the chain `jump`.
-    pub fn add(&self, batch: &mut Batch, at: Position<'_>, matches: &[Match], jump: Option<&str>, comment: &str) {
+    /// Adds a rule for the packets of some interfaces.
+    pub fn add(&self, batch: &mut Batch, at: Position<'_>, matches: &[Match], target: Target<'_>, comment: &str) {
         let flags = NLM_F_CREATE | if matches!(at, Position::Last) { NLM_F_APPEND } else { 0 };
         batch.message(
             format!("add a rule to chain {}", self.label()),
@@ -162,7 +170,7 @@ impl HostChain {
             |a| {
                 a.text(1, &self.table);
                 a.text(2, &self.name);
-                a.nest(4, |a| host_rule_expressions(a, matches, jump));
+                a.nest(4, |a| host_rule_expressions(a, matches, target));
                 if let Position::Before(next) = at {
                     a.bytes(6, &next.handle);
                 }
