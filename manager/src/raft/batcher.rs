@@ -61,7 +61,7 @@ async fn run(raft: openraft::Raft<Types, StateMachine>, mut waiting: mpsc::Recei
 
         let count = batch.len();
         let (proposals, responders): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
-        match raft.client_write_many(proposals).await {
+        match raft.client_write_many(proposals, Default::default()).await {
             Ok(results) => {
                 drop(Runtime::timeout(MAX_BATCH_WAIT, Runtime::spawn(send_results(results, responders))).await)
             }

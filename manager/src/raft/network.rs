@@ -15,8 +15,8 @@ use futures::{Stream, TryFutureExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
@@ -31,8 +31,8 @@ use super::rpc_timeout::{append_timeout, coalesce_commits, wait_for_stall};
 use super::snapshot::{CHUNK_SIZE, SnapshotFile};
 use super::types::{Address, Types, Vote};
 use super::wire::{
-    AppendMessage, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
-    VoteResponseMessage,
+    AppendMessage, AppendRange, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage,
+    VoteMessage, VoteResponseMessage,
 };
 
 /// Settings for connecting to other managers. The TLS configuration is `None` on a standalone manager.
@@ -179,20 +179,21 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
+        let range = AppendRange::of(&request);
         let message = self.message(&AppendMessage::from(request));
         let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(message.body.len()) };
         let call = |client, appends| AppendStream::send(appends, client, message).map_ok(Response::new);
         let response: AppendResponse = self.call(RPCTypes::AppendEntries, timeout, call).await?;
-        response.try_into().map_err(network_error)
+        response.into_result(range).map_err(network_error)
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
         stream_append_sequential(self, coalesce_commits(requests), option)
     }
 

@@ -259,7 +259,7 @@ impl Raft {
             applied: index(metrics.last_applied),
             snapshot: index(metrics.snapshot),
             voters: membership.voter_ids().count(),
-            learners: membership.learner_ids().count(),
+            learners: membership.non_write_voter_ids().count(),
             unreachable,
         }
     }

@@ -7,7 +7,7 @@ use api::swarm::RaftMessage;
 use api::swarm::raft_server::Raft as RaftApi;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use prost::Message;
@@ -20,8 +20,8 @@ use super::record;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::Types;
 use super::wire::{
-    AppendMessage, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
-    VoteResponseMessage, check_format,
+    AppendMessage, AppendRange, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage,
+    VoteMessage, VoteResponseMessage, check_format,
 };
 
 /// Maximum size in bytes of a snapshot accepted from another manager.
@@ -99,11 +99,14 @@ impl RaftApi for PeerApi {
 
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let message: AppendMessage = self.decode_request(request)?;
-        let response = self.raft.append_entries(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let request = message.try_into().map_err(invalid)?;
+        let sent = AppendRange::of(&request);
+
+        let result = self.raft.append_entries(request).await.map_err(unavailable)?;
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.outages.lock().follow(Instant::now());
         }
-        self.respond(&AppendResponse::from(response))
+        self.respond(&AppendResponse::new(result, sent))
     }
 
     async fn append_stream(

@@ -20,7 +20,7 @@ pub type Vote = alias::VoteOf<Types>;
 pub type Membership = openraft::Membership<u64, Address>;
 pub type StoredMembership = alias::StoredMembershipOf<Types>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;
-pub type Payload = openraft::EntryPayload<Proposal, u64, Address>;
+pub type Payload = openraft::EntryPayload<Proposal, Membership>;
 
 /// The encoded payload of a log entry, as passed to the state machine.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use api::version::{VersionMismatch, Versions};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use prost::Message;
 
@@ -113,28 +113,40 @@ struct Position {
     at: Option<LogIdRecord>,
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendResponse {
-    fn from(response: AppendEntriesResponse<Types>) -> Self {
-        let outcome = match response {
-            AppendEntriesResponse::Success => AppendOutcome::Success(true),
-            AppendEntriesResponse::PartialSuccess(at) => AppendOutcome::Partial(Position { at: at.map(Into::into) }),
-            AppendEntriesResponse::Conflict => AppendOutcome::Conflict(true),
-            AppendEntriesResponse::HigherVote(vote) => AppendOutcome::Higher((&vote).into()),
-        };
-        Self { outcome: Some(outcome) }
+/// The positions that an AppendEntries request covers. Its response does not repeat them.
+#[derive(Clone, Copy)]
+pub struct AppendRange {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+}
+
+impl AppendRange {
+    pub fn of(request: &AppendEntriesRequest<Types>) -> Self {
+        let previous = request.prev_log_id;
+        Self { previous, last: request.entries.last().map(|entry| entry.log_id).or(previous) }
     }
 }
 
-impl TryFrom<AppendResponse> for AppendEntriesResponse<Types> {
-    type Error = DecryptError;
+impl AppendResponse {
+    /// Encodes the follower's result for a request that covered `sent`.
+    pub fn new(result: AppendResult<Types>, sent: AppendRange) -> Self {
+        let outcome = match result {
+            Ok(accepted) if accepted == sent.last => AppendOutcome::Success(true),
+            Ok(accepted) => AppendOutcome::Partial(Position { at: accepted.map(Into::into) }),
+            Err(AppendError::Conflict { .. }) => AppendOutcome::Conflict(true),
+            Err(AppendError::HigherVote(vote)) => AppendOutcome::Higher((&vote).into()),
+        };
+        Self { outcome: Some(outcome) }
+    }
 
-    fn try_from(response: AppendResponse) -> Result<Self, DecryptError> {
-        Ok(match response.outcome {
-            Some(AppendOutcome::Success(_)) => Self::Success,
-            Some(AppendOutcome::Partial(Position { at })) => Self::PartialSuccess(log_id(at)),
-            Some(AppendOutcome::Conflict(_)) => Self::Conflict,
-            Some(AppendOutcome::Higher(vote)) => Self::HigherVote(vote.into()),
-            None => return Err(DecryptError::Decode("response type is not supported by this release".into())),
+    /// Decodes the follower's result for a request that covered `sent`.
+    pub fn into_result(self, sent: AppendRange) -> Result<AppendResult<Types>, DecryptError> {
+        Ok(match (self.outcome, sent.previous) {
+            (Some(AppendOutcome::Success(_)), _) => Ok(sent.last),
+            (Some(AppendOutcome::Partial(Position { at })), _) => Ok(log_id(at)),
+            (Some(AppendOutcome::Conflict(_)), Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            (Some(AppendOutcome::Higher(vote)), _) => Err(AppendError::HigherVote(vote.into())),
+            _ => return Err(DecryptError::Decode("response type is not supported by this release".into())),
         })
     }
 }
@@ -146,21 +158,31 @@ pub struct VoteMessage {
     vote: Option<VoteRecord>,
     #[prost(message, optional, tag = "2")]
     last: Option<LogIdRecord>,
+    /// Whether `transfer_from` is set. Managers of the previous release read only this.
     #[prost(bool, tag = "3")]
-    transfer: bool,
+    is_transfer: bool,
+    /// The vote of the leader that has asked the candidate to take over.
+    #[prost(message, optional, tag = "4")]
+    transfer_from: Option<VoteRecord>,
 }
 
 impl From<VoteRequest<Types>> for VoteMessage {
-    fn from(VoteRequest { vote, last_log_id, leadership_transfer }: VoteRequest<Types>) -> Self {
-        Self { vote: Some((&vote).into()), last: last_log_id.map(Into::into), transfer: leadership_transfer }
+    fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<Types>) -> Self {
+        Self {
+            vote: Some((&vote).into()),
+            last: last_log_id.map(Into::into),
+            is_transfer: leadership_transfer_from.is_some(),
+            transfer_from: leadership_transfer_from.as_ref().map(Into::into),
+        }
     }
 }
 
 impl TryFrom<VoteMessage> for VoteRequest<Types> {
     type Error = DecryptError;
 
-    fn try_from(VoteMessage { vote: by, last, transfer }: VoteMessage) -> Result<Self, DecryptError> {
-        Ok(Self { vote: vote(by)?, last_log_id: log_id(last), leadership_transfer: transfer })
+    fn try_from(message: VoteMessage) -> Result<Self, DecryptError> {
+        let VoteMessage { vote: by, last, is_transfer: _, transfer_from } = message;
+        Ok(Self { vote: vote(by)?, last_log_id: log_id(last), leadership_transfer_from: transfer_from.map(Into::into) })
     }
 }
 
@@ -296,10 +318,16 @@ mod tests {
         );
         assert_eq!((append.entries[0].log_id.index, append.vote.committed), (7, true));
 
-        let response: AppendEntriesResponse<Types> = assert_round_trip::<AppendResponse, _>("2206 0804 100a 1801");
-        assert!(matches!(response, AppendEntriesResponse::HigherVote(vote) if vote.leader_id.term == 4));
-        let vote: VoteRequest<Types> = assert_round_trip::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801");
-        assert!(vote.leadership_transfer);
+        let sent = AppendRange::of(&append);
+        for golden in ["0801", "1801", "2206 0804 100a 1801"] {
+            let golden = hex::decode(golden.replace(' ', "")).unwrap();
+            let result = AppendResponse::decode(&*golden).unwrap().into_result(sent).unwrap();
+            assert_eq!(AppendResponse::new(result, sent).encode_to_vec(), golden);
+        }
+
+        let vote: VoteRequest<Types> =
+            assert_round_trip::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801  2206 0802 100a 1801");
+        assert_eq!(vote.leadership_transfer_from.unwrap().leader_id.term, 2);
         assert!(!vote.vote.committed);
 
         let vote: VoteResponse<Types> =

@@ -1,4 +1,4 @@
-//! The `raft` module compiled a second time for openraft's simulated runtime, with a different [`runtime`], [`writer`]
+//! The `raft` module compiled a second time for a simulated runtime, with a different [`runtime`], [`writer`]
 //! and [`network`]. The log, records, snapshots, messages and replicated state are the real ones. There are no real
 //! threads, clocks or sockets, so a seed determines the entire run (ADR 26).
 #![allow(dead_code, reason = "the code that starts and serves a real node is unused in the simulation")]
@@ -8,6 +8,7 @@
 mod batcher;
 #[path = "../encryption.rs"]
 mod encryption;
+mod executor;
 #[path = "../log.rs"]
 mod log;
 #[path = "../membership.rs"]

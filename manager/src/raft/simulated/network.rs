@@ -13,8 +13,8 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
@@ -28,7 +28,7 @@ use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::{Address, Types, Vote};
 use super::wire::{
-    AppendMessage, AppendResponse, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
+    AppendMessage, AppendRange, AppendResponse, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
     VoteResponseMessage,
 };
 use crate::error::DecryptError;
@@ -169,8 +169,9 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
+        let range = AppendRange::of(&request);
         let message = AppendMessage::from(request);
         let bytes = message.encoded_len();
         let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(bytes) };
@@ -184,14 +185,14 @@ impl RaftNetworkV2<Types> for Peer {
 
         let request: AppendEntriesRequest<Types> = round_trip(message);
         let answer = |member: Member| async move { member.raft.append_entries(request).await.ok() };
-        self.call(timeout, answer).await.map(|answer| round_trip(AppendResponse::from(answer)))
+        self.call(timeout, answer).await.map(|answer| AppendResponse::new(answer, range).into_result(range).unwrap())
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
         stream_append_sequential(self, coalesce_commits(requests), option)
     }
 

@@ -17,7 +17,7 @@ use super::log::Log;
 use super::membership;
 use super::network::{Connector, Member, Network};
 use super::rpc_timeout::wait_for_stall;
-use super::runtime::Runtime;
+use super::runtime::{Runtime, run_seeded};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::types::{Address, Proposal};
@@ -342,7 +342,7 @@ async fn heal(hosts: &mut [Host], network: &Network) {
 }
 
 fn run(seed: u64) -> Result<(usize, u64), String> {
-    Runtime::with_seed(seed).block_on(simulate(seed))
+    run_seeded(seed, simulate(seed))
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn isolate(network: &Network, id: u64) {
 /// A partitioned leader still considers itself the leader, so reads from it would be stale.
 #[test]
 fn partitioned_leader_fails_leadership_confirmation() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (network, _hosts, first) = start_healthy_group(3, 0).await;
         assert!(first.get_read_linearizer(node::linearizer_options()).await.is_ok());
         isolate(&network, *first.node_id());
@@ -399,7 +399,7 @@ fn partitioned_leader_fails_leadership_confirmation() {
 /// A partitioned member only sends pre-votes, so its term stays the same as that of the other members.
 #[test]
 fn partitioned_member_rejoins_without_election() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (network, hosts, first) = start_healthy_group(3, 0).await;
         let term = first.metrics().borrow_watched().current_term;
         isolate(&network, *first.node_id() % 3 + 1);
@@ -416,7 +416,7 @@ fn partitioned_member_rejoins_without_election() {
 /// A leader transfers leadership before it shuts down or is demoted.
 #[test]
 fn leadership_transfer_completes_before_election_timeout() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (network, mut hosts, mut before) = start_healthy_group(5, 0).await;
         for ends in [false, true] {
             let id = *before.node_id();
@@ -447,7 +447,7 @@ fn leadership_transfer_completes_before_election_timeout() {
 /// openraft lets a removed leader continue briefly, and panics if that leader changes the membership.
 #[test]
 fn removed_leader_cannot_change_membership() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (_network, _hosts, first) = start_healthy_group(3, 0).await;
         let itself = ChangeMembers::RemoveVoters([*first.node_id()].into());
         first.change_membership(itself, false).await.unwrap();
@@ -459,7 +459,7 @@ fn removed_leader_cannot_change_membership() {
 /// The link is so slow that sending the entry takes longer than the heartbeat timeout.
 #[test]
 fn large_entry_replicates_over_slow_link() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (network, _hosts, first) = start_healthy_group(3, 0).await;
         // 40 Mbit/s.
         network.state().bytes_per_ms = 5_000;
@@ -473,7 +473,7 @@ fn large_entry_replicates_over_slow_link() {
 
 #[test]
 fn snapshot_transfer_times_out_only_when_stalled() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (progress, remaining) = watch::channel(40);
         let timeout = Duration::from_secs(10);
         let all_sent = async {
@@ -490,14 +490,16 @@ fn snapshot_transfer_times_out_only_when_stalled() {
         }
 
         progress.send_replace(1);
-        Runtime::timeout(2 * timeout, wait_for_stall(remaining, timeout)).await.expect("a stalled transfer should time out");
+        Runtime::timeout(2 * timeout, wait_for_stall(remaining, timeout))
+            .await
+            .expect("a stalled transfer should time out");
     });
 }
 
 /// An unreachable learner is not promoted, and a reachable voter is not removed if the quorum depends on it.
 #[test]
 fn membership_changes_never_lose_quorum() {
-    Runtime::with_seed(1).block_on(async {
+    run_seeded(1, async {
         let (network, mut hosts, first) = start_healthy_group(2, 1).await;
         let other = 3 - *first.node_id();
         cut_power(hosts.iter_mut().filter(|host| host.id == 3), &network).await;
