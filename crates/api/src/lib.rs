@@ -16,6 +16,7 @@
 //! - [`port_forward`]: a TCP connection inside a gRPC stream
 //! - [`scope`]: the header with the stacks of a forwarded request
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
+//! - [`prerelease`]: converts the stored messages of a build from before the first release
 //! - [`version`]: protocol version negotiation
 //! - [`identity`]: node identities and certificates
 //! - [`listener`]: TCP listeners with admission control and client authentication
@@ -44,6 +45,7 @@ mod network_requests;
 pub mod overload;
 pub mod pages;
 pub mod port_forward;
+pub mod prerelease;
 pub mod read_scope;
 pub mod reconnect;
 pub mod rejected_setting;

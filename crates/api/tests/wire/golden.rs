@@ -1,5 +1,4 @@
-//! Compares encodings with the hex in `tests/golden/NAME-VERSION.hex`. `ORCA_BLESS=1` rewrites the files, which is
-//! allowed only until their version is released.
+//! Compares encodings with the hex in `tests/golden/NAME-VERSION.hex`. These files never change.
 
 use std::fmt::Debug;
 
@@ -15,12 +14,9 @@ where
 {
     let path = format!("{}/tests/golden/{name}-1.hex", env!("CARGO_MANIFEST_DIR"));
     let now = to_hex(&W::from(sample.clone()).encode_to_vec()) + "\n";
-    if std::env::var_os("ORCA_BLESS").is_some() {
-        std::fs::write(&path, &now).unwrap();
-    }
 
     let golden = std::fs::read_to_string(&path).unwrap();
-    assert!(golden == now, "the encoding differs from {path}; ORCA_BLESS=1 rewrites it");
+    assert!(golden == now, "the encoding differs from {path}:\n{now}");
     assert_eq!(M::try_from(W::decode(from_hex(&golden).as_slice()).unwrap()).unwrap(), *sample);
 }
 
