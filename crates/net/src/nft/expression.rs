@@ -251,7 +251,7 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
         Action::Duplicate { to, device_index } => {
             let device_register = FIRST_REGISTER + u32::from(family.width()) / 32;
             immediate(a, &octets(*to));
-            // nft would list a constant as the interface's name, and could not load that while the interface is missing.
+            // nft would list a constant as the interface's name, which does not load while the interface is missing.
             random_number(a, device_register, *device_index, 1);
             expression(a, "dup", |a| {
                 a.be32(1, FIRST_REGISTER);
