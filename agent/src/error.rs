@@ -188,6 +188,9 @@ pub enum Error {
     DataDirInUse { path: PathBuf },
     #[error("{} was written by an unsupported version of orca (format {found}, newest supported {known})", path.display())]
     Format { path: PathBuf, found: u32, known: u32 },
+    /// A file is intact, but has content that this release does not know.
+    #[error("this release cannot read {}: {reason}", path.display())]
+    Unreadable { path: PathBuf, reason: String },
     #[error("{} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("cannot access the agent's database {}: {reason}", path.display())]

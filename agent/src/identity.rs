@@ -31,6 +31,12 @@ struct IdentityFile {
     id: NodeId,
 }
 
+/// The version of an [`IdentityFile`], which determines its other fields.
+#[derive(Deserialize)]
+struct Versioned {
+    format: u32,
+}
+
 /// The identity of this node. Holds the lock on the data directory until it is dropped.
 #[derive(Debug)]
 pub struct Identity {
@@ -150,11 +156,13 @@ pub fn read_id(data_dir: &Path) -> Result<Option<NodeId>> {
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
 
-    let document: IdentityFile = serde_json::from_slice(&bytes)
-        .map_err(|error| Error::Damaged { path: path.clone(), reason: error.to_string() })?;
-    if document.format != FORMAT {
-        return Err(Error::Format { path, found: document.format, known: FORMAT });
+    let damaged = |error: serde_json::Error| Error::Damaged { path: path.clone(), reason: error.to_string() };
+    let Versioned { format } = serde_json::from_slice(&bytes).map_err(damaged)?;
+    if format != FORMAT {
+        return Err(Error::Format { path, found: format, known: FORMAT });
     }
+
+    let document: IdentityFile = serde_json::from_slice(&bytes).map_err(damaged)?;
     Ok(Some(document.id))
 }
 
@@ -219,7 +227,7 @@ mod tests {
     #[test]
     fn newer_format_and_corrupt_file_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(FILE), r#"{"format":2,"id":"0000000000000000000000001"}"#).unwrap();
+        fs::write(dir.path().join(FILE), r#"{"format":2}"#).unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::Format { found: 2, .. })));
         fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::Damaged { .. })));

@@ -120,6 +120,8 @@ pub enum Mutant {
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
     LosesEntries,
+    /// Log entries omit the objects that were deleted.
+    LogsNoDeletions,
     /// A new leader removes and recreates every task.
     RestartsAll,
     /// Agents allocate addresses from other nodes' address blocks.
@@ -177,7 +179,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -215,6 +217,7 @@ impl Mutant {
         Self::MovesStartFirst,
         Self::TreatsSuccessAsFailure,
         Self::LosesEntries,
+        Self::LogsNoDeletions,
         Self::RestartsAll,
         Self::IgnoresAddressBlocks,
         Self::SkipsDrain,

@@ -1,8 +1,8 @@
 //! A scale test without faults. It measures the leader's work in a large cluster, from the creation of services until
 //! every task is running.
 //!
-//! The leader performs the same steps as in a real cluster. Requests, plans and reports are encoded as log entries,
-//! decoded and applied, and affected nodes receive assignment updates. Planning runs concurrently with dispatching and
+//! The leader performs the same steps as in a real cluster. Requests, plans and reports are decided, encoded as log
+//! entries and applied, and affected nodes receive assignment updates. Planning runs concurrently with dispatching and
 //! status reports. Agents complete their tasks instantly and report progress in two steps. Tasks use host networking.
 //! There is no clock, so the caller of [`run`] measures the time.
 
@@ -11,17 +11,17 @@ use std::collections::BTreeMap;
 use manager::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables};
 use manager::leader::plan::{WorkQueue, plan};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
+use manager::store::batch::MAX_ENTRY_BYTES;
 use model::{
     ClusterId, ContainerId, ContainerPhase, ContainerStatus, Health, NetworkId, NetworkMode, NodeDescription, NodeId,
     ServiceKind, ServiceMode, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
+use prost::Message;
 
 /// The number of tasks per node, and also per service.
 const TASKS_PER_GROUP: u32 = 100;
 /// The maximum number of status reports per entry, as in real managers.
 const MAX_REPORTS_PER_ENTRY: usize = 4096;
-/// The largest entry that managers accept, in bytes.
-const MAX_ENTRY_BYTES: usize = 16 << 20;
 
 /// The size of the cluster and of its log after a scale run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -122,23 +122,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Encodes `commands` as a log entry and applies it.
+    /// Decides on `commands`, encodes the log entry and applies it, as a leader does.
     fn commit(&mut self, commands: Vec<Command>) -> Result<(), String> {
-        self.apply_encoded(&codec::encode_entry(&Entry::new(self.now, commands)))
-    }
-
-    /// Decodes and applies an encoded log entry.
-    fn apply_encoded(&mut self, entry: &[u8]) -> Result<(), String> {
+        let request = Entry::new(self.now, commands);
         self.now = Timestamp(self.now.0 + 1_000_000);
+
+        let before = self.state.clone();
+        apply(&mut self.state, &request).map_err(|refusal| refusal.to_string())?;
+        let entry = codec::entry_between(&before, &self.state).encode_to_vec();
         if entry.len() > MAX_ENTRY_BYTES {
             return Err(format!("log entry is too large: {} bytes", entry.len()));
         }
 
         self.entries += 1;
         self.bytes += entry.len() as u64;
-        let entry = codec::decode_entry(entry).map_err(|error| error.to_string())?;
-        let before = self.state.clone();
-        apply(&mut self.state, &entry).map_err(|refusal| refusal.to_string())?;
+        self.state = codec::apply_entry(&before, &entry).map_err(|error| error.to_string())?;
 
         let affected = AffectedNodes::between(&before, &self.state);
         self.shared.invalidate(&affected);
@@ -160,10 +158,10 @@ impl Cluster {
         let now = self.now;
         let mut planned = Ok(None);
         let mut sent = Ok(());
-        join(&mut || planned = plan_entry(&mut agenda, &state, now, &mut ids), &mut || sent = self.dispatch());
+        join(&mut || planned = plan_once(&mut agenda, &state, now, &mut ids), &mut || sent = self.dispatch());
         (self.agenda, self.ids) = (agenda, ids);
-        if let Some(entry) = sent.and(planned)? {
-            self.apply_encoded(&entry)?;
+        if let Some(commands) = sent.and(planned)? {
+            self.commit(commands)?;
         }
         Ok(self.agenda.mark_committed() || self.state.version != state.version)
     }
@@ -195,19 +193,18 @@ impl Cluster {
     }
 }
 
-/// Runs the planner once and returns the encoded entry, or `None` if the plan is empty.
-fn plan_entry(
+/// Runs the planner once and returns its commands, or `None` if the plan is empty.
+fn plan_once(
     agenda: &mut WorkQueue,
     state: &State,
     now: Timestamp,
     ids: &mut IdSource,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<Command>>, String> {
     let outcome = agenda.plan(state, now, ids);
     if let Some(error) = outcome.refused {
         return Err(error.to_string());
     }
-    let commands = Some(outcome.plan.commands).filter(|commands| !commands.is_empty());
-    Ok(commands.map(|commands| codec::encode_entry(&Entry::new(now, commands))))
+    Ok(Some(outcome.plan.commands).filter(|commands| !commands.is_empty()))
 }
 
 /// Returns the next status that an agent reports for `task`, or `None` once it is running.

@@ -23,7 +23,8 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
 
     let mut text = String::new();
     let mut seen = BTreeSet::new();
-    let mut rest = vec![".orca.log.v1.State", ".orca.log.v1.Entry"];
+    // The fuzzer builds stacks from the schema.
+    let mut rest = vec![".orca.log.v1.State", ".orca.log.v1.Entry", ".orca.types.v1.Stack"];
     while let Some(name) = rest.pop() {
         let Some(message) = messages.get(name).filter(|_| seen.insert(name)) else { continue };
         writeln!(text, "{}", name.trim_start_matches(".orca."))?;
@@ -75,6 +76,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.image.v1.TaskCredentials",
         "orca.types.v1.RootCa",
         "orca.types.v1.RootRotation",
+        "orca.log.v1.Change",
         "orca.log.v1.UserCa",
         "orca.log.v1.PrivateKey",
         "orca.log.v1.PullCredentials",
@@ -102,7 +104,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     build
         .bytes(".orca.store.v1")
         .btree_map(".")
-        .boxed(".orca.log.v1.CertificateChange.change.put")
         // An empty member would otherwise take kilobytes of memory for two bytes of a request.
         .boxed(".orca.types.v1.GroupMember.container")
         .skip_debug(secret)

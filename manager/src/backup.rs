@@ -157,8 +157,10 @@ pub fn open(mut input: impl Read, key: &UnlockKey) -> Result<Backup, BackupError
 
     let cipher = ClusterCipher::new(key.reveal(), ANY_CLUSTER).map_err(BackupError::Cipher)?;
     let encrypted = read_record(&mut input)?.ok_or(BackupError::Truncated)?;
-    let header = cipher.decrypt(RecordAad::BackupHeader, &encrypted).map_err(|_| BackupError::WrongKey)?;
     let unknown = |release: &str, reason: String| BackupError::Decode { release: release.to_owned(), reason };
+    let header = cipher.decrypt(RecordAad::BackupHeader, &encrypted).map_err(|flaw| {
+        if flaw.is_unreadable() { unknown("(unknown)", flaw.to_string()) } else { BackupError::WrongKey }
+    })?;
     let header = HeaderRecord::decode(header.as_slice()).map_err(|error| unknown("(unknown)", error.to_string()))?;
     let bad = |field: &str| unknown(&header.release, format!("invalid {field} in the header"));
     let nonce = header.nonce.as_slice().try_into().map_err(|_| bad("nonce"))?;
@@ -175,7 +177,8 @@ pub fn open(mut input: impl Read, key: &UnlockKey) -> Result<Backup, BackupError
         return Err(BackupError::DigestMismatch);
     }
 
-    let state = codec::decode_state(&encoded).map_err(|error| unknown(&metadata.release, error.to_string()))?;
+    let state =
+        crate::migration::decode_state(&encoded).map_err(|error| unknown(&metadata.release, error.to_string()))?;
     let HeaderRecord { certificate: cert, key, .. } = header;
     let external_ca_identity = Some(Identity { ca: String::new(), cert, key })
         .filter(|external_ca_identity| !external_ca_identity.cert.is_empty());
@@ -279,14 +282,10 @@ mod tests {
         );
     }
 
-    /// `ORCA_BLESS=1` writes the golden file only if it is missing. A new format needs a new file.
     #[test]
     fn reads_golden_backup_format_1() {
         let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/backup-1.bin");
         let state = with_external_ca(b"key".to_vec());
-        if std::env::var_os("ORCA_BLESS").is_some() && !golden.exists() {
-            std::fs::write(&golden, backup_bytes(&state, 1)).unwrap();
-        }
 
         let backup = open(std::fs::File::open(&golden).unwrap(), &UnlockKey::new([1; 32])).unwrap();
         assert_eq!(backup.state, state);

@@ -20,6 +20,15 @@ pub enum Error {
     /// Leadership changed during the proposal, so the change may or may not have been applied.
     #[error("the leader changed while the change was being committed: check whether it was applied before retrying")]
     OutcomeUnknown,
+    /// The log has format 1, in which this release cannot write, and not every manager can read format 2.
+    #[error("the cluster accepts no changes until its upgrade is complete{}", upgrade_advice(managers))]
+    Upgrading {
+        /// The names of the other managers that are not known to run this release.
+        managers: Vec<String>,
+    },
+    /// The result of a change cannot be written to the log in a way that managers could read.
+    #[error("cannot record the change, so nothing has changed: {reason}")]
+    Unrecordable { reason: CodecError },
     /// The disk has no space for the Raft log.
     #[error("cannot apply changes: the disk holding {} is full ({free} bytes free, {needed} needed); free up some space", path.display())]
     DiskFull {
@@ -79,8 +88,14 @@ pub enum Error {
         /// The ID of this node.
         expected: NodeId,
     },
-    /// A log entry or Raft snapshot contains data that this release does not support.
-    #[error("cannot apply entry {index} of the raft log: {reason}; run a release that supports it")]
+    /// The files of a manager are intact, but this release cannot read them.
+    #[error(
+        "this release cannot read the raft log in {}: {reason}. Nothing was changed, so start the release that wrote it again. To move from an older one, run `orca swarm backup` with it and `orca swarm restore` with this one",
+        path.display()
+    )]
+    Unreadable { path: PathBuf, reason: CodecError },
+    /// A log entry or Raft snapshot from the leader contains data that this release does not support.
+    #[error("cannot apply entry {index} of the raft log: {reason}; run the same release as the other managers")]
     UnknownEntry { index: u64, reason: CodecError },
     /// Raft has stopped.
     #[error("this manager has stopped: {reason}")]
@@ -189,14 +204,17 @@ pub enum DecryptError {
     #[error("it is truncated; restore the file from a backup")]
     Truncated,
     /// The record has an unsupported format version.
-    #[error("it has format version {0}, but this release only supports version 1; run the release that wrote it")]
+    #[error("it has format version {0}, and this release only reads version 1")]
     Version(u8),
     /// Authentication failed: the record is corrupt, or belongs to another key, location or cluster.
     #[error("it is corrupt, or was written with a different key file; restore both files from the same backup")]
     Authentication,
     /// The decrypted content cannot be decoded.
-    #[error("it cannot be decoded ({0}); run the release that wrote it")]
+    #[error("this release cannot decode it ({0})")]
     Decode(String),
+    /// The unencrypted parts of a file are invalid.
+    #[error("it is corrupt ({0}); restore the file from a backup")]
+    Framing(String),
     /// The log has a gap at this record.
     #[error("it is missing although later records exist; restore the file from a backup")]
     Missing,
@@ -209,6 +227,14 @@ pub enum DecryptError {
     /// The kernel provided no random bytes.
     #[error("cannot get random bytes from the kernel (getrandom(2) failed)")]
     Random,
+}
+
+impl DecryptError {
+    /// Returns whether another release has written the record, so that it is not damaged.
+    pub fn is_unreadable(&self) -> bool {
+        // The version is not authenticated, so zeros and arbitrary bytes must not pass for one.
+        matches!(self, Self::Version(2..=15) | Self::Decode(_))
+    }
 }
 
 impl From<api::aead::AeadError> for DecryptError {
@@ -229,6 +255,16 @@ fn join_with_verb(names: &[String]) -> String {
     format!("{} {}", names.join(", "), if names.len() == 1 { "does" } else { "do" })
 }
 
+fn upgrade_advice(managers: &[String]) -> String {
+    if managers.is_empty() {
+        return ": wait for the upgrade that is running, or upgrade the remaining managers".into();
+    }
+    format!(
+        ": {} not run this release yet. Upgrade each, or run `orca node demote` for one that is lost",
+        join_with_verb(managers)
+    )
+}
+
 /// Returns whether an I/O error is `ENOSPC` or `EDQUOT`.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
@@ -244,6 +280,28 @@ impl Error {
             redb::Error::DatabaseAlreadyOpen => Self::InUse { path: path.to_owned() },
             source => Self::Database { path: path.to_owned(), source: Box::new(source) },
         }
+    }
+
+    /// Copies the error of a write for one of the requests that shared it.
+    pub(crate) fn for_another_request(&self) -> Self {
+        match self {
+            Self::NotLeader => Self::NotLeader,
+            Self::OutcomeUnknown => Self::OutcomeUnknown,
+            Self::DiskFull { path, free, needed } => {
+                Self::DiskFull { path: path.clone(), free: *free, needed: *needed }
+            }
+            Self::TooLarge { size, limit } => Self::TooLarge { size: *size, limit: *limit },
+            Self::File { action, path, source } => {
+                Self::file(action, path, io::Error::new(source.kind(), source.to_string()))
+            }
+            Self::Stopped { reason } => Self::Stopped { reason: reason.clone() },
+            other => Self::Stopped { reason: other.to_string() },
+        }
+    }
+
+    /// Returns whether the leader cannot write for now, although it can serve reads and sessions.
+    pub fn is_read_only(&self) -> bool {
+        self.is_full_disk() || matches!(self, Self::Upgrading { .. })
     }
 
     /// Returns whether the error was caused by a full disk.

@@ -68,12 +68,13 @@ fn code(error: &Error) -> Code {
         // Callers retry these errors on the next leader, which can detect whether the request was already applied.
         Error::NotLeader
         | Error::OutcomeUnknown
+        | Error::Upgrading { .. }
         | Error::Behind { .. }
         | Error::Unreachable { .. }
         | Error::Membership { .. }
         | Error::Stopped { .. }
         | Error::NotReady { .. } => Code::Unavailable,
-        Error::Locked | Error::WouldLoseQuorum { .. } => Code::FailedPrecondition,
+        Error::Locked | Error::Unreadable { .. } | Error::WouldLoseQuorum { .. } => Code::FailedPrecondition,
         Error::WrongKey => Code::InvalidArgument,
         Error::DiskFull { .. } => Code::ResourceExhausted,
         Error::File { .. }
@@ -84,6 +85,7 @@ fn code(error: &Error) -> Code {
         | Error::Snapshot { .. }
         | Error::OtherNode { .. }
         | Error::UnknownEntry { .. }
+        | Error::Unrecordable { .. }
         | Error::Ca { .. }
         | Error::NodeKey(_)
         | Error::Random

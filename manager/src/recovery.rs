@@ -16,8 +16,8 @@ use crate::ca;
 use crate::ca::external::OptionalSigner;
 use crate::error::Error;
 use crate::raft::{RaftKey, force_new_cluster};
-use crate::state::{Command, Entry, ForceNewCluster, State, codec, restore};
-use crate::store::{RAFT_DIR, Store, now};
+use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec, restore};
+use crate::store::{self, RAFT_DIR, Store, batch, now};
 
 const NEXT: &str = "raft.next";
 const PARTIAL: &str = "raft.partial";
@@ -76,8 +76,18 @@ pub async fn issue_certificate(
 /// Fails if a file cannot be written. Returns [`Error::Rejected`] for a backup of a node that was never part of a
 /// swarm.
 pub async fn stage_restore(data_dir: &Path, backup: &Backup, seed: &SeedManager) -> Result<(), Error> {
-    let state = |raft: u64| Ok(codec::encode_state(&restore(&backup.state, seed.command(raft)?, now())?));
+    let state = |raft: u64| Ok(codec::encode_state(&restored_state(&backup.state, seed.command(raft)?)?));
     stage(data_dir, backup.metadata.cluster, seed.node, state).await
+}
+
+/// Returns the state that a swarm starts with when `backup` is restored.
+pub(crate) fn restored_state(backup: &State, seed: ForceNewCluster) -> Result<State, Error> {
+    let mut backup = backup.clone();
+    let projects = backup.remove_projects();
+
+    let mut state = restore(&backup, seed, now())?;
+    state.restore.differences.extend(projects);
+    Ok(state)
 }
 
 /// Stages the state of a standalone node. It has no membership, so a restart before [`finish_restore`] discards it.
@@ -148,9 +158,12 @@ pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
 /// # Errors
 /// Fails if the Raft files cannot be read or written.
 pub async fn force_new_cluster(data_dir: &Path, seed: &SeedManager, unlock: Option<&UnlockKey>) -> Result<(), Error> {
+    let base = store::read(data_dir, unlock)?;
     let entry = |raft: u64| {
-        let command = Command::ForceNewCluster(Box::new(seed.command(raft)?));
-        Ok(codec::encode_entry(&Entry::new(now(), vec![command])))
+        let request = Entry::new(now(), vec![Command::ForceNewCluster(Box::new(seed.command(raft)?))]);
+        let mut after = State::clone(&base.state);
+        apply(&mut after, &request)?;
+        Ok(batch::record(&base, &after, &[request])?.entry)
     };
     force_new_cluster::force_single_member(&data_dir.join(RAFT_DIR), seed.node, &seed.address, unlock, entry).await
 }

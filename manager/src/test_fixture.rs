@@ -84,6 +84,7 @@ impl TestCluster {
         let result = apply(&mut self.state, &Entry::new(self.now, commands.into_iter().collect()));
         assert!(result.is_ok() || before == self.state, "a rejected entry changed the state");
         invariants::check(&self.state).unwrap();
+        assert_log_records(&before, &self.state);
         result
     }
 
@@ -434,4 +435,12 @@ pub fn port(published: Option<u16>) -> PortSpec {
 /// Returns a required dependency that does not trigger restarts.
 pub fn dependency(condition: DependencyCondition) -> Dependency {
     Dependency::new(condition)
+}
+
+/// Asserts that a manager which applies the log entry for a change gets the leader's state.
+pub fn assert_log_records(before: &State, after: &State) {
+    use crate::state::codec::{apply_entry, entry_between};
+
+    let entry = prost::Message::encode_to_vec(&entry_between(before, after));
+    assert_eq!(apply_entry(before, &entry).unwrap(), *after);
 }

@@ -19,7 +19,9 @@ use crate::worker::{ProtectedRoute, ProtectedRoutes};
 pub enum DecodeError {
     /// A later version of Orca wrote the record.
     Format(u32),
-    /// The record lacks a required field or contains an invalid value.
+    /// The record is well-formed, but lacks a required field or has a value that this release does not know.
+    Unknown(String),
+    /// No release can have written the record.
     Damaged(String),
 }
 
@@ -28,6 +30,7 @@ impl DecodeError {
     pub fn into_error(self, path: &Path, key: &str) -> Error {
         match self {
             Self::Format(found) => Error::Format { path: path.into(), found, known: RECORD_FORMAT },
+            Self::Unknown(reason) => Error::Unreadable { path: path.into(), reason: format!("record {key}: {reason}") },
             Self::Damaged(reason) => Error::Damaged { path: path.into(), reason: format!("record {key}: {reason}") },
         }
     }
@@ -35,22 +38,58 @@ impl DecodeError {
 
 impl From<api::Error> for DecodeError {
     fn from(error: api::Error) -> Self {
-        Self::Damaged(error.to_string())
+        Self::Unknown(error.to_string())
     }
 }
 
 type DecodeResult<T> = std::result::Result<T, DecodeError>;
 
-fn check_format(format: u32) -> DecodeResult<()> {
-    if format == RECORD_FORMAT { Ok(()) } else { Err(DecodeError::Format(format)) }
+/// The first field of every record.
+#[derive(Message)]
+struct Header {
+    #[prost(uint32, tag = "1")]
+    format: u32,
+}
+
+/// The message of a table's rows.
+pub trait Record: Message + Default {
+    /// The numbers of the fields that lead to a container spec, if there is one.
+    const CONTAINER_PATH: Option<&[u32]> = None;
+}
+
+impl Record for wire::ContainerRecord {
+    const CONTAINER_PATH: Option<&[u32]> = Some(&[4]);
+}
+impl Record for wire::AssignmentRecord {
+    const CONTAINER_PATH: Option<&[u32]> = Some(&[2, 6, 1]);
+}
+impl Record for wire::VolumeRecord {}
+impl Record for wire::NetworksRecord {}
+impl Record for wire::LocalNetworkRecord {}
+impl Record for wire::ProtectedRoutesRecord {}
+
+/// Decodes a row of any release up to this one. Unknown fields are skipped, so that a release can add one and still let
+/// its predecessor return from a failed upgrade.
+pub fn decode<R: Record>(row: &[u8]) -> DecodeResult<R> {
+    match Header::decode(row).map_err(|error| DecodeError::Damaged(error.to_string()))?.format {
+        RECORD_FORMAT => {}
+        0 => return Err(DecodeError::Damaged("it has no format version".into())),
+        later => return Err(DecodeError::Format(later)),
+    }
+
+    let decoded = match R::CONTAINER_PATH {
+        Some(path) => api::prerelease::upgrade_containers(row, path).and_then(|row| R::decode(row.as_slice())),
+        None => R::decode(row),
+    };
+    decoded.map_err(|error| DecodeError::Unknown(error.to_string()))
 }
 
 fn missing(what: &str) -> DecodeError {
-    DecodeError::Damaged(format!("missing field {what}"))
+    DecodeError::Unknown(format!("missing field {what}"))
 }
 
 fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> DecodeResult<T> {
-    text.parse().map_err(|error: T::Err| DecodeError::Damaged(error.to_string()))
+    text.parse().map_err(|error: T::Err| DecodeError::Unknown(error.to_string()))
 }
 
 fn all<W, M: TryFrom<W, Error = api::Error>>(items: Vec<W>) -> DecodeResult<Vec<M>> {
@@ -132,7 +171,6 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
 }
 
 pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerRecord> {
-    check_format(wire.format)?;
     let intent = wire.intent.ok_or_else(|| missing("intent"))?;
     Ok(ContainerRecord {
         id: parse(&wire.id)?,
@@ -284,7 +322,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
         rejected: lifecycle.rejected,
         pending: lifecycle.pending,
         task_state: reached
-            .ok_or_else(|| DecodeError::Damaged(format!("task state {} is unknown", lifecycle.task_state)))?,
+            .ok_or_else(|| DecodeError::Unknown(format!("task state {} is unknown", lifecycle.task_state)))?,
         stopped: lifecycle.stopped,
         generation: lifecycle.generation,
         attempts: lifecycle.attempts,
@@ -307,7 +345,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
             Ok(api::types::Health::Healthy) => Health::Healthy,
             Ok(api::types::Health::Unhealthy) => Health::Unhealthy,
             Ok(api::types::Health::Unready) => Health::Unready,
-            Err(error) => return Err(DecodeError::Damaged(error.to_string())),
+            Err(error) => return Err(DecodeError::Unknown(error.to_string())),
         },
         post_start_passed: lifecycle.post_started,
         pre_stop_finished: lifecycle.pre_stopped,
@@ -340,7 +378,6 @@ pub fn volume(record: &VolumeRecord, encrypted_options: Vec<u8>) -> Vec<u8> {
 }
 
 pub fn read_volume(wire: wire::VolumeRecord) -> DecodeResult<VolumeRecord> {
-    check_format(wire.format)?;
     Ok(VolumeRecord {
         name: wire.name,
         spec: wire.spec.ok_or_else(|| missing("spec"))?.try_into()?,
@@ -361,7 +398,6 @@ pub fn local_network(network: &LocalNetwork) -> Vec<u8> {
 }
 
 pub fn read_local_network(wire: wire::LocalNetworkRecord) -> DecodeResult<LocalNetwork> {
-    check_format(wire.format)?;
     Ok(wire.network.ok_or_else(|| missing("network"))?.try_into()?)
 }
 
@@ -408,7 +444,6 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
 }
 
 pub fn read_networks(wire: wire::NetworksRecord) -> DecodeResult<Assignments> {
-    check_format(wire.format)?;
     let diff: AssignmentsDiff = wire.assignments.ok_or_else(|| missing("assignments"))?.try_into()?;
     let mut kept = Assignments::default();
     kept.apply(diff);
@@ -423,7 +458,6 @@ pub fn protected_routes(routes: &ProtectedRoutes) -> Vec<u8> {
 }
 
 pub fn read_protected_routes(wire: wire::ProtectedRoutesRecord) -> DecodeResult<ProtectedRoutes> {
-    check_format(wire.format)?;
     let mut routes = ProtectedRoutes::default();
     for wire::ProtectedRoute { route, is_of_project, ended_at } in wire.routes {
         let route = model::RouteSpec::try_from(route.ok_or_else(|| missing("route"))?)?;
@@ -448,9 +482,8 @@ pub fn assigned(record: wire::AssignmentRecord) -> Vec<u8> {
 }
 
 pub fn read_assigned(
-    wire::AssignmentRecord { format, task, contents }: wire::AssignmentRecord,
+    wire::AssignmentRecord { task, contents, .. }: wire::AssignmentRecord,
 ) -> DecodeResult<AssignedRow> {
-    check_format(format)?;
     Ok(match task {
         Some(task) => AssignedRow::Task(Box::new(task.try_into()?)),
         None if contents.is_empty() => AssignedRow::Complete,
@@ -471,7 +504,7 @@ pub fn contents(assignments: &Assignments) -> Vec<u8> {
 }
 
 pub fn read_contents(plain: &[u8]) -> DecodeResult<Assignments> {
-    let diff = api::types::AssignmentsDiff::decode(plain).map_err(|error| DecodeError::Damaged(error.to_string()))?;
+    let diff = api::types::AssignmentsDiff::decode(plain).map_err(|error| DecodeError::Unknown(error.to_string()))?;
     let mut contents = Assignments::default();
     contents.apply(diff.try_into()?);
     Ok(contents)

@@ -7,6 +7,8 @@
 
 mod assignments;
 mod codec;
+#[cfg(test)]
+mod fixture_tests;
 mod secret_store;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -18,8 +20,8 @@ use std::path::{Path, PathBuf};
 
 use model::{Assignments, ContainerId, LocalNetwork, NetworkId};
 use parking_lot::Mutex;
-use prost::Message;
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::backends::InMemoryBackend;
+use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 
 use crate::mounts::VolumeRecord;
 use crate::record::ContainerRecord;
@@ -75,18 +77,32 @@ fn open_file(path: &Path) -> std::result::Result<Database, redb::DatabaseError> 
     Database::builder().set_cache_size(CACHE_BYTES).create(path)
 }
 
+/// Opens a copy of the file in memory, because redb writes to a file that it opens. A missing file counts as empty.
+fn open_copy(path: &Path) -> Result<Database> {
+    let memory = InMemoryBackend::new();
+    let copied = match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        read => read.and_then(|bytes| memory.set_len(bytes.len() as u64).and_then(|()| memory.write(0, &bytes))),
+    };
+    copied.map_err(Error::database(path))?;
+
+    Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(memory).map_err(Error::database(path))
+}
+
 impl Db {
-    /// Opens or creates the database and reads all of its contents.
+    /// Opens or creates the database and reads all of its contents. A file that cannot be read is left unchanged.
     ///
     /// # Errors
-    /// Returns [`Error::Format`] if a later version wrote the database, [`Error::Damaged`] if a record is corrupt, or
-    /// [`Error::Database`].
+    /// Returns [`Error::Format`] or [`Error::Unreadable`] if another release wrote the database, [`Error::Damaged`] if
+    /// a record is corrupt, or [`Error::Database`].
     pub fn open(path: &Path) -> Result<(Self, LoadedState)> {
-        let database = open_file(path).map_err(Error::database(path))?;
-        initialise(&database, path)?;
+        let copy = open_copy(path)?;
+        initialise(&copy, path)?;
         let volume_codec = VolumeCodec::load(path)?;
-        let mut contents = read(&database, path, &volume_codec)?;
-        let assigned = StoredAssignments::read(&database, path)?;
+        let mut contents = read(&copy, path, &volume_codec)?;
+        let assigned = StoredAssignments::read(&copy, path)?;
+        drop(copy);
+
         let merge = |stored: &Assignments| {
             let tasks = stored.tasks.clone();
             let secrets = stored.secrets.clone();
@@ -102,6 +118,9 @@ impl Db {
         };
 
         contents.assigned = assigned.stored().map(merge);
+
+        let database = open_file(path).map_err(Error::database(path))?;
+        initialise(&database, path)?;
         let writer = Writer::start(database, path.into())?;
         Ok((Self { writer, assigned: Mutex::new(assigned), volume_codec }, contents))
     }
@@ -271,7 +290,7 @@ fn read(database: &Database, path: &Path, volume_codec: &VolumeCodec) -> Result<
 
 /// Reads all rows of a table. An unreadable row aborts startup, because skipping it would orphan the resource that it
 /// describes.
-fn rows<W: Message + Default, T>(
+fn rows<W: codec::Record, T>(
     database: &Database,
     path: &Path,
     table: TableDefinition<'static, &str, &[u8]>,
@@ -286,9 +305,7 @@ fn rows<W: Message + Default, T>(
     for row in table.iter().map_err(Error::database(path))? {
         let (key, value) = row.map_err(Error::database(path))?;
         let key = key.value().to_owned();
-        let wire = W::decode(value.value())
-            .map_err(|error| Error::Damaged { path: path.into(), reason: format!("record {key}: {error}") })?;
-        let record = convert(wire).map_err(|decode_error| decode_error.into_error(path, &key))?;
+        let record = codec::decode(value.value()).and_then(&convert).map_err(|error| error.into_error(path, &key))?;
         rows.push((key, record));
     }
     Ok(rows)

@@ -13,7 +13,9 @@ use crate::{Error, Result};
 
 /// The name of the key file, which is in the same directory as the database.
 pub const KEY_FILE: &str = "contents.key";
-const KEY_FILE_HEADER: &str = "orca-contents-key 1";
+/// The first line of a key file, up to the version.
+const KEY_FILE_HEADER: &str = "orca-contents-key ";
+const KEY_FILE_FORMAT: u32 = 1;
 
 /// Encrypts and decrypts secret and config payloads. The key is created on first use.
 pub struct SecretStore {
@@ -31,13 +33,10 @@ impl SecretStore {
     /// Loads the key file at `path`, if it exists.
     ///
     /// # Errors
-    /// Returns [`Error::Damaged`] if the key file is invalid, or [`Error::Io`] if it cannot be read.
+    /// Returns [`Error::Format`], [`Error::Damaged`] if the key file is invalid, or [`Error::Io`] if it cannot be read.
     pub fn load(path: PathBuf) -> Result<Self> {
         let cipher = match std::fs::read_to_string(&path) {
-            Ok(text) => Some(parse(&text).ok_or_else(|| Error::Damaged {
-                path: path.clone(),
-                reason: "invalid or unsupported key file".into(),
-            })?),
+            Ok(text) => Some(parse(&path, &text)?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(Error::io("read", &path)(error)),
         };
@@ -89,14 +88,20 @@ fn generate_key(path: &Path) -> Result<RecordCipher> {
     let mut key = [0; KEY_LEN];
     SystemRandom::new().fill(&mut key).map_err(|_| crypto_error(path, AeadError::Random))?;
     let hex = hex::encode(key);
-    write_atomic(path, format!("{KEY_FILE_HEADER}\n{hex}\n").as_bytes(), 0o600, Durability::Synced)
-        .map_err(Error::io("write", path))?;
+    let text = format!("{KEY_FILE_HEADER}{KEY_FILE_FORMAT}\n{hex}\n");
+    write_atomic(path, text.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", path))?;
     RecordCipher::new(&key).map_err(|cause| crypto_error(path, cause))
 }
 
-fn parse(text: &str) -> Option<RecordCipher> {
-    let hex = text.strip_prefix(KEY_FILE_HEADER)?.trim().as_bytes();
+fn parse(path: &Path, text: &str) -> Result<RecordCipher> {
+    let invalid = || Error::Damaged { path: path.into(), reason: "invalid key file".into() };
+    let (version, hex) = text.strip_prefix(KEY_FILE_HEADER).and_then(|it| it.split_once('\n')).ok_or_else(invalid)?;
+    let found = version.parse().map_err(|_| invalid())?;
+    if found != KEY_FILE_FORMAT {
+        return Err(Error::Format { path: path.into(), found, known: KEY_FILE_FORMAT });
+    }
+
     let mut key = [0; KEY_LEN];
-    hex::decode_to_slice(hex, &mut key).ok()?;
-    RecordCipher::new(&key).ok()
+    hex::decode_to_slice(hex.trim(), &mut key).map_err(|_| invalid())?;
+    RecordCipher::new(&key).map_err(|_| invalid())
 }

@@ -7,6 +7,7 @@ use model::{
     Attachment, AttachmentSpec, ConfigId, ContainerSpec, Health, NetworkAssignment, NetworkId, NetworkMode, PortSpec,
     RunRequest, SecretData, SecretId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeSpec,
 };
+use prost::Message;
 
 use super::*;
 use crate::record::{TaskRef, VolumeOwner, VolumeUse};
@@ -422,13 +423,10 @@ async fn local_networks_table_is_added_to_old_database() {
 
 #[test]
 fn golden_format_1_record_round_trips() {
-    if std::env::var_os("ORCA_BLESS").is_some() {
-        std::fs::write(GOLDEN, codec::container(&record())).unwrap();
-    }
     let bytes = std::fs::read(GOLDEN).unwrap();
-    let wire = Message::decode(bytes.as_slice()).unwrap();
+    let wire = codec::decode(&bytes).unwrap();
     assert_eq!(codec::read_container(wire).unwrap(), record());
-    // The encoding must stay the same. Only a new format version may change the golden file.
+    // The encoding must stay the same. A new format version gets a new golden file.
     assert_eq!(codec::container(&record()), bytes);
 }
 
@@ -436,23 +434,7 @@ fn table_named(name: &str) -> TableDefinition<'_, &'static str, &'static [u8]> {
     TableDefinition::new(name)
 }
 
-/// Dumps the assignment and network tables, with one `TABLE KEY HEX` line per row.
-fn dump(path: &Path) -> String {
-    let database = open_file(path).unwrap();
-    let transaction = database.begin_read().unwrap();
-    let mut lines = Vec::new();
-    for name in ["assigned", "networks", "local_networks"] {
-        let table = transaction.open_table(table_named(name)).unwrap();
-        for row in table.iter().unwrap() {
-            let (key, value) = row.unwrap();
-            let hex = hex::encode(value.value());
-            lines.push(format!("{name} {} {hex}\n", key.value()));
-        }
-    }
-    lines.concat()
-}
-
-/// Creates a database from the output of `dump`.
+/// Creates a database from one `TABLE KEY HEX` line per row.
 fn restore(path: &Path, lines: &str) {
     let database = open_file(path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -466,7 +448,6 @@ fn restore(path: &Path, lines: &str) {
     transaction.commit().unwrap();
 }
 
-/// `ORCA_BLESS=1` rewrites the golden files.
 #[tokio::test]
 async fn golden_format_1_assignments_and_networks_are_readable() {
     let [golden, key] = ["assigned-1.txt", "contents-key-1.txt"].map(|name| Path::new(GOLDEN).with_file_name(name));
@@ -481,17 +462,6 @@ async fn golden_format_1_assignments_and_networks_are_readable() {
 
     let own = local_network();
     let dir = tempfile::tempdir().unwrap();
-    if std::env::var_os("ORCA_BLESS").is_some() {
-        let path = dir.path().join("blessed.db");
-        let (db, _) = Db::open(&path).unwrap();
-        db.save_assigned(&assigned, true);
-        db.save_networks(&assigned);
-        db.create_network(&own).await.unwrap();
-        drop(db);
-        std::fs::write(&key, std::fs::read(dir.path().join("contents.key")).unwrap()).unwrap();
-        std::fs::write(&golden, dump(&path)).unwrap();
-    }
-
     let path = dir.path().join("agent.db");
     restore(&path, &std::fs::read_to_string(&golden).unwrap());
     std::fs::copy(&key, dir.path().join("contents.key")).unwrap();
@@ -514,9 +484,20 @@ fn newer_format_and_corrupt_records_are_rejected() {
     drop(Db::open(&path).unwrap());
     put(CONTAINERS, "x", &api::agent::ContainerRecord { format: 2, ..Default::default() }.encode_to_vec());
     assert!(matches!(Db::open(&path), Err(Error::Format { found: 2, known: 1, .. })));
+
     put(CONTAINERS, "x", b"\xff\xff");
     let error = Db::open(&path).unwrap_err().to_string();
-    assert!(error.contains("record x"), "{error}");
+    assert!(error.contains("is damaged: record x"), "{error}");
+
+    // The name, which is field 3, is a number in the second record.
+    let mut unknown_goal: api::agent::ContainerRecord = codec::decode(&codec::container(&record())).unwrap();
+    unknown_goal.lifecycle.as_mut().unwrap().goal = None;
+    for row in [unknown_goal.encode_to_vec(), vec![0x08, 1, 0x18, 1]] {
+        put(CONTAINERS, "x", &row);
+        let before = std::fs::read(&path).unwrap();
+        assert!(matches!(Db::open(&path), Err(Error::Unreadable { .. })));
+        assert!(std::fs::read(&path).unwrap() == before, "the file has changed");
+    }
 
     let database = Database::builder().create(&path).unwrap();
     let transaction = database.begin_write().unwrap();
@@ -524,6 +505,18 @@ fn newer_format_and_corrupt_records_are_rejected() {
     transaction.commit().unwrap();
     drop(database);
     assert!(matches!(Db::open(&path), Err(Error::Format { found: 9, .. })));
+}
+
+#[test]
+fn key_file_of_a_later_format_is_not_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |key: &str| {
+        std::fs::write(dir.path().join(KEY_FILE), key).unwrap();
+        Db::open(&dir.path().join("agent.db"))
+    };
+
+    assert!(matches!(open("orca-contents-key 2\nother\n"), Err(Error::Format { found: 2, .. })));
+    assert!(matches!(open("orca-contents-key 1\n00"), Err(Error::Damaged { .. })));
 }
 
 /// A small tmpfs that is unmounted when dropped.

@@ -94,6 +94,7 @@ impl Error {
             | Self::Files { .. }
             | Self::DataDirInUse { .. }
             | Self::Format { .. }
+            | Self::Unreadable { .. }
             | Self::Damaged { .. }
             | Self::Database { .. }
             | Self::Session(_)

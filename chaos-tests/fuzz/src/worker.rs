@@ -125,11 +125,15 @@ impl Leader {
         Command::ReportStatuses { node: WORKER.node, reports: reports.into_iter().filter_map(validate).collect() }
     }
 
-    /// Round-trips commands through the Raft log encoding and applies them. Returns whether they were accepted.
+    /// Applies commands, and checks that their log entry gives the same state. Returns whether they were accepted.
     pub fn commit(&mut self, commands: Vec<Command>) -> bool {
         self.now = Timestamp(self.now.0 + 1_000_000_000);
-        let entry = codec::decode_entry(&codec::encode_entry(&Entry::new(self.now, commands))).unwrap();
-        apply(&mut self.state, &entry).is_ok()
+        let before = self.state.clone();
+        let is_accepted = apply(&mut self.state, &Entry::new(self.now, commands)).is_ok();
+
+        let entry = prost::Message::encode_to_vec(&codec::entry_between(&before, &self.state));
+        assert!(codec::apply_entry(&before, &entry).unwrap() == self.state);
+        is_accepted
     }
 
     /// Runs the orchestrators, the allocator and the scheduler until they have nothing left to do.

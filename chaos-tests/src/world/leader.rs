@@ -13,7 +13,7 @@ use model::{ClusterId, NetworkId, NodeState};
 use super::World;
 use super::clock;
 use super::faults::KillPoint;
-use super::invariants::Observation;
+use super::invariants::{Observation, replication};
 use super::session::Session;
 use crate::event::{Author, Event, Proposal};
 use crate::mutant::{Mutant, shutdown};
@@ -166,6 +166,10 @@ impl World {
             Ok(touched) if touched.is_empty() => {}
             Ok(touched) => {
                 self.entries += 1;
+                if let Err(violation) = replication::check(&before, &self.manager.state, self.mutant) {
+                    self.record_violation(violation);
+                }
+
                 if let Some(mutant) = self.mutant {
                     mutant.mutate_state(&entry, &mut self.manager.state);
                 }

@@ -14,6 +14,16 @@ use crate::error::{Error, Result};
 /// The maximum number of bytes read from a context file, configuration file or context archive.
 pub const FILE_MAX: u64 = 1 << 20;
 
+/// The version of a context's file that this release writes. It also reads earlier ones.
+const FORMAT: u32 = 1;
+
+/// The version of a context's file, which determines its other fields.
+#[derive(Deserialize)]
+struct Versioned {
+    #[serde(default, rename = "Format")]
+    format: u32,
+}
+
 /// A named daemon endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -61,7 +71,14 @@ impl From<Tls> for api::tls::Identity {
 impl Context {
     /// Creates a context without a description or TLS material.
     pub fn new(name: &str, host: &str) -> Self {
-        Self { format: 1, name: name.into(), description: String::new(), host: host.into(), tls: None, cluster: None }
+        Self {
+            format: FORMAT,
+            name: name.into(),
+            description: String::new(),
+            host: host.into(),
+            tls: None,
+            cluster: None,
+        }
     }
 }
 
@@ -129,7 +146,7 @@ impl Store {
         }
         validate_name(name)?;
         let path = self.context_path(name);
-        match read(&path)? {
+        match read_context(&path)? {
             Some(bytes) => parse(&path, &bytes),
             None => Err(Error::NotFound { kind: "context", name: name.to_owned() }),
         }
@@ -154,10 +171,12 @@ impl Store {
         write(&self.context_path(&context.name), context)
     }
 
-    /// Saves a context, and overwrites any that has its name.
+    /// Saves a context, and overwrites any that has its name, unless that has a later format.
     pub fn update(&self, context: &Context) -> Result<()> {
         validate_name(&context.name)?;
-        write(&self.context_path(&context.name), context)
+        let path = self.context_path(&context.name);
+        read_context(&path)?;
+        write(&path, context)
     }
 
     /// Removes a context. If it was the current context, switches to the default context.
@@ -190,6 +209,20 @@ pub fn validate_name(name: &str) -> Result<()> {
         Ok(())
     } else {
         invalid("expected 2 to 128 characters: a letter or digit, then letters, digits, _ . + -")
+    }
+}
+
+/// Reads the file of a context, and fails if it has a later format.
+fn read_context(path: &Path) -> Result<Option<Vec<u8>>> {
+    let Some(bytes) = read(path)? else { return Ok(None) };
+    match parse(path, &bytes) {
+        Ok(Versioned { format }) if format > FORMAT => {
+            let reason = format!(
+                "it has format {format}, and this release reads formats up to {FORMAT}; use the release that wrote it"
+            );
+            Err(Error::File { action: "read", path: path.into(), source: std::io::Error::other(reason) })
+        }
+        _ => Ok(Some(bytes)),
     }
 }
 
@@ -228,6 +261,22 @@ fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn context_of_a_later_format_is_neither_read_nor_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(Some(dir.path().into()));
+        let far = Context::new("far", "ssh://far");
+        store.add(&far).unwrap();
+
+        std::fs::write(store.context_path("far"), r#"{"Name": "far", "Host": "ssh://far"}"#).unwrap();
+        assert_eq!(store.get("far").unwrap().host, far.host);
+
+        std::fs::write(store.context_path("far"), r#"{"Format": 2, "Hosts": []}"#).unwrap();
+        for error in [store.get("far").unwrap_err(), store.update(&far).unwrap_err()] {
+            assert!(error.to_string().contains("use the release that wrote it"), "{error}");
+        }
+    }
 
     #[test]
     fn stores_contexts_and_rejects_unsafe_names() {

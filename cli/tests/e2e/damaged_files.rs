@@ -9,9 +9,10 @@ use std::process::{Output, Stdio};
 use crate::support::{Node, orca_binary};
 
 /// Files that hold no state: locks, markers, metrics, reserved space, and the copy of the binary.
-const STATELESS: [&str; 12] = [
+const STATELESS: [&str; 13] = [
     "crashes",
     "daemon.lock",
+    "formats",
     "init",
     "metrics",
     "origin",

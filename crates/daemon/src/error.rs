@@ -34,6 +34,12 @@ pub enum Error {
     MembershipVersion { path: PathBuf, found: u32 },
     #[error("the daemon cannot load its private key: {} is damaged ({source})", path.display())]
     KeyDamaged { path: PathBuf, source: api::Error },
+    /// A state file is intact, but another release has written it.
+    #[error(
+        "this release cannot read {}: {reason}. Nothing was changed, so start the release that wrote it again. To move from an older one, run `orca swarm backup` with it and `orca swarm restore` with this one",
+        path.display()
+    )]
+    Unreadable { path: PathBuf, reason: String },
     /// A state file is missing or cannot be read.
     #[error("{problem}. If you cannot repair the file or restore it from a backup, {recovery}")]
     Damaged { problem: String, recovery: String },

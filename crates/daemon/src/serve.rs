@@ -102,6 +102,11 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let mut signals = ShutdownSignals::new()?;
     let hangups = signal(SignalKind::hangup()).map_err(Error::Signals)?;
     upgrade::reap()?;
+    // Before the agent writes anything, so that the release that wrote the data can start again.
+    for dir in [data_dir.clone(), data_dir.join(manager::projects::DIR)] {
+        manager::store::check_readable(&dir, None).map_err(failed("start"))?;
+    }
+
     create_run_dir(&run_dir)?;
     let listening = remote.iter().flat_map(|remote| remote.addresses.iter().copied()).chain(metrics).collect();
     let program = executable_path()?;
@@ -245,7 +250,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
             let trial = Some(Trial { feature_level, must_rejoin: is_rolling });
             ending = Ending::Upgrade { next: path, program, handover: Handover { unlock_key: None, trial } };
         }
-        Err(reason) = announce_ready(&cluster, trial) => ending = Ending::NotRejoined(reason),
+        Err(reason) = announce_ready(&cluster, &data_dir, trial) => ending = Ending::NotRejoined(reason),
         error = servers.failure() => return Err(error),
     }
     crate::rootless::set_serving(&run_dir, false);
@@ -265,11 +270,16 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
 }
 
 /// Notifies the service manager or the trampoline that the daemon is ready.
-async fn announce_ready(cluster: &ClusterNode, trial: Option<Trial>) -> std::result::Result<(), String> {
+async fn announce_ready(
+    cluster: &ClusterNode,
+    data_dir: &Path,
+    trial: Option<Trial>,
+) -> std::result::Result<(), String> {
     if trial.is_some_and(|trial| trial.must_rejoin) {
         cluster.wait_until_rejoined().await?;
     }
     sd_notify::ready();
+    node::formats::record(data_dir);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use model::load::{REPORT_INTERVAL, RequestLoad, TaskLoad};
 use model::{CanaryConfig, FailureAction, Health, RouteSpec, RouteTls, ServiceSpec, TaskState};
 
 use super::*;
-use crate::state::{Command, Entry, IdSource, IntentAction, codec};
+use crate::state::{Command, IdSource, IntentAction};
 use crate::test_fixture::{STACK, TestCluster, description, node, replicas, rolling, service, stack};
 
 const CPU: u64 = 1_000_000_000;
@@ -58,8 +58,7 @@ impl Fixture {
             self.now += REPORT_INTERVAL;
             let reports = self.reports();
             for change in self.scaler.step(&self.world.state, &reports, self.now) {
-                let entry = Entry::new(self.world.now, vec![Command::ScaleService(change)]);
-                self.world.apply(codec::decode_entry(&codec::encode_entry(&entry)).unwrap().commands);
+                self.world.apply([Command::ScaleService(change)]);
                 self.world.converge();
             }
         }

@@ -18,7 +18,7 @@ use super::plan::{Activity, FIRST_DELAY, Item, Plan, RESTORE_ATTEMPTS_MAX, Run, 
 use super::records::{self, DAY};
 use super::{requests, restore};
 use crate::state::backups::{BackupChange, Password, StoredTarget};
-use crate::state::{Command, Entry, codec};
+use crate::state::{Command, codec};
 use crate::test_fixture::{STACK, TestCluster, node, replicas, rolling, stack};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -38,9 +38,7 @@ fn database(volumes: &[&str]) -> ServiceSpec {
 }
 
 fn commit(world: &mut TestCluster, changes: Vec<BackupChange>) {
-    let entry = Entry::new(world.now, changes.into_iter().map(Command::ChangeBackups).collect());
-    assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
-    world.apply(entry.commands);
+    world.apply(changes.into_iter().map(Command::ChangeBackups));
 }
 
 fn deployed(spec: ServiceSpec) -> TestCluster {

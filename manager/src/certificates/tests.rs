@@ -10,7 +10,7 @@ use crate::state::certificates::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, DnsProvider, DnsRecord, DnsZone, Issued, check_successor,
     inspect,
 };
-use crate::state::{ApplyError, Entry, codec};
+use crate::state::{ApplyError, codec};
 use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
 
 const HOST: &str = "shop.example.com";
@@ -289,7 +289,6 @@ fn commands_and_state_round_trip() {
             email: text("g"),
             key: pair.key.clone(),
         }),
-        CertificateChange::ForgetAccount(text("h")),
         CertificateChange::CreateLocalCa(pair.clone()),
         CertificateChange::Renew(text(HOST)),
         CertificateChange::Put { host: text("i"), record: None, based_on: u64::MAX },
@@ -299,10 +298,7 @@ fn commands_and_state_round_trip() {
     commands.push(set_zone(Some(zone(KEY))));
     commands.push(put("j", record(AcmeChallenge::TlsAlpn(pair.clone())), u64::MAX));
     commands.push(put("k", record(AcmeChallenge::Http { token: text("l"), key_authorization: text("m") }), u64::MAX));
-    let entry = Entry::new(now, commands);
-    assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
-
-    world.apply(entry.commands);
+    world.apply(commands);
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().certificates, world.state.certificates);
 }
 

@@ -7,9 +7,8 @@ use tonic::Status;
 use super::{ControlApi, to_status};
 use crate::deployer;
 use crate::error::Error;
-use crate::raft::Applied;
 use crate::state::{Command, IntentAction, State};
-use crate::store::now;
+use crate::store::{Applied, now};
 
 /// How many times a deployer is charged again for the check of an accepted change, which the leader then applies and
 /// plans.
@@ -74,7 +73,7 @@ impl ControlApi {
         let (commands, cpu_time) = check.await.map_err(|_| stopped())??;
 
         self.account.charge(cpu_time * FOLLOW_UP_FACTOR + ENTRY_COST);
-        let proposal = self.store.propose_checked(&self.request_meta, commands);
+        let proposal = self.store.propose_for(&self.request_meta, commands);
         self.account.meter(proposal).await.map_err(|error| to_status(&error))
     }
 }

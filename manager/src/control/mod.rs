@@ -177,7 +177,7 @@ impl ControlApi {
         Self { request_meta: RequestMeta { actor, request_id }, request_bytes, scope, account, ..self.clone() }
     }
 
-    async fn propose(&self, command: Command) -> Result<crate::raft::Applied, Status> {
+    async fn propose(&self, command: Command) -> Result<crate::store::Applied, Status> {
         self.propose_all(vec![command]).await
     }
 

@@ -257,7 +257,7 @@ impl Inbound<'_> {
 
         match self.shared.registrar.register(&self.shared.store, node, description).await {
             Ok(()) => Ok(None),
-            Err(error) if error.is_full_disk() => {
+            Err(error) if error.is_read_only() => {
                 tracing::warn!(%node, %error, retry_in = ?RETRY_INTERVAL, "failed to write the node description, will retry");
                 Ok(Some(RETRY_INTERVAL))
             }

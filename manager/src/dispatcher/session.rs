@@ -98,9 +98,9 @@ pub async fn open(
     }
     let unsaved_description = match shared.registrar.register(&shared.store, node, description.clone()).await {
         Ok(()) => None,
-        // Keep the session of an already registered node when the disk is full. Otherwise the node would be marked
-        // down.
-        Err(error) if error.is_full_disk() && shared.store.snapshot().nodes.contains_key(&node) => Some(description),
+        // Keep the session of an already registered node while the leader cannot write. Otherwise the node would be
+        // marked down.
+        Err(error) if error.is_read_only() && shared.store.snapshot().nodes.contains_key(&node) => Some(description),
         Err(error) => return Err(to_status(&error)),
     };
     shared.nodes.record_heartbeat(node);

@@ -69,7 +69,8 @@ async fn lead(store: &Store, nodes: &NodeMonitor) {
         nodes.run(store),
         raft_membership::run(store),
         ca_rotation::run(store),
-        feature_level::run(store)
+        feature_level::run(store),
+        feature_level::yield_to_earlier_release(store)
     );
 }
 

@@ -268,7 +268,6 @@ fn orphaned_task_node(state: &State, command: &Command) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::codec;
     use crate::test_fixture::{TestCluster, rolling, stack};
     use model::{ClusterSpec, NodeDescription, ServiceSpec};
 
@@ -326,7 +325,7 @@ mod tests {
             }
 
             let entry = Entry::new(Timestamp(1), watch.pending_commands(&state));
-            apply(&mut state, &codec::decode_entry(&codec::encode_entry(&entry)).unwrap()).unwrap();
+            apply(&mut state, &entry).unwrap();
             assert_eq!((state.nodes[&node].state, state.nodes[&node].lost_in_outage), (NodeState::Down, expected));
         }
     }

@@ -363,9 +363,12 @@ mod tests {
         let mut queue = WorkQueue::default();
         for _ in 0..2 {
             queue.max_commands = 100;
-            let entry = Entry::new(NOW, queue.plan(&world.state, NOW, &mut world.ids).plan.commands);
-            assert!(crate::state::codec::encode_entry(&entry).len() < 150 << 10);
-            world.apply(entry.commands);
+            let before = world.state.clone();
+            let plan = queue.plan(&before, NOW, &mut world.ids).plan;
+            world.apply(plan.commands);
+            assert!(
+                prost::Message::encoded_len(&crate::state::codec::entry_between(&before, &world.state)) < 150 << 10
+            );
             assert!(queue.mark_committed());
         }
 

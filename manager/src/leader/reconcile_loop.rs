@@ -79,7 +79,7 @@ pub async fn run(store: &Store) {
 /// that could duplicate their work.
 async fn catch_up(store: &Store, backoff: &mut Backoff) {
     while let Err(error) = store.propose(Vec::new()).await {
-        backoff.wait("failed to commit an empty entry before planning", &error).await;
+        backoff.wait("failed to catch up with the log before planning", &error).await;
     }
 }
 

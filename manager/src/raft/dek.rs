@@ -22,10 +22,12 @@ use sys::fs::{AtomicFile, Durability};
 
 use super::encryption::{ClusterCipher, KEY_LEN, RecordAad};
 use crate::error::{DecryptError, Error};
+use crate::state::codec::CodecError;
 
 /// Name of the key file in the Raft directory.
 pub const FILE: &str = "key";
-const FIRST_LINE: &str = "orca-raft-key 1";
+/// The first line, up to the version.
+const HEADER: &str = "orca-raft-key ";
 /// The version of the key file format.
 pub const FORMAT: u32 = 1;
 
@@ -117,7 +119,10 @@ impl RaftKey {
             (true, None) => return Err(Error::Locked),
             (true, Some(unlock)) => {
                 let cipher = ClusterCipher::new(unlock.reveal(), cluster);
-                cipher.and_then(|cipher| cipher.decrypt(RecordAad::WrappedKey, &bytes)).map_err(|_| Error::WrongKey)?
+                match cipher.and_then(|cipher| cipher.decrypt(RecordAad::WrappedKey, &bytes)) {
+                    Err(flaw) if flaw.is_unreadable() => return Err(unreadable(path, flaw.into())),
+                    decrypted => decrypted.map_err(|_| Error::WrongKey)?,
+                }
             }
         };
 
@@ -130,7 +135,7 @@ impl RaftKey {
 
     fn file_text(&self, kind: &str, bytes: &[u8]) -> String {
         let hex = hex::encode(bytes);
-        format!("{FIRST_LINE}\nkind {kind}\ncluster {}\nkey {hex}\n", self.cluster)
+        format!("{HEADER}{FORMAT}\nkind {kind}\ncluster {}\nkey {hex}\n", self.cluster)
     }
 }
 
@@ -147,14 +152,34 @@ fn read(path: &Path) -> Result<Option<KeyFile>, Error> {
     if mode & 0o077 != 0 {
         return Err(unusable(format!("its mode is {mode:o}, so other users can read it; run chmod 600 on it")));
     }
+    if let Some(what) = unknown_content(&text) {
+        return Err(unreadable(path, CodecError::UnknownField { what }));
+    }
     parse(&text).map(Some).map_err(unusable)
+}
+
+fn unreadable(path: &Path, reason: CodecError) -> Error {
+    Error::Unreadable { path: path.parent().unwrap_or(path).into(), reason }
+}
+
+/// Describes what only another release can have written into a key file.
+fn unknown_content(text: &str) -> Option<String> {
+    // An incomplete line is a sign of damage.
+    let mut lines = text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n'));
+    let version: u32 = lines.next()?.strip_prefix(HEADER)?.parse().ok()?;
+    if version > FORMAT {
+        return Some(format!("a key file of format {version}"));
+    }
+
+    let kind = lines.next()?.strip_prefix("kind ")?;
+    (!["plain", "wrapped"].contains(&kind)).then(|| format!("a key of the kind {kind:?}"))
 }
 
 fn parse(text: &str) -> Result<KeyFile, String> {
     let mut lines = text.lines();
-    let first = lines.next().unwrap_or_default();
-    if first != FIRST_LINE {
-        return Err(format!("its first line is not {FIRST_LINE:?}: it is corrupt, or was written by a newer release"));
+    let first = format!("{HEADER}{FORMAT}");
+    if lines.next() != Some(&first) {
+        return Err(format!("its first line is not {first:?}; restore it from a backup"));
     }
 
     let mut field = |name: &str| {
@@ -163,15 +188,7 @@ fn parse(text: &str) -> Result<KeyFile, String> {
         value.ok_or_else(|| format!("its {name:?} line is missing or out of order; restore it from a backup"))
     };
 
-    let is_wrapped = match field("kind")? {
-        "plain" => false,
-        "wrapped" => true,
-        kind => {
-            return Err(format!(
-                "its kind is {kind:?}, which this release does not support; use the release that wrote it"
-            ));
-        }
-    };
+    let is_wrapped = field("kind")? == "wrapped";
 
     // A shortened wrapped key would otherwise be reported as a wrong unlock key.
     if is_wrapped && !text.ends_with('\n') {
@@ -228,7 +245,6 @@ mod tests {
         assert_eq!(load(Some(unlock(2))).unwrap().secret, created.secret, "a plain key ignores the unlock key");
     }
 
-    /// `ORCA_BLESS=1` writes a golden file only if it is missing. A new format needs a new file.
     #[test]
     fn reads_golden_keys_format_1() {
         let key = RaftKey { cluster: ClusterId::from_random(9), secret: std::array::from_fn(|index| index as u8) };
@@ -236,10 +252,6 @@ mod tests {
             let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/raft/golden/key-{kind}-1.txt"));
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("key");
-            if std::env::var_os("ORCA_BLESS").is_some() && !golden.exists() {
-                key.save(dir.path(), lock.as_ref()).unwrap();
-                fs::write(&golden, fs::read(&path).unwrap()).unwrap();
-            }
 
             // Git does not preserve mode 0600, so copy the file.
             write_durably(&path, &fs::read(&golden).unwrap()).unwrap();
@@ -258,9 +270,12 @@ mod tests {
         assert!(error().contains(path.to_str().unwrap()));
 
         write_durably(&path, b"orca-raft-key 2\n").unwrap();
-        assert!(error().contains("newer release"));
+        assert!(error().contains("a key file of format 2"));
+        assert!(error().contains("start the release that wrote it"));
         write_durably(&path, b"orca-raft-key 1\nkind other\n").unwrap();
         assert!(error().contains("\"other\""));
+        write_durably(&path, b"orca-raft-key 1\nkind pl").unwrap();
+        assert!(error().contains("restore it from a backup"));
 
         write_durably(&path, b"orca-raft-key 1\nkind plain\ncluster 0000000000000000000000001\nkey 00\n").unwrap();
         assert!(error().contains("64 hex digits"));

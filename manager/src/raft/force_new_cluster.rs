@@ -67,7 +67,7 @@ pub async fn force_single_member(
     node: NodeId,
     address: &str,
     unlock: Option<&UnlockKey>,
-    entry: impl FnOnce(u64) -> Result<Vec<u8>, Error>,
+    entry: impl FnOnce(u64) -> Result<Arc<[u8]>, Error>,
 ) -> Result<(), Error> {
     let cipher = cipher_for_key(&RaftKey::load_or_create(dir, true, None, unlock)?, dir)?;
     let path = dir.join(log::FILE);
@@ -85,7 +85,7 @@ pub async fn force_single_member(
         // The membership comes last, so that a leader using it has already applied the first entry and does not re-add
         // the lost members.
         let entries = [
-            Entry { log_id: at(last.index + 1), payload: Payload::Normal(Proposal(entry(id)?.into())) },
+            Entry { log_id: at(last.index + 1), payload: Payload::Normal(Proposal(entry(id)?)) },
             Entry { log_id: at(last.index + 2), payload: Payload::Membership(single_member(id, address)?) },
         ];
         log.save_vote(&Vote { leader_id, committed: true }).await.map_err(write_error(&path))?;

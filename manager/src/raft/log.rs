@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 use super::encryption::{ClusterCipher, RecordAad};
 use super::record::{self, EntryRecord, LogIdRecord, MemberRecord, VoteRecord};
 use super::storage::{LOG, META, Storage, Write};
-use super::types::{Entry, LogId, Payload, Types, Vote};
+use super::types::{Entry, LogId, Payload, Types, Vote, count_requests};
 use super::writer::Writer;
 use crate::error::{DecryptError, Error};
 
@@ -148,24 +148,39 @@ impl Log {
         written.await.map_err(|_| io::Error::other("the raft log's writer has stopped"))?
     }
 
-    /// Reads entries `start..end` from disk, up to `max_bytes` in total. The first entry is returned even if it exceeds
-    /// the limit.
-    fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, Error> {
-        let records = self.disk.read(|transaction| {
-            let mut records = Vec::new();
-            let mut bytes = 0;
-            for item in transaction.open_table(LOG)?.range(start..end)? {
-                let (index, record) = item?;
-                bytes += record.value().len();
-                if bytes > max_bytes && !records.is_empty() {
-                    break;
-                }
-                records.push((index.value(), record.value().to_vec()));
-            }
-            Ok(records)
-        })?;
-        records.into_iter().map(|(index, record)| decrypt_entry(&self.disk, &self.cipher, index, &record)).collect()
+    /// Returns the index of the last entry that is known to be committed.
+    pub fn committed_index(&self) -> u64 {
+        self.cache.lock().committed.map_or(0, |id| id.index)
     }
+
+    fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, Error> {
+        read_entries(&self.disk, &self.cipher, start..end, max_bytes)
+    }
+}
+
+/// Reads the entries with these indexes, up to `max_bytes` in total. The first entry is returned even if it exceeds the
+/// limit.
+pub fn read_entries(
+    disk: &Storage,
+    cipher: &ClusterCipher,
+    indexes: Range<u64>,
+    max_bytes: usize,
+) -> Result<Vec<Entry>, Error> {
+    let records = disk.read(|transaction| {
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        for item in transaction.open_table(LOG)?.range(indexes)? {
+            let (index, record) = item?;
+            bytes += record.value().len();
+            if bytes > max_bytes && !records.is_empty() {
+                break;
+            }
+            records.push((index.value(), record.value().to_vec()));
+        }
+        Ok(records)
+    })?;
+
+    records.into_iter().map(|(index, record)| decrypt_entry(disk, cipher, index, &record)).collect()
 }
 
 fn decrypt_entry(disk: &Storage, cipher: &ClusterCipher, index: u64, encrypted: &[u8]) -> Result<Entry, Error> {
@@ -321,6 +336,9 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = <Types as RaftTypeConfig>::Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let entries = Vec::from_iter(entries);
+        let requests = count_requests(&entries);
+
         let mut records = Vec::new();
         let mut cache = self.cache.lock();
         cache.ticket += 1;
@@ -331,7 +349,7 @@ impl RaftLogStorage<Types> for Log {
             cache.push(entry, ticket);
         }
         self.queue_committed(&mut cache)?;
-        self.writer.send(Write::Append { entries: records, ticket, done })
+        self.writer.send(Write::Append { entries: records, requests, ticket, done })
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {

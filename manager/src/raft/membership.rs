@@ -19,7 +19,7 @@ type OpenRaft = openraft::Raft<Types, StateMachine>;
 /// A learner may become a voter when it is at most this many entries behind.
 const MAX_PROMOTION_LAG: u64 = 100;
 /// A member that has not responded for this long is considered unreachable.
-const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// How long to wait for first contact with a member when either the leader or the member is new.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for a leadership transfer.

@@ -5,7 +5,8 @@
 //! - [`Replica`]: the state machine that entries are applied to
 //! - `log`, `storage`, `wal`, `writer`: the log in redb, with group commit
 //! - `snapshot`, `state_machine`: Raft snapshots
-//! - `batcher`: proposal batching
+//! - `proposal`: the leader's steps for one entry
+//! - `replay`: reading the files of a manager that is not running
 //! - `membership`: membership changes
 //! - `outage`: detection of periods without a leader
 //! - `force_new_cluster`: recovery of a log as a single-member cluster
@@ -17,7 +18,6 @@
 
 mod address_book;
 mod append_stream;
-mod batcher;
 mod dek;
 pub(crate) mod encryption;
 pub(crate) mod force_new_cluster;
@@ -27,7 +27,9 @@ mod membership;
 mod network;
 mod node;
 mod outage;
+mod proposal;
 mod record;
+mod replay;
 mod rpc_timeout;
 mod runtime;
 mod service;
@@ -48,45 +50,47 @@ use std::sync::Arc;
 pub use dek::{FILE as KEY_FILE, FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
 pub use log::FILE as LOG_FILE;
-pub use membership::missing_for_quorum;
+pub use membership::{UNREACHABLE_AFTER, missing_for_quorum};
 pub use network::PeerConfig;
-pub(crate) use node::verify_key;
 pub use node::{LOG_MARKER, Member, Raft, RaftConfig, RaftStatus};
+pub(crate) use node::{verify_key, was_opened_by_this_release};
+pub(crate) use replay::replay;
 pub use service::PeerApi;
 pub use snapshot::FILE as SNAPSHOT_FILE;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
 use crate::state::codec::CodecError;
-use crate::state::{ApplyError, Event, State};
 
-/// The result of a successful proposal.
-#[derive(Debug, Clone)]
-pub struct Applied {
-    /// The state before the entry was applied.
-    pub before: Arc<State>,
-    /// The state after the entry was applied.
-    pub after: Arc<State>,
-    /// The objects that the entry changed.
-    pub events: Vec<Event>,
-}
+/// Number of requests in one write from which Raft and the proposer favor throughput over latency. Modeled on
+/// PostgreSQL's `commit_siblings`.
+pub const COMMIT_SIBLINGS: usize = 5;
 
 /// The result of applying a log entry.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
-    /// The entry is internal to Raft and has no command.
-    Internal,
-    /// The change was applied.
-    Applied(Box<Applied>),
-    /// The state machine rejected the change, and nothing was modified.
-    Rejected(ApplyError),
+    Applied,
+    /// The entry was applied, and has changed the state's format. A snapshot should replace the earlier entries.
+    Converted,
+    /// The entry has changed nothing: it is internal to Raft, or was made for another state.
+    Skipped,
 }
 
 /// The replicated state machine.
 pub trait Replica: Send + Sync + 'static {
-    /// Applies the log entry at `index`. Returns an error if this Orca version cannot decode the entry, which stops
-    /// Raft.
-    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, CodecError>;
+    /// Applies a log entry. Returns an error if this Orca version cannot decode the entry, which stops Raft.
+    fn apply(&mut self, entry: &[u8]) -> Result<Reply, CodecError>;
+
+    /// Returns whether readers see the effect of every applied entry.
+    fn is_settled(&self) -> bool {
+        true
+    }
+
+    /// Lets readers see the effect of every applied entry. It is slow, and so is called once for many entries.
+    fn settle(&mut self) -> Result<(), CodecError> {
+        Ok(())
+    }
+
     /// Captures the current state. The returned function encodes it, and can be called later on another thread.
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
     /// Replaces the state with one encoded by [`freeze`](Self::freeze).

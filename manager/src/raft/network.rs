@@ -41,6 +41,7 @@ pub struct PeerConfig {
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     local_address: watch::Receiver<String>,
     level: u32,
+    may_switch: watch::Receiver<bool>,
 }
 
 impl PeerConfig {
@@ -52,7 +53,19 @@ impl PeerConfig {
         local_address: watch::Receiver<String>,
         level: u32,
     ) -> Self {
-        Self { tls, local_address, level }
+        // This build cannot write the commands of an earlier level, so leaders must not count on it for that.
+        let level = if level < api::feature_level::FIRST_LEVEL { 0 } else { level };
+        Self { tls, local_address, level, may_switch: watch::channel(true).1 }
+    }
+
+    /// Keeps a log of format 1 in that format, and so read-only, while `may_switch` is false.
+    pub fn with_switch(self, may_switch: watch::Receiver<bool>) -> Self {
+        Self { may_switch, ..self }
+    }
+
+    /// Returns whether this manager may end a log of format 1.
+    pub fn may_switch(&self) -> bool {
+        self.level >= api::feature_level::FIRST_LEVEL && *self.may_switch.borrow()
     }
 
     /// Returns the settings for a standalone manager.

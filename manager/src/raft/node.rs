@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::feature_level::LEVEL;
 use model::{ClusterId, NodeId, UnlockKey};
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::storage::RaftLogStorage;
-use openraft::{Config, LinearizerOption, ServerState, SnapshotPolicy};
+use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::address_book::AddressBook;
-use super::batcher::ProposalBatcher;
 use super::dek::RaftKey;
 use super::encryption::RecordAad;
 use super::leadership::{self, HEARTBEAT_MS, Leadership, is_sole_voter};
@@ -23,17 +23,16 @@ use super::log::{self, Log};
 use super::membership;
 use super::network::{Network, PeerConfig};
 use super::outage::OutageTracker;
+use super::proposal;
 use super::record::MemberRecord;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
-use super::types::{Address, Proposal, Types};
+use super::types::{Address, Types};
 use super::{PeerApi, Replica, Reply};
 use crate::error::{DecryptError, Error};
 
 pub type OpenRaft = openraft::Raft<Types, StateMachine>;
 
-/// Maximum size of one log entry in bytes.
-pub const MAX_ENTRY_BYTES: usize = 16 << 20;
 /// Disk space in bytes that must remain free after a proposal. The reserve lets Raft's own writes (votes, log
 /// positions, a new leader's first entry) succeed even when other processes fill the disk.
 const DISK_RESERVE: u64 = 8 << 20;
@@ -99,11 +98,11 @@ pub struct Member {
 /// The local Raft node: this manager's member of the Raft group.
 pub struct Raft {
     raft: OpenRaft,
-    batcher: ProposalBatcher,
     log: Log,
     snapshots: Arc<SnapshotStore>,
     address_book: Arc<AddressBook>,
     dir: PathBuf,
+    peers: PeerConfig,
     key: RaftKey,
     leadership: watch::Receiver<Leadership>,
     outages: Arc<Mutex<OutageTracker>>,
@@ -137,19 +136,17 @@ impl Raft {
         let result = started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("startup failed: {error}") }));
         match result {
             Ok((raft, log, snapshots, address_book, key, leadership)) => {
-                let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
-                runtime.spawn(batcher_task);
                 let dir = config.dir;
                 let disk_check_passed_at = Mutex::default();
                 let runtime = Some(runtime);
 
                 Ok(Self {
                     raft,
-                    batcher,
                     log,
                     snapshots,
                     address_book,
                     dir,
+                    peers: config.peers,
                     key,
                     leadership,
                     outages,
@@ -162,6 +159,11 @@ impl Raft {
                 Err(error)
             }
         }
+    }
+
+    /// Returns the settings with which this node was started.
+    pub fn peers(&self) -> &PeerConfig {
+        &self.peers
     }
 
     /// Returns the ID of the cluster that the log belongs to.
@@ -207,9 +209,13 @@ impl Raft {
     /// Returns the highest feature level that all members support, or `None` if some member has not reported its level
     /// yet. Only the leader contacts every member.
     pub fn common_feature_level(&self) -> Option<u32> {
-        let own = self.id();
-        let level = |id| if id == own { Some(self.address_book.level) } else { self.address_book.level_of(id) };
-        self.members().iter().try_fold(self.address_book.level, |least, member| Some(least.min(level(member.raft_id)?)))
+        let mut levels = self.members().into_iter().map(|member| self.feature_level_of(member.raft_id));
+        levels.try_fold(self.address_book.level, |least, level| Some(least.min(level?)))
+    }
+
+    /// Returns the feature level that a member has last reported.
+    pub fn feature_level_of(&self, id: u64) -> Option<u32> {
+        if id == self.id() { Some(self.address_book.level) } else { self.address_book.level_of(id) }
     }
 
     /// Returns a watch that fires when a peer reports a new feature level. Membership changes do not trigger it.
@@ -240,7 +246,19 @@ impl Raft {
     /// Returns whether this node is certainly the leader, so that its state includes every acknowledged write. Regular
     /// heartbeats normally provide the confirmation; otherwise this waits for a quorum to respond.
     pub async fn confirm_leadership(&self) -> bool {
-        self.raft.get_read_linearizer(linearizer_options()).await.is_ok()
+        self.raft.get_read_linearizer(proposal::linearizer_options()).await.is_ok()
+    }
+
+    /// Confirms that this node is the leader, and waits until it has applied every committed entry.
+    pub async fn wait_until_current(&self) -> Result<(), Error> {
+        self.unless_stalled(DISK_RESERVE, proposal::wait_until_current(&self.raft)).await
+    }
+
+    /// Runs `task` on Raft's thread until Raft is dropped.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Some(runtime) = &self.runtime {
+            runtime.spawn(task);
+        }
     }
 
     /// Returns the current Raft status, for metrics.
@@ -291,23 +309,29 @@ impl Raft {
 
     /// Replicates `entry` to all managers. Returns the local state machine's reply once a quorum has persisted the
     /// entry.
-    pub async fn propose(&self, entry: Vec<u8>) -> Result<Reply, Error> {
-        if entry.len() > MAX_ENTRY_BYTES {
-            return Err(Error::TooLarge { size: entry.len(), limit: MAX_ENTRY_BYTES });
-        }
-
+    pub async fn propose(&self, entry: impl Into<Arc<[u8]>>) -> Result<Reply, Error> {
+        let entry = entry.into();
         let needed = DISK_RESERVE + 2 * entry.len() as u64;
         if !self.has_disk_space(needed)? {
             return Err(self.handle_full_disk(needed).await);
         }
 
+        self.unless_stalled(needed, proposal::append(&self.raft, entry)).await
+    }
+
+    /// Runs `operation`, and fails as soon as the log waits for disk space.
+    async fn unless_stalled<T>(
+        &self,
+        needed: u64,
+        operation: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         let mut full = self.log.disk_full();
         let written = tokio::select! {
-            // A proposal that Raft has accepted is processed even if the caller is cancelled.
-            written = self.batcher.propose(Proposal(entry.into())) => Some(written),
-            // The entry stays in memory until there is disk space and may still be committed. Failing now is better
+            biased;
+            // An entry stays in memory until there is disk space and may still be committed. Failing now is better
             // than hanging.
             Ok(_) = full.wait_for(|full| *full) => None,
+            written = operation => Some(written),
         };
 
         match written {
@@ -368,8 +392,7 @@ impl Raft {
     /// Proposes an entry without checking for free disk space.
     #[cfg(test)]
     pub async fn propose_unchecked(&self, entry: Vec<u8>) -> Result<Reply, Error> {
-        let written = self.raft.client_write(Proposal(entry.into())).await;
-        written.map(|response| response.data).map_err(membership::write_error)
+        proposal::append(&self.raft, entry.into()).await
     }
 
     /// Returns a watch that is `true` while writes are blocked by a full disk.
@@ -422,14 +445,14 @@ pub(super) fn config() -> Config {
     }
 }
 
-/// Returns the options for confirming leadership. No messages are needed if a quorum responded too recently to have
-/// elected another leader. Otherwise, the leader sends heartbeats immediately and waits for the responses.
-pub(super) fn linearizer_options() -> LinearizerOption {
-    LinearizerOption::new(None, true)
-}
-
-/// Name of the empty file in the Raft directory that exists once the log does.
+/// Name of the file in the Raft directory that exists once the log does. It holds the feature level of the last release
+/// that opened the log, or nothing.
 pub const LOG_MARKER: &str = "log.created";
+
+/// Returns whether the last release that opened the log in `dir` has this one's feature level.
+pub(crate) fn was_opened_by_this_release(dir: &Path) -> bool {
+    std::fs::read_to_string(dir.join(LOG_MARKER)).is_ok_and(|level| level == LEVEL.to_string())
+}
 
 /// Checks that the key in `dir` is unlocked and decrypts the log. This also authenticates the key's cluster ID.
 pub(crate) async fn verify_key(dir: &Path) -> Result<(), Error> {
@@ -464,14 +487,14 @@ async fn start_node(
     }
 
     let id = member_id(&log, &log_path, node).await?;
-    // The marker only helps the daemon to detect a lost log, so a full disk must not prevent the start.
-    if let Err(error) = std::fs::File::create(dir.join(LOG_MARKER)) {
+    // The marker only helps the checks of the next start, so a full disk must not prevent the start.
+    if let Err(error) = std::fs::write(dir.join(LOG_MARKER), LEVEL.to_string()) {
         tracing::warn!(%error, "failed to mark the Raft log as created");
     }
 
     let address_book = Arc::new(AddressBook::new(peers.level()));
     let network = Network { id, peers, address_book: address_book.clone() };
-    let machine = StateMachine::new(replica, snapshots.clone());
+    let machine = StateMachine::new(replica, snapshots.clone(), log.committed_index());
     let checkpoints = machine.checkpoints();
     let raft = match start_openraft(network, &log, machine, joins.is_some()).await {
         Ok(raft) => raft,

@@ -8,9 +8,9 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 
-use super::batcher::COMMIT_SIBLINGS;
+use super::COMMIT_SIBLINGS;
 use super::runtime::Runtime;
-use super::types::Types;
+use super::types::{Types, count_requests};
 
 /// Maximum time for a follower to write a received snapshot to disk and restore it.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -31,7 +31,7 @@ pub fn coalesce_commits(
         {
             request = later;
         }
-        let is_busy = request.entries.len() >= COMMIT_SIBLINGS;
+        let is_busy = count_requests(&request.entries) >= COMMIT_SIBLINGS;
         Some((request, (requests, is_busy)))
     }))
 }

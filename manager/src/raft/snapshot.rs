@@ -45,12 +45,16 @@ pub struct SnapshotFile {
 impl SnapshotStore {
     /// Opens the snapshot store in `dir` and removes any partial file left by an interrupted write.
     pub fn new(dir: &Path, cipher: Arc<ClusterCipher>) -> Result<Self, Error> {
-        let path = dir.join(FILE);
-        let partial = path.with_extension("partial");
+        let partial = dir.join(FILE).with_extension("partial");
         match fs::remove_file(&partial) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", &partial, error)),
-            _ => Ok(Self { path, cipher, writing: Mutex::default() }),
+            _ => Ok(Self::read_only(dir, cipher)),
         }
+    }
+
+    /// Opens the snapshot store in `dir` without changing a file.
+    pub fn read_only(dir: &Path, cipher: Arc<ClusterCipher>) -> Self {
+        Self { path: dir.join(FILE), cipher, writing: Mutex::default() }
     }
 
     /// Writes `state` unless the stored snapshot is at least as new, and returns the stored snapshot. A follower can
@@ -197,7 +201,7 @@ impl SnapshotFile {
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic).map_err(|error| self.read_error(error))?;
         if magic != *MAGIC {
-            return Err(self.snapshot_error(DecryptError::Decode("missing raft snapshot magic number".into())));
+            return Err(self.snapshot_error(DecryptError::Framing("missing raft snapshot magic number".into())));
         }
         let encrypted = self.read_record(&mut input)?.ok_or_else(|| self.snapshot_error(DecryptError::Truncated))?;
         let plain =
@@ -217,7 +221,7 @@ impl SnapshotFile {
         input.read_exact(&mut length[first..]).map_err(|error| self.read_error(error))?;
         let length = u32::from_le_bytes(length) as usize;
         if length > MAX_RECORD_SIZE {
-            return Err(self.snapshot_error(DecryptError::Decode(format!("chunk of {length} bytes is too large"))));
+            return Err(self.snapshot_error(DecryptError::Framing(format!("chunk of {length} bytes is too large"))));
         }
 
         let mut record = vec![0; length];

@@ -45,10 +45,12 @@ pub struct StateMachine {
     logged_bytes: usize,
     checkpoint: watch::Sender<u64>,
     bytes_since_checkpoint: usize,
+    /// The index up to which the log is replayed at startup, when the replica has no readers.
+    replayed_to: u64,
 }
 
 impl StateMachine {
-    pub fn new(replica: Box<dyn Replica>, snapshots: Arc<SnapshotStore>) -> Self {
+    pub fn new(replica: Box<dyn Replica>, snapshots: Arc<SnapshotStore>, replayed_to: u64) -> Self {
         Self {
             replica: Arc::new(Mutex::new(replica)),
             applied: None,
@@ -58,10 +60,12 @@ impl StateMachine {
             logged_bytes: 0,
             checkpoint: watch::Sender::new(0),
             bytes_since_checkpoint: 0,
+            replayed_to,
         }
     }
 
-    /// Returns a watch that receives the applied log index after every [`CHECKPOINT_BYTES`] of entries.
+    /// Returns a watch that receives the applied log index after every [`CHECKPOINT_BYTES`] of entries, and after a
+    /// change of format.
     pub fn checkpoints(&self) -> watch::Receiver<u64> {
         self.checkpoint.subscribe()
     }
@@ -134,11 +138,11 @@ impl RaftStateMachine<Types> for StateMachine {
             let (entry, responder) = entry?;
             let index = entry.log_id.index;
             let reply = match entry.payload {
-                Payload::Blank => Reply::Internal,
+                Payload::Blank => Reply::Skipped,
                 Payload::Normal(proposal) => {
                     let replica = self.replica.clone();
                     let bytes = proposal.0.len();
-                    let apply = move || replica.lock().apply(index, &proposal.0);
+                    let apply = move || replica.lock().apply(&proposal.0);
                     inline_bytes += bytes;
                     let applied = if inline_bytes <= INLINE_BYTES {
                         apply()
@@ -153,14 +157,27 @@ impl RaftStateMachine<Types> for StateMachine {
                 }
                 Payload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Reply::Internal
+                    Reply::Skipped
                 }
             };
+
+            if reply == Reply::Converted {
+                self.logged_bytes = usize::MAX;
+                self.checkpoint.send_replace(index);
+            }
 
             self.applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(reply);
             }
+        }
+
+        let index = self.applied.map_or(0, |id| id.index);
+        if index >= self.replayed_to && !self.replica.lock().is_settled() {
+            let replica = self.replica.clone();
+            let settled = run_blocking(move || replica.lock().settle()).await;
+            let settled = settled.map_err(|error| io::Error::other(error.to_string()))?;
+            settled.map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?;
         }
         Ok(())
     }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
 use parking_lot::{Mutex, RwLock};
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::backends::InMemoryBackend;
+use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use tokio::sync::{oneshot, watch};
 
-use super::batcher::COMMIT_SIBLINGS;
+use super::COMMIT_SIBLINGS;
 use super::types::Types;
 use super::wal::{self, Record, Wal};
 use crate::error::Error;
@@ -31,6 +32,8 @@ const CACHE_SIZE: usize = 4 << 20;
 pub enum Write {
     Append {
         entries: Vec<Record>,
+        /// The number of requests that the entries hold.
+        requests: usize,
         ticket: u64,
         done: IOFlushed<Types>,
     },
@@ -79,13 +82,36 @@ impl Storage {
     /// Opens the log, creating it if necessary.
     pub fn open(path: &Path) -> Result<Arc<Self>, Error> {
         let database = open(path)?;
+        let storage = Self::recover(database, path)?;
+
+        let file = wal_path(path);
+        match std::fs::remove_file(&file) {
+            Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
+            _ => Ok(Arc::new(storage)),
+        }
+    }
+
+    /// Opens a copy of the log in memory, for reading. Opening the file itself would write to it.
+    pub fn open_copy(path: &Path) -> Result<Self, Error> {
+        let memory = InMemoryBackend::new();
+        let copied = std::fs::read(path).and_then(|bytes| {
+            memory.set_len(bytes.len() as u64)?;
+            memory.write(0, &bytes)
+        });
+        copied.map_err(|source| Error::file("read", path, source))?;
+
+        let database = Database::builder().set_cache_size(CACHE_SIZE).create_with_backend(memory);
+        Self::recover(database.map_err(|error| Error::database(path, error))?, path)
+    }
+
+    fn recover(database: Database, path: &Path) -> Result<Self, Error> {
         let wal = recover(&database, path)?;
-        Ok(Arc::new(Self {
+        Ok(Self {
             path: path.to_owned(),
             database: RwLock::new(Some(database)),
             wal: Mutex::new((wal, Pending::default())),
             full: watch::Sender::new(false),
-        }))
+        })
     }
 
     /// Returns a receiver that is `true` while writes are waiting for disk space.
@@ -109,7 +135,7 @@ impl Storage {
         let entries = batch.iter().flat_map(Write::entries);
         let committed = batch.iter().rev().find_map(Write::position);
         let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
-        let is_busy = wal.is_used() || entries.clone().count() >= COMMIT_SIBLINGS;
+        let is_busy = wal.is_used() || batch.iter().map(Write::requests).sum::<usize>() >= COMMIT_SIBLINGS;
         if only_appends && is_busy {
             wal.open(|| register_wal(database, true)).map_err(|error| Error::database(&self.path, error))?;
         }
@@ -145,6 +171,10 @@ impl Write {
         if let Self::Append { entries, .. } = self { entries } else { &[] }
     }
 
+    fn requests(&self) -> usize {
+        if let Self::Append { requests, .. } = self { *requests } else { 0 }
+    }
+
     fn position(&self) -> Option<Record> {
         if let Self::Committed(record) = self { Some((COMMITTED_MARKER, record.clone())) } else { None }
     }
@@ -174,7 +204,7 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
     };
 
     let (generation, is_registered) = known().map_err(|error| Error::database(path, error))?;
-    let file = path.with_extension("intake");
+    let file = wal_path(path);
     let mut pending = Pending::default();
     generation
         .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation, is_registered))?
@@ -186,11 +216,11 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
     if is_registered {
         register_wal(database, false).map_err(|error| Error::database(path, error))?;
     }
+    Ok(Wal::new(file, generation))
+}
 
-    match std::fs::remove_file(&file) {
-        Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
-        _ => Ok(Wal::new(file, generation)),
-    }
+fn wal_path(log: &Path) -> PathBuf {
+    log.with_extension("intake")
 }
 
 fn register_wal(database: &Database, is_registered: bool) -> Result<(), redb::Error> {
@@ -305,7 +335,14 @@ mod tests {
     }
 
     fn append(storage: &Storage, entries: &[Record]) -> PersistedTo {
-        storage.write(&[Write::Append { entries: entries.to_vec(), ticket: 0, done: IOFlushed::noop() }]).unwrap()
+        storage
+            .write(&[Write::Append {
+                entries: entries.to_vec(),
+                requests: entries.len(),
+                ticket: 0,
+                done: IOFlushed::noop(),
+            }])
+            .unwrap()
     }
 
     fn all(storage: &Storage) -> Vec<Record> {
@@ -366,8 +403,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || Storage::open(&dir.path().join("log.redb")).unwrap();
         let entries: Vec<Record> = (0..10).map(|index| (index, vec![1])).collect();
-        let batch =
-            [Write::Committed(vec![7]), Write::Append { entries: entries.clone(), ticket: 0, done: IOFlushed::noop() }];
+        let batch = [
+            Write::Committed(vec![7]),
+            Write::Append { entries: entries.clone(), requests: entries.len(), ticket: 0, done: IOFlushed::noop() },
+        ];
         assert_eq!(open().write(&batch).unwrap(), PersistedTo::Wal);
         let storage = open();
         let committed = storage.read(|transaction| {

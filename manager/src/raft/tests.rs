@@ -24,10 +24,10 @@ impl RecordingReplica {
 }
 
 impl Replica for RecordingReplica {
-    fn apply(&mut self, _: u64, entry: &[u8]) -> Result<Reply, CodecError> {
+    fn apply(&mut self, entry: &[u8]) -> Result<Reply, CodecError> {
         let entry = String::from_utf8(entry.to_vec()).map_err(|error| CodecError::InvalidValue(error.to_string()))?;
         self.0.lock().unwrap().push(entry);
-        Ok(Reply::Internal)
+        Ok(Reply::Applied)
     }
 
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {
@@ -50,7 +50,7 @@ impl StoreBuilder<Types, Log, StateMachine, tempfile::TempDir> for TestStoreBuil
         let cipher = Arc::new(test_cipher(1, 1));
         let snapshots = Arc::new(SnapshotStore::new(dir.path(), cipher.clone()).unwrap());
         let log = Log::open(dir.path(), cipher).unwrap();
-        Ok((dir, log, StateMachine::new(Box::new(RecordingReplica::default()), snapshots)))
+        Ok((dir, log, StateMachine::new(Box::new(RecordingReplica::default()), snapshots, 0)))
     }
 }
 
@@ -108,25 +108,9 @@ async fn entries_survive_restart_with_and_without_snapshot() {
 }
 
 #[tokio::test]
-async fn concurrent_proposals_are_all_applied() {
-    let dir = tempfile::tempdir().unwrap();
-    let (raft, entries) = start(dir.path()).await;
-    let proposals = (0..500).map(|number| raft.propose(format!("{number}").into_bytes()));
-    for result in futures::future::join_all(proposals).await {
-        result.unwrap();
-    }
-    let mut numbers: Vec<usize> = entries.get().iter().map(|text| text.parse().unwrap()).collect();
-    numbers.sort_unstable();
-    assert_eq!(numbers, (0..500).collect::<Vec<_>>());
-    raft.shutdown().await;
-}
-
-#[tokio::test]
-async fn rejects_oversized_entry_locked_dir_and_wrong_node() {
+async fn rejects_locked_dir_and_wrong_node() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, _) = start(dir.path()).await;
-    let error = raft.propose(vec![0; 17 << 20]).await.err().unwrap();
-    assert!(matches!(error, Error::TooLarge { .. }));
     // A second daemon uses the same directory.
     assert!(matches!(start_error(dir.path(), 1).await, Error::InUse { .. }));
     raft.shutdown().await;
@@ -217,8 +201,9 @@ async fn force_new_cluster_keeps_all_logged_entries() {
     drop(log);
 
     let node = model::NodeId::from_random(1);
-    let force_new_cluster =
-        || force_new_cluster::force_single_member(dir.path(), node, "10.0.0.1:2377", None, |_| Ok(b"alone".to_vec()));
+    let force_new_cluster = || {
+        force_new_cluster::force_single_member(dir.path(), node, "10.0.0.1:2377", None, |_| Ok(Arc::from(*b"alone")))
+    };
     force_new_cluster().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), ["one", "two", "alone"]);
@@ -415,9 +400,9 @@ async fn commit_notifications_merge_into_next_append_under_load() {
 struct CallbackReplica<F>(F);
 
 impl<F: Fn() + Send + Sync + 'static> Replica for CallbackReplica<F> {
-    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Reply, CodecError> {
+    fn apply(&mut self, _: &[u8]) -> Result<Reply, CodecError> {
         self.0();
-        Ok(Reply::Internal)
+        Ok(Reply::Applied)
     }
 
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {

@@ -7,6 +7,7 @@ use openraft::type_config::alias;
 
 use super::Reply;
 use super::runtime::Runtime;
+use crate::state::codec::EntryHeader;
 
 openraft::declare_raft_types!(
     /// The openraft type configuration for Orca.
@@ -25,6 +26,16 @@ pub type Payload = openraft::EntryPayload<Proposal, Membership>;
 /// The encoded payload of a log entry, as passed to the state machine.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Arc<[u8]>);
+
+/// Returns the number of requests whose changes `entries` hold. Every entry counts for at least one.
+pub fn count_requests<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> usize {
+    let versions = |entry: &Entry| {
+        let Payload::Normal(proposal) = &entry.payload else { return None };
+        let header = EntryHeader::read(&proposal.0).ok()?;
+        usize::try_from(header.version.checked_sub(header.base_version)?).ok()
+    };
+    entries.into_iter().map(|entry| versions(entry).unwrap_or(0).max(1)).fold(0, usize::saturating_add)
+}
 
 impl fmt::Debug for Proposal {
     // Never print the content: it may contain secrets.

@@ -26,6 +26,11 @@ impl AuditLog {
         audit_events.add(Arc::new(note));
     }
 
+    /// Returns the events that were added since the log was `earlier`: those of users, then those of the managers.
+    pub fn added_since(&self, earlier: &Self) -> impl Iterator<Item = &AuditEvent> {
+        self.users.added_since(&earlier.users).chain(self.managers.added_since(&earlier.managers)).map(Arc::as_ref)
+    }
+
     /// Returns all events, oldest first.
     pub fn events(&self) -> impl Iterator<Item = &AuditEvent> {
         self.events_from(0)

@@ -1,4 +1,4 @@
-//! The entries of the replicated log, and the commands with which they change the state.
+//! The requests on which the leader decides, and their commands. They are never stored.
 
 use model::{
     AddressPool, Availability, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Endpoint, FirewallAction, FirewallMatch,
@@ -9,7 +9,7 @@ use model::{
 
 use super::{IdSource, PullCredentials, UserCa};
 
-/// A log entry. Its commands are applied atomically.
+/// A request in the leader's queue. Its commands are applied atomically.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     /// The time at which the entry was proposed.

@@ -19,6 +19,11 @@ impl AppliedRequests {
         id != 0 && self.0.contains(id)
     }
 
+    /// Iterates over the IDs that were added since the history was `earlier`, oldest first.
+    pub fn added_since(&self, earlier: &Self) -> impl Iterator<Item = u64> {
+        self.0.added_since(&earlier.0).copied()
+    }
+
     /// Iterates over the request IDs, oldest first.
     pub fn ids(&self) -> impl Iterator<Item = u64> {
         self.0.iter().copied()

@@ -252,7 +252,7 @@ impl Index {
 
     pub fn remove_service(&mut self, service: &Service) {
         let id = service.id;
-        self.services_by_name.remove(&service.spec.name);
+        remove_name(&mut self.services_by_name, &service.spec.name, &id);
         for attachment in service.attachments() {
             remove(&mut self.services_by_network, &attachment.network, &id);
         }
@@ -275,12 +275,17 @@ impl Index {
         self.autoscaled.remove(&id);
         let Some(member) = &service.spec.stack else { return };
         let Some(keys) = self.services_by_stack.get_mut(&member.stack) else { return };
-        if keys.get(&member.key) == Some(&id) {
-            keys.remove(&member.key);
-        }
+        remove_name(keys, &member.key, &id);
         if keys.is_empty() {
             self.services_by_stack.remove(&member.stack);
         }
+    }
+}
+
+/// Removes `name` from a name index, unless another object has taken it. An entry's changes come in any order.
+pub fn remove_name<K: Ord + Clone, V: PartialEq + Clone>(index: &mut OrdMap<K, V>, name: &K, id: &V) {
+    if index.get(name) == Some(id) {
+        index.remove(name);
     }
 }
 

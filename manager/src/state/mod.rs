@@ -1,7 +1,7 @@
 //! The replicated state: the desired state, plus the status reported by agents. It uses persistent maps, so cloning is
 //! cheap and each reader works on a private snapshot.
 //!
-//! [`apply`] is the only way to change the state. [`codec`] encodes commands and states as protobuf.
+//! The leader changes the state with [`apply`]. [`codec`] turns the result into a log entry, which all managers apply.
 
 mod anti_affinity;
 mod apply;
@@ -54,7 +54,7 @@ pub use command::{
 };
 pub use dedup::AppliedRequests;
 pub use ids::IdSource;
-use index::{Index, NameKey};
+use index::{Index, NameKey, remove_name};
 pub use index::{Load, uses_routing_mesh};
 pub(crate) use moved_targets::MovedTargets;
 pub use nodes::Nodes;
@@ -168,11 +168,6 @@ impl State {
     pub fn dependencies_of(&self, service: &Service) -> impl Iterator<Item = &Service> {
         let find = move |key: &String| self.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
         service.spec.depends_on.keys().filter_map(find)
-    }
-
-    /// Returns whether all managers support feature level `level`.
-    pub fn has_feature_level(&self, level: u32) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.level >= level)
     }
 
     /// Returns the tasks of a service, ordered by slot.
@@ -436,6 +431,14 @@ impl State {
         service.spec.is_swarm() && !service.is_scheduled() && self.has_completion_dependents(service)
     }
 
+    fn put_node(&mut self, node: Node) {
+        self.nodes.insert(node.id, node);
+    }
+
+    fn drop_node(&mut self, id: NodeId) {
+        self.nodes.remove(&id);
+    }
+
     fn put_service(&mut self, service: Service) {
         self.drop_service(service.id);
         self.index.add_service(&service);
@@ -490,7 +493,7 @@ impl State {
 
     fn drop_network(&mut self, id: NetworkId) {
         if let Some(network) = self.networks.remove(&id) {
-            self.index.networks_by_name.remove(&network.spec.name);
+            remove_name(&mut self.index.networks_by_name, &network.spec.name, &id);
         }
     }
 
@@ -499,15 +502,15 @@ impl State {
         let name = NameKey::new(&secret.spec.name);
         if !secret.superseded {
             self.index.secrets_by_name.insert(name, secret.id);
-        } else if self.index.secrets_by_name.get(&name) == Some(&secret.id) {
-            self.index.secrets_by_name.remove(&name);
+        } else {
+            remove_name(&mut self.index.secrets_by_name, &name, &secret.id);
         }
         self.secrets.insert(secret.id, secret);
     }
 
     fn drop_secret(&mut self, id: SecretId) {
-        if let Some(secret) = self.secrets.remove(&id).filter(|secret| !secret.superseded) {
-            self.index.secrets_by_name.remove(&NameKey::new(&secret.spec.name));
+        if let Some(secret) = self.secrets.remove(&id) {
+            remove_name(&mut self.index.secrets_by_name, &NameKey::new(&secret.spec.name), &id);
         }
     }
 
@@ -516,15 +519,15 @@ impl State {
         let name = NameKey::new(&config.spec.name);
         if !config.superseded {
             self.index.configs_by_name.insert(name, config.id);
-        } else if self.index.configs_by_name.get(&name) == Some(&config.id) {
-            self.index.configs_by_name.remove(&name);
+        } else {
+            remove_name(&mut self.index.configs_by_name, &name, &config.id);
         }
         self.configs.insert(config.id, config);
     }
 
     fn drop_config(&mut self, id: ConfigId) {
-        if let Some(config) = self.configs.remove(&id).filter(|config| !config.superseded) {
-            self.index.configs_by_name.remove(&NameKey::new(&config.spec.name));
+        if let Some(config) = self.configs.remove(&id) {
+            remove_name(&mut self.index.configs_by_name, &NameKey::new(&config.spec.name), &id);
         }
     }
 

@@ -63,6 +63,26 @@ impl State {
         kept
     }
 
+    /// Removes the projects that a swarm of commit 5c5146d9 has stored, because no command can reach them there.
+    /// Returns what the operator must do about each.
+    pub(crate) fn remove_projects(&mut self) -> BTreeSet<String> {
+        let before = self.clone();
+        let mut notes = BTreeSet::new();
+        for service in before.services.values().filter(|service| service.spec.belongs_to_node()) {
+            before.tasks_of(service.id).for_each(|task| self.drop_task(task.id));
+            self.drop_service(service.id);
+
+            let project = service.spec.stack.as_ref().map_or(&service.spec.name, |member| &member.stack);
+            let node = service.spec.placement.node.and_then(|id| before.nodes.get(&id));
+            let node = node.map_or_else(|| "its node".to_owned(), model::Node::name);
+            notes.insert(format!(
+                "project {project}: is not restored, because a swarm no longer stores Compose projects; run `orca up` \
+                 on {node}, which keeps its volumes"
+            ));
+        }
+        notes
+    }
+
     /// Lists what users have created, except for what [`projects`](Self::projects) keeps, as in
     /// `stacks and services blog, shop; secrets key`. Returns an empty string if there is nothing.
     pub fn summary_without_projects(&self) -> String {

@@ -12,17 +12,20 @@ pub const CAPACITY: usize = 1000;
 pub struct RingBuffer<T, const PAGE: usize = 16> {
     full: Arc<Vec<Arc<[T]>>>,
     last: Arc<[T]>,
+    /// The number of items that were added, including evicted ones.
+    added: usize,
 }
 
 impl<T, const PAGE: usize> Default for RingBuffer<T, PAGE> {
     fn default() -> Self {
-        Self { full: Arc::default(), last: Arc::default() }
+        Self { full: Arc::default(), last: Arc::default(), added: 0 }
     }
 }
 
 impl<T: Clone, const PAGE: usize> RingBuffer<T, PAGE> {
     /// Appends an item, evicting the oldest one if the buffer is full.
     pub fn add(&mut self, item: T) {
+        self.added += 1;
         self.last = self.last.iter().cloned().chain([item]).collect();
         if self.last.len() == PAGE {
             let full = Arc::make_mut(&mut self.full);
@@ -39,6 +42,13 @@ impl<T, const PAGE: usize> RingBuffer<T, PAGE> {
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         let evicted = (self.full.len() * PAGE + self.last.len()).saturating_sub(CAPACITY);
         self.full.iter().chain([&self.last]).flat_map(|page| page.iter()).skip(evicted)
+    }
+
+    /// Iterates over the retained items that were added since this buffer was `earlier`, oldest first.
+    pub fn added_since(&self, earlier: &Self) -> impl Iterator<Item = &T> + use<'_, T, PAGE> {
+        let newest_first = self.full.iter().chain([&self.last]).flat_map(|page| page.iter()).rev();
+        let count = self.added.saturating_sub(earlier.added).min(CAPACITY);
+        Vec::from_iter(newest_first.take(count)).into_iter().rev()
     }
 }
 

@@ -1,7 +1,6 @@
 //! The sizes of specs, as the limits count them (ADR 92).
 //!
 //! An empty list item takes two bytes on the wire and many more in memory, so every field adds to the encoded length.
-//! `apply` depends on these numbers, so changing them needs a new feature level.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,13 @@
-//! The store: the interface to the replicated state for other modules. Reads are cheap, consistent snapshots. Changes
-//! are proposed through Raft and are either applied or rejected.
+//! The store: the interface to the replicated state for other modules. Reads are cheap, consistent snapshots. The
+//! leader decides on each request, and Raft replicates the objects that have changed (ADR 137).
 
+pub mod batch;
+mod check;
+mod consensus;
 mod proposal_metrics;
+pub(crate) mod proposer;
 pub(crate) mod replica;
+pub mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +20,14 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockWriteGuard, watch};
 
 use crate::error::Error;
-use crate::raft::{Applied, Leadership, PeerConfig, Raft, RaftConfig, Reply};
-use crate::state::codec::CodecError;
-use crate::state::{ApplyError, Command, Entry, IdSource, State, codec};
+use crate::raft::{Leadership, PeerConfig, Raft, RaftConfig};
+use crate::state::{Command, Entry, IdSource, State};
+pub use batch::Applied;
+pub use check::check_readable;
+pub(crate) use check::read;
 pub use proposal_metrics::ProposalMetrics;
+use proposer::Proposer;
+pub use replica::Published;
 use replica::{PublishedState, StateReplica};
 
 /// The subdirectory of the data directory that holds the manager's state.
@@ -38,7 +47,8 @@ pub struct Store {
     node: NodeId,
     /// The feature level that this manager supports.
     level: u32,
-    raft: Raft,
+    raft: Arc<Raft>,
+    proposer: Proposer,
     shared: Arc<PublishedState>,
     /// Publishes the state version after changes.
     version_tx: watch::Sender<u64>,
@@ -70,10 +80,18 @@ impl Store {
         joins: Option<ClusterId>,
         unlock: Option<UnlockKey>,
     ) -> Result<Self, Error> {
+        // The daemon could not check locked files.
+        if unlock.is_some() {
+            check_readable(data_dir, unlock.as_ref())?;
+        }
+
         let shared = Arc::new(PublishedState::default());
         let level = peers.level();
         let config = RaftConfig { dir: data_dir.join(RAFT_DIR), node, peers, joins, unlock };
-        let raft = Raft::start(config, Box::new(StateReplica::new(shared.clone(), level))).await?;
+        let raft = Arc::new(Raft::start(config, Box::new(StateReplica::new(shared.clone()))).await?);
+        let (proposer, queue) = Proposer::new(raft.clone(), shared.clone(), rules::Rules::of_this_process());
+        raft.spawn(queue);
+
         let versions = shared.watch();
         let version_tx = watch::Sender::new(*versions.borrow());
         tokio::spawn(replica::forward_versions(versions, version_tx.clone()));
@@ -82,6 +100,7 @@ impl Store {
             node,
             level,
             raft,
+            proposer,
             shared,
             version_tx,
             proposals: ProposalMetrics::default(),
@@ -138,6 +157,11 @@ impl Store {
         self.shared.state()
     }
 
+    /// Returns a snapshot of the current state, with the format of the log.
+    pub fn published(&self) -> Published {
+        self.shared.published()
+    }
+
     /// Returns a watch of the state version. Changes are published within milliseconds, and may be coalesced.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.version_tx.subscribe()
@@ -162,40 +186,21 @@ impl Store {
     /// Proposes `commands` as one atomic change and waits until it has been applied.
     ///
     /// # Errors
-    /// Returns [`Error::Rejected`] if the state machine rejects the change, or [`Error::NotLeader`],
+    /// Returns [`Error::Rejected`] if the rules refuse the change, or [`Error::NotLeader`], [`Error::Upgrading`],
     /// [`Error::DiskFull`] or [`Error::TooLarge`]. [`Error::OutcomeUnknown`] means that the change may or may not be
     /// committed.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Applied, Error> {
         self.commit(&RequestMeta::default(), commands).await
     }
 
-    /// Proposes `commands` on behalf of a user's request. A request that was already applied succeeds with no events.
+    /// Proposes `commands` on behalf of a user's request. A request that was already applied changes nothing.
     ///
     /// # Errors
     /// Same as [`propose`](Self::propose).
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
-        let commands = self.apply_to_copy(meta, commands).await?;
-        self.propose_checked(meta, commands).await
-    }
-
-    /// Like [`propose_for`](Self::propose_for), for commands that the caller has applied to a copy of the state.
-    pub(crate) async fn propose_checked(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
         let _turn = self.turn.read().await;
         self.commit(meta, commands).await
-    }
-
-    /// Applies `commands` to a copy of the state, and returns them. Commands that crash the state machine then end this
-    /// process once. In the log, they would end every manager at every start.
-    async fn apply_to_copy(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Vec<Command>, Error> {
-        let state = self.snapshot();
-        let entry = Entry { actor: meta.actor.clone(), ..Entry::new(now(), commands) };
-        let trial = tokio::task::spawn_blocking(move || {
-            // A rejection is left to the log, because earlier proposals may still be on their way.
-            let _ = crate::state::next_state(&state, &entry);
-            entry.commands
-        });
-        trial.await.map_err(|error| Error::Stopped { reason: format!("failed to check a change: {error}") })
     }
 
     /// Waits for the users' proposals that are in progress, and makes new ones wait until the result is dropped.
@@ -210,40 +215,11 @@ impl Store {
 
     async fn commit(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let begin = std::time::Instant::now();
-        let level = self.level_for(&commands);
-        // Node reports may be sent without the fields that older managers do not support. Other commands with such
-        // fields are rejected.
-        let are_reports =
-            commands.iter().all(|it| matches!(it, Command::RegisterNode { .. } | Command::ReportStatuses { .. }));
         let RequestMeta { actor, request_id } = meta.clone();
-        let mut entry = codec::encode_entry(&Entry { actor, request_id, ..Entry::new(now(), commands) });
-        if let Err(CodecError::UnknownField { what }) = codec::check_entry(level, &entry) {
-            entry = match codec::strip_unsupported_fields(level, &entry) {
-                Ok(known) if are_reports => known,
-                _ => return Err(ApplyError::FeatureLevel { what, level }.into()),
-            };
-        }
-
-        let result = match self.raft.propose(entry).await {
-            Ok(Reply::Applied(applied)) => Ok(*applied),
-            Ok(Reply::Rejected(refusal)) => Err(refusal.into()),
-            Ok(Reply::Internal) => Err(Error::Stopped { reason: "raft returned no result for a proposal".into() }),
-            Err(error) => Err(error),
-        };
+        let result = self.proposer.propose(Entry { now: now(), actor, request_id, commands }).await;
 
         self.proposals.record(&result, begin.elapsed());
         result
-    }
-
-    /// Returns the feature level that `commands` must conform to: the level that they set, or else the cluster's
-    /// current level.
-    fn level_for(&self, commands: &[Command]) -> u32 {
-        let raised = commands.iter().find_map(|command| match command {
-            Command::SetLevel { level } => Some(*level),
-            _ => None,
-        });
-        let now = || self.shared.state().cluster.as_ref().map_or(self.level, |cluster| cluster.level);
-        raised.unwrap_or_else(now)
     }
 
     /// Returns the proposal metrics.

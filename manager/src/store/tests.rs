@@ -8,6 +8,8 @@ use std::time::Duration;
 use model::{NetworkId, NodeDescription};
 
 use super::*;
+use crate::raft::Reply;
+use crate::state::ApplyError;
 
 async fn open(dir: &Path) -> Store {
     Store::open(dir, NodeId::from_random(1), PeerConfig::standalone(), None, None).await.unwrap()
@@ -67,15 +69,90 @@ async fn watcher_is_notified_of_applied_change() {
 }
 
 #[tokio::test]
-async fn rejected_entry_changes_nothing() {
+async fn refused_and_ineffective_requests_are_not_logged() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.propose(vec![bootstrap(&store)]).await.unwrap();
     let before = store.snapshot();
+    let logged = store.raft.view().last;
+
+    store.propose(Vec::new()).await.unwrap();
     let refused = store.propose(vec![register(1), bootstrap(&store)]).await;
+    assert_eq!(store.raft.view().last, logged);
     assert!(matches!(refused, Err(Error::Rejected(ApplyError::AlreadyExists { .. }))), "{refused:?}");
     assert_eq!(store.snapshot(), before);
     store.shutdown().await;
+}
+
+#[tokio::test]
+async fn waiting_requests_share_an_entry_and_get_their_own_answers() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).await;
+    let base = store.published();
+    let request = |id, command| Entry { request_id: id, ..Entry::new(now(), vec![command]) };
+    let requests = [
+        request(1, bootstrap(&store)),
+        request(2, bootstrap(&store)),
+        request(3, register(1)),
+        request(3, register(2)),
+    ];
+
+    let batch = batch::decide(&rules::Rules::of_this_process(), &base, &batch::Outdated::default(), &requests);
+    let versions =
+        batch.answers.iter().map(|answer| answer.as_ref().ok().map(|it| (it.before.version, it.after.version)));
+    assert_eq!(Vec::from_iter(versions), [Some((0, 1)), None, Some((1, 2)), Some((2, 2))]);
+
+    let recorded = batch.recorded.unwrap();
+    assert_eq!(store.raft.propose(recorded.entry.clone()).await.unwrap(), Reply::Applied);
+    assert_eq!(store.snapshot(), recorded.state);
+    assert_eq!(store.snapshot().nodes.len(), 1);
+
+    // The entry was made for the state before it.
+    store.propose(vec![register(3)]).await.unwrap();
+    let later = store.snapshot();
+    assert_eq!(store.raft.propose(recorded.entry).await.unwrap(), Reply::Skipped);
+    assert_eq!(store.snapshot(), later);
+    store.shutdown().await;
+}
+
+#[test]
+fn oversized_request_does_not_fail_its_batch() {
+    let config = |number: u128| {
+        let data = vec![0; model::ConfigSpec::MAX_SIZE];
+        let spec = model::ConfigSpec {
+            name: format!("c{number}"),
+            labels: Default::default(),
+            stack: None,
+            data,
+            template: false,
+        };
+        Command::CreateConfig { spec: Box::new(spec), ids: IdSource::new(number << 32) }
+    };
+    let too_many = (0..=batch::MAX_ENTRY_BYTES / model::ConfigSpec::MAX_SIZE).map(|number| config(number as u128));
+    let requests = [Entry::new(now(), vec![register(1)]), Entry::new(now(), too_many.collect())];
+    let decide = |requests| batch::decide(&rules::Rules::Release, &Published::default(), &Default::default(), requests);
+
+    assert!(matches!(decide(&requests).answers[..], [Ok(_)]));
+    assert!(matches!(decide(&requests[1..]).answers[..], [Err(Error::TooLarge { .. })]));
+}
+
+#[tokio::test]
+async fn log_of_a_later_release_is_refused_and_left_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).await;
+    let later = api::log::Entry { format: crate::state::codec::FORMAT + 1, ..Default::default() };
+    store.raft.propose(prost::Message::encode_to_vec(&later)).await.unwrap_err();
+    store.shutdown().await;
+
+    let raft_dir = dir.path().join(RAFT_DIR);
+    std::fs::write(raft_dir.join(crate::raft::LOG_MARKER), (crate::LEVEL + 1).to_string()).unwrap();
+    let log = || std::fs::read(raft_dir.join(crate::raft::LOG_FILE)).unwrap();
+    let before = log();
+
+    let error = check_readable(dir.path(), None).unwrap_err().to_string();
+    assert!(error.contains("the record has format 3"), "{error}");
+    assert!(error.contains("orca swarm backup"), "{error}");
+    assert!(log() == before);
 }
 
 /// Environment variable that holds the data directory for the child process started by

@@ -10,6 +10,7 @@ const PURE: &[&str] = &[
     "crates/model/src",
     "compose-spec/src",
     "crates/docker-types/src",
+    "crates/format1/src",
     "crates/kube/src",
     "crates/explain/src/why",
     "manager/src/state",

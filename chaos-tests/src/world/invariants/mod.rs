@@ -32,6 +32,7 @@ mod pull_credentials;
 mod quarantine;
 mod readiness;
 mod removal;
+pub mod replication;
 pub mod reservations;
 mod restarts;
 mod retries_move;

@@ -52,6 +52,7 @@ redact_debug!(
     types::HostCredentials,
     types::AlertTarget,
     types::KeyedCertificate,
+    crate::log::Change,
     crate::log::UserCa,
     crate::log::PrivateKey,
     crate::log::PullCredentials,

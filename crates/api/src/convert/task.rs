@@ -89,6 +89,11 @@ impl TryFrom<types::Task> for model::Task {
 pub struct RevisionSpecs(BTreeMap<(ServiceId, u64), Arc<TaskSpec>>);
 
 impl RevisionSpecs {
+    /// Treats the spec of `task` as given, because the receiver has the task already.
+    pub fn remember(&mut self, task: &model::Task) {
+        self.0.insert((task.service, task.spec_version), task.spec.clone());
+    }
+
     /// Encodes the next task, without its spec if the previous task of its revision had an equal one.
     pub fn encode(&mut self, task: model::Task) -> types::Task {
         let model::Task {

@@ -259,7 +259,7 @@ fn storage(settings: &Settings, facts: &Facts) -> Vec<Check> {
     };
 
     let topic = Topic("storage", "state files");
-    let remedy = "follow the runbook for a damaged file (docs/runbooks/damaged-file.md)";
+    let remedy = "follow the runbook for state files (docs/runbooks/damaged-file.md)";
     match &facts.damage {
         Ok(None) => {}
         Ok(Some(damage)) => all.push(topic.problem(Level::Error, damage, remedy)),

@@ -1,4 +1,5 @@
-//! Detects damaged state files at startup, and says how to recover.
+//! Detects damaged state files at startup, and says how to recover. An intact file of another release is not damaged,
+//! and moving it away would lose its data.
 //!
 //! Each component creates its files if they are missing, and then discards the state that no longer matches. So the
 //! daemon first checks that no file is missing whose existence another file proves.
@@ -12,8 +13,10 @@ use image::store::{CATALOG_FILE, CATALOG_MARKER, DIR as IMAGE_DIR};
 use manager::projects::DIR as PROJECTS_DIR;
 use manager::raft::{KEY_FILE, LOG_FILE, LOG_MARKER, SNAPSHOT_FILE};
 use manager::store::RAFT_DIR;
+use serde::Deserialize;
 use tonic::Status;
 
+use super::formats;
 use super::state_file::{AGENT_KEY, DIR as SWARM_DIR, ENCRYPTED_KEY, FILE as MEMBERSHIP, KEY, MARKER, StateFiles};
 use crate::error::{Error, Result};
 
@@ -46,8 +49,12 @@ fn required_files(data_dir: &Path) -> Vec<(PathBuf, Vec<PathBuf>)> {
 /// Checks that the state files in `data_dir` are complete. Changes nothing.
 ///
 /// # Errors
-/// Returns [`Error::Damaged`] for the first file that is missing or empty, and for an invalid membership file.
+/// Returns [`Error::Unreadable`] for the data of a later release. Returns [`Error::Damaged`] for the first file that is
+/// missing or empty, and for an invalid membership file.
 pub fn check(data_dir: &Path) -> Result<()> {
+    // A later release may have other files.
+    check_versions(data_dir).map_err(|error| explain(data_dir, error))?;
+
     let damaged = |path: &Path, state: &str| Error::Damaged {
         problem: format!("{} is {state}", path.display()),
         recovery: recovery(data_dir, path),
@@ -74,9 +81,50 @@ pub fn check(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Adds recovery instructions to a startup error that an unreadable state file has caused.
+fn check_versions(data_dir: &Path) -> Result<()> {
+    formats::check(data_dir)?;
+
+    let documents = [
+        (data_dir.join(agent::identity::FILE), "node-identity"),
+        (data_dir.join(SWARM_DIR).join(MEMBERSHIP), "cluster-membership"),
+        (data_dir.join(IMAGE_DIR).join(CATALOG_FILE), "image-catalog"),
+    ];
+    for (path, format) in documents {
+        let known = formats::version_of(format);
+        if let Some(found) = json_version(&path).filter(|found| *found > known) {
+            return Err(later_format(path, found, known));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the format version of a file, if it is a complete JSON document that has one.
+fn json_version(path: &Path) -> Option<u32> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        #[serde(alias = "version")]
+        format: u32,
+    }
+
+    serde_json::from_slice(&fs::read(path).ok()?).ok().map(|Versioned { format }| format)
+}
+
+fn later_format(path: PathBuf, found: u32, known: u32) -> Error {
+    Error::Unreadable { path, reason: format!("it has format {found}, and this release reads formats up to {known}") }
+}
+
+/// Adds instructions to a startup error that a state file has caused.
 pub fn explain(data_dir: &Path, error: Error) -> Error {
-    match unreadable_file(data_dir, &error) {
+    if let Some(unreadable) = of_another_release(data_dir, &error) {
+        return unreadable;
+    }
+
+    match faulty_file(data_dir, &error) {
+        Some(path) if json_version(&path).is_some() => {
+            let cause = std::error::Error::source(&error).filter(|cause| cause.is::<serde_json::Error>());
+            let detail = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+            Error::Unreadable { path, reason: format!("it has content that this release does not know{detail}") }
+        }
         Some(path) => with_recovery(data_dir, &path, error.to_string(), is_full_disk(&error)),
         None => error,
     }
@@ -84,13 +132,31 @@ pub fn explain(data_dir: &Path, error: Error) -> Error {
 
 /// Converts an error of `swarm unlock`, which is the first to read the encrypted files of a locked manager.
 pub(super) fn unlock_status(data_dir: &Path, error: &manager::Error) -> Status {
-    match unreadable_manager_file(data_dir, error) {
-        Some(path) => {
-            let explained = with_recovery(data_dir, &path, error.to_string(), error.is_full_disk());
-            Status::failed_precondition(explained.to_string())
-        }
+    let damaged = |path: PathBuf| with_recovery(data_dir, &path, error.to_string(), error.is_full_disk());
+    match of_another_manager(data_dir, error).or_else(|| faulty_manager_file(data_dir, error).map(damaged)) {
+        Some(explained) => Status::failed_precondition(explained.to_string()),
         None => manager::control::to_status(error),
     }
+}
+
+/// Returns an [`Error::Unreadable`] if a component has found that another release wrote its file.
+fn of_another_release(data_dir: &Path, error: &Error) -> Option<Error> {
+    let Error::Failed { source, .. } = error else { return None };
+    match source.downcast_ref() {
+        Some(agent::Error::Format { path, found, known }) => Some(later_format(path.clone(), *found, *known)),
+        Some(agent::Error::Unreadable { path, reason }) => {
+            Some(Error::Unreadable { path: path.clone(), reason: reason.clone() })
+        }
+        _ => of_another_manager(data_dir, source.downcast_ref()?),
+    }
+}
+
+fn of_another_manager(data_dir: &Path, error: &manager::Error) -> Option<Error> {
+    use manager::Error::{NodeKey, Record, Snapshot};
+    let (Record { flaw, .. } | Snapshot { flaw, .. } | NodeKey(flaw)) = error else { return None };
+
+    let path = faulty_manager_file(data_dir, error)?;
+    flaw.is_unreadable().then(|| Error::Unreadable { path, reason: flaw.to_string() })
 }
 
 fn is_full_disk(error: &Error) -> bool {
@@ -109,7 +175,7 @@ fn with_recovery(data_dir: &Path, path: &Path, problem: String, is_disk_full: bo
     Error::Damaged { problem, recovery: recovery(data_dir, path) }
 }
 
-fn unreadable_file(data_dir: &Path, error: &Error) -> Option<PathBuf> {
+fn faulty_file(data_dir: &Path, error: &Error) -> Option<PathBuf> {
     let source = match error {
         Error::MembershipDamaged { path, .. } | Error::KeyDamaged { path, .. } => return Some(path.clone()),
         // A text file is not valid UTF-8.
@@ -125,11 +191,11 @@ fn unreadable_file(data_dir: &Path, error: &Error) -> Option<PathBuf> {
         Some(agent::Error::Image(image::Error::Oci(oci::Error::InvalidDocument { .. }))) => {
             Some(data_dir.join(IMAGE_DIR).join(CATALOG_FILE))
         }
-        _ => unreadable_manager_file(data_dir, source.downcast_ref()?),
+        _ => faulty_manager_file(data_dir, source.downcast_ref()?),
     }
 }
 
-fn unreadable_manager_file(data_dir: &Path, error: &manager::Error) -> Option<PathBuf> {
+fn faulty_manager_file(data_dir: &Path, error: &manager::Error) -> Option<PathBuf> {
     use manager::Error::{Database, File, Key, NodeKey, Record, Snapshot};
     match error {
         Key { path, .. } | Database { path, .. } | Record { path, .. } | Snapshot { path, .. } => Some(path.clone()),
@@ -145,6 +211,7 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
     let top = path.strip_prefix(data_dir).ok().and_then(|path| path.iter().next()?.to_str());
     match top.unwrap_or_default() {
         DATABASE => format!("run {} to remove this node's containers and keep its volumes", aside(DATABASE)),
+        formats::FILE => format!("run {}, and start the release that ran last", aside(formats::FILE)),
         agent::db::KEY_FILE => format!("run {}, and the managers send the secrets again", aside(agent::db::KEY_FILE)),
         agent::db::VOLUME_KEY_FILE => {
             format!("run {}, and repeat `orca volume create` for each plugin volume", aside(agent::db::VOLUME_KEY_FILE))
@@ -166,5 +233,69 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
             aside(RAFT_DIR)
         ),
         _ => format!("run `mv {0} {0}.damaged`, and copy its volumes directory into a new one", data_dir.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use manager::DecryptError;
+
+    use super::*;
+    use crate::error::failed;
+
+    #[track_caller]
+    fn assert_unreadable(error: &Error) {
+        let message = error.to_string();
+        for advice in ["start the release that wrote it", "`orca swarm backup`", "`orca swarm restore`"] {
+            assert!(message.contains(advice), "{message}");
+        }
+        for word in ["damaged", "corrupt", "mv "] {
+            assert!(!message.contains(word), "{message}");
+        }
+    }
+
+    fn check_with(file: &str, content: &str) -> Error {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(agent::identity::FILE), r#"{"format":1}"#).unwrap();
+        for subdirectory in [SWARM_DIR, IMAGE_DIR] {
+            fs::create_dir(dir.path().join(subdirectory)).unwrap();
+        }
+
+        fs::write(dir.path().join(SWARM_DIR).join(KEY), "key").unwrap();
+        fs::write(dir.path().join(file), content).unwrap();
+        check(dir.path()).unwrap_err()
+    }
+
+    #[test]
+    fn files_of_another_release_are_not_called_damaged() {
+        assert_unreadable(&check_with("formats", "1 metrics\n2 standby-state\n"));
+        assert_unreadable(&check_with("node.json", r#"{"format":2}"#));
+        assert_unreadable(&check_with("image/index.json", r#"{"version":2}"#));
+        assert_unreadable(&check_with("swarm/node.json", r#"{"format":2}"#));
+        assert_unreadable(&check_with("swarm/node.json", r#"{"format":1,"role":"witness"}"#));
+    }
+
+    #[test]
+    fn truncated_files_are_damaged() {
+        assert!(matches!(check_with("swarm/node.json", r#"{"format":1,"ro"#), Error::Damaged { .. }));
+        assert!(matches!(check_with("formats", "1 metrics\n1"), Error::Damaged { .. }));
+    }
+
+    #[test]
+    fn records_of_another_release_are_not_called_damaged() {
+        let dir = Path::new("/data");
+        let of_agent = |error: agent::Error| explain(dir, failed("start")(error));
+        assert_unreadable(&of_agent(agent::Error::Format { path: dir.join(DATABASE), found: 2, known: 1 }));
+        assert_unreadable(&of_agent(agent::Error::Unreadable { path: dir.join(DATABASE), reason: "record x".into() }));
+
+        let of_snapshot = |flaw| {
+            let path = dir.join(RAFT_DIR).join(SNAPSHOT_FILE);
+            explain(dir, failed("start")(manager::Error::Snapshot { path, flaw }))
+        };
+        assert_unreadable(&of_snapshot(DecryptError::Version(2)));
+        assert_unreadable(&of_snapshot(DecryptError::Decode("unknown type".into())));
+        for flaw in [DecryptError::Version(0), DecryptError::Version(0xff), DecryptError::Authentication] {
+            assert!(matches!(of_snapshot(flaw), Error::Damaged { .. }));
+        }
     }
 }

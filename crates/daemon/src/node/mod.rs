@@ -3,6 +3,7 @@
 //!
 //! - `state_file`: the persisted membership
 //! - `damage`: detects damaged state files at startup
+//! - `formats`: the versions of the stored formats
 //! - `key`: the node's private key, including while its manager is locked
 //! - `address`: listen and advertise addresses
 //! - `certificate`: first issue and renewal of the node certificate
@@ -22,6 +23,7 @@ mod address;
 mod certificate;
 mod cfssl;
 pub mod damage;
+pub mod formats;
 mod key;
 mod port;
 mod project_backups;
@@ -63,10 +65,6 @@ use state_file::{MembershipState, StateFiles};
 
 pub use address::{AddressSpec, PORT as CLUSTER_PORT, default_route_source};
 pub use service::SwarmApi;
-
-/// The name of the membership file format, and the version that this release writes. This release also reads earlier
-/// versions.
-pub const FORMATS: &[(&str, u32)] = &[("cluster-membership", state_file::FORMAT)];
 
 /// The channels that the agent and the cluster node share. Created before either is started.
 pub struct Channels {
@@ -138,6 +136,8 @@ pub struct ClusterNode {
     gate: watch::Sender<Option<AuthProxyLayer>>,
     /// The API of [`Components::projects`].
     projects_gate: watch::Sender<Option<AuthProxyLayer>>,
+    /// Whether the log of the node's projects may leave format 1.
+    projects_may_switch: watch::Sender<bool>,
     /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
@@ -221,6 +221,7 @@ impl ClusterNode {
             advertised_address: watch::channel(String::new()).0,
             gate: watch::channel(None).0,
             projects_gate: watch::channel(None).0,
+            projects_may_switch: watch::Sender::new(true),
             locked: watch::channel(false).0,
             images: Arc::new(images),
             image_store,
@@ -245,6 +246,7 @@ impl ClusterNode {
     }
 
     async fn resume(&self, running: &mut Components, membership: MembershipState) -> Result<()> {
+        self.projects_may_switch.send_replace(membership.role == NodeRole::Worker);
         self.run_project_manager(running).await?;
 
         if self.files.is_clone() {
@@ -379,6 +381,7 @@ impl ClusterNode {
     fn install_manager(&self, running: &mut Components, manager: Manager) {
         self.gate.send_replace(Some(manager.authorized_services()));
         running.projects.iter().for_each(|projects| projects.set_swarm_manager(Some(&manager)));
+        self.switch_projects_after(&manager);
         running.manager = Some(Arc::new(manager));
         self.locked.send_replace(false);
     }
@@ -406,6 +409,7 @@ impl ClusterNode {
         self.stop_manager(running).await;
         running.unlock_key = None;
         self.locked.send_replace(false);
+        self.projects_may_switch.send_replace(true);
         Manager::wipe(&self.data_dir).map_err(failed("remove its cluster state"))
     }
 

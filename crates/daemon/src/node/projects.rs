@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use manager::migration::FORMAT_1;
 use manager::raft::PeerConfig;
 use manager::store::PausedRequests;
 use manager::{Manager, ManagerConfig, projects};
@@ -59,7 +60,8 @@ impl ClusterNode {
         let config = ManagerConfig {
             data_dir: projects::create_dir(&self.data_dir).map_err(failed("read its projects"))?,
             node: self.local_id,
-            peers: PeerConfig::new(watch::channel(None).1, watch::channel(String::new()).1, self.feature_level),
+            peers: PeerConfig::new(watch::channel(None).1, watch::channel(String::new()).1, self.feature_level)
+                .with_switch(self.projects_may_switch.subscribe()),
             joins: None,
             backups: None,
             unlock: None,
@@ -74,6 +76,20 @@ impl ClusterNode {
         running.project_backups = Some(PolicyReporter::start(manager.store().clone(), self.description.clone()));
         running.projects = Some(manager);
         Ok(())
+    }
+
+    /// Lets the log of the projects leave format 1 once that of the cluster has. The old binary must read both to return.
+    pub(super) fn switch_projects_after(&self, manager: &Manager) {
+        let store = manager.store().clone();
+        let may_switch = self.projects_may_switch.clone();
+        tokio::spawn(async move {
+            let mut versions = store.watch();
+            let has_switched = versions.wait_for(|version| *version > 0 && store.published().format() != FORMAT_1);
+            tokio::select! {
+                _ = has_switched => { may_switch.send_replace(true); }
+                () = store.stopped() => {}
+            }
+        });
     }
 
     pub(super) async fn stop_project_manager(&self, running: &mut Components) {

@@ -96,6 +96,12 @@ impl ClusterNode {
         Ok(Connection::new(api::client::connect_unix(&self.socket).await.map_err(internal)?, false))
     }
 
+    /// Returns what the running managers of this node have applied: that of the cluster, and that of its projects.
+    pub async fn logs(&self) -> Vec<manager::store::Published> {
+        let running = self.running.lock().await;
+        running.manager.as_deref().into_iter().chain(&running.projects).map(|it| it.store().published()).collect()
+    }
+
     /// Returns the unlock key that the manager had when [`shutdown`](Self::shutdown) stopped it.
     pub async fn last_unlock_key(&self) -> Option<String> {
         self.running.lock().await.unlock_key.as_ref().map(ToString::to_string)

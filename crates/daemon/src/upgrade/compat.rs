@@ -8,19 +8,16 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use manager::store::Published;
 use tokio::process::Command;
+
+use crate::node::formats::current as current_formats;
 
 /// The time allowed for a binary to list the formats that it supports.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before retrying an exec that failed with `ETXTBSY`. That happens while a newly forked child still has the
 /// new binary open for writing.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(20);
-
-/// Returns the name of each format and the version that this release writes.
-fn current_formats() -> impl Iterator<Item = (&'static str, u32)> {
-    let lists = [agent::FORMATS, image::FORMATS, manager::FORMATS, net::FORMATS, crate::node::FORMATS];
-    lists.into_iter().flatten().copied()
-}
 
 /// Returns the output of `orca formats`: the release, and then one line per format.
 pub fn report() -> String {
@@ -43,17 +40,23 @@ pub(super) enum Incompatible {
     OldFormat { release: String, name: &'static str, supported: u32, needed: u32 },
 }
 
-/// Checks that `program` supports every data format that this node uses, and returns the binary's release. `level` is
-/// the managers' feature level, which is the required version of the Raft log format.
-pub(super) async fn check(program: &Path, level: u32) -> Result<String, Incompatible> {
+/// Checks that `program` supports every data format that this node uses, and returns the binary's release. `logs` holds
+/// the states of the node's managers, which may use earlier formats than this release could write.
+pub(super) async fn check(program: &Path, logs: &[Published]) -> Result<String, Incompatible> {
     let output = tokio::time::timeout(QUERY_TIMEOUT, query_formats(program)).await;
     let output = output.map_err(|_| Incompatible::Timeout)?.map_err(Incompatible::Exec)?;
     let text = output.status.success().then(|| String::from_utf8(output.stdout).ok()).flatten();
-    compare(
-        &text.ok_or(Incompatible::NotOrca)?,
-        current_formats()
-            .map(|(name, version)| if name == manager::LOG_FORMAT_NAME { (name, level) } else { (name, version) }),
-    )
+    compare(&text.ok_or(Incompatible::NotOrca)?, formats_in_use(logs))
+}
+
+fn formats_in_use(logs: &[Published]) -> impl Iterator<Item = (&'static str, u32)> {
+    let level = |log: &Published| log.state.cluster.as_ref().map_or(0, |cluster| cluster.level);
+    current_formats().map(move |(name, version)| match name {
+        manager::LOG_FORMAT_NAME => (name, logs.iter().map(level).max().unwrap_or(0)),
+        // The log of a locked manager is unknown.
+        manager::STATE_FORMAT_NAME => (name, logs.iter().map(Published::format).max().unwrap_or(version)),
+        _ => (name, version),
+    })
 }
 
 async fn query_formats(program: &Path) -> io::Result<std::process::Output> {
@@ -79,7 +82,8 @@ fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Res
     let read: BTreeMap<&str, u32> = read.collect();
 
     for (name, version) in needed {
-        let supported = read.get(name).copied().unwrap_or(0);
+        // Data from before a format had a name counts as its version 1.
+        let supported = read.get(name).copied().unwrap_or(1);
         if supported < version {
             return Err(Incompatible::OldFormat { release: release.to_owned(), name, supported, needed: version });
         }
@@ -97,8 +101,21 @@ mod tests {
         assert_eq!(compare("orca 1.2.3\n2 agent-database\n9 raft-log\n1 more\n").unwrap(), "1.2.3");
         let error = compare("orca 0.9.0\n1 agent-database\n1 raft-log\n").unwrap_err().to_string();
         assert!(error.contains("orca 0.9.0 reads agent-database up to version 1"), "{error}");
-        assert!(compare("orca 0.9.0\n2 agent-database\n").unwrap_err().to_string().contains("raft-log"));
+        assert!(compare("orca 0.9.0\n2 agent-database\n").is_ok());
+        assert!(compare("orca 0.9.0\n1 raft-log\n").unwrap_err().to_string().contains("agent-database"));
         assert!(matches!(compare("hello\n"), Err(Incompatible::NotOrca)));
+    }
+
+    #[test]
+    fn earlier_release_can_return_until_a_log_of_the_node_has_switched() {
+        let earlier = "orca 0.1.0\n1 cluster-state\n1 feature-level\n";
+        let unswitched = Published { format1: Some(Default::default()), ..Published::default() };
+        assert!(compare(earlier, formats_in_use(std::slice::from_ref(&unswitched))).is_ok());
+
+        for logs in [&[unswitched, Published::default()][..], &[]] {
+            let error = compare(earlier, formats_in_use(logs)).unwrap_err().to_string();
+            assert!(error.contains("reads cluster-state up to version 1"), "{error}");
+        }
     }
 
     #[test]
@@ -110,7 +127,7 @@ mod tests {
 
     #[tokio::test]
     async fn non_orca_binary_is_rejected() {
-        assert!(check(Path::new("/bin/true"), 1).await.unwrap_err().to_string().contains("not orca"));
-        assert!(check(Path::new("/etc/passwd"), 1).await.unwrap_err().to_string().contains("cannot execute"));
+        assert!(check(Path::new("/bin/true"), &[]).await.unwrap_err().to_string().contains("not orca"));
+        assert!(check(Path::new("/etc/passwd"), &[]).await.unwrap_err().to_string().contains("cannot execute"));
     }
 }

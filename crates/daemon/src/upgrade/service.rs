@@ -134,8 +134,7 @@ impl DaemonApi {
         }
 
         self.check_host().await?;
-        let level = self.0.cluster.manager().await.map_or(0, |manager| manager.feature_level());
-        let release = compat::check(path, level).await.map_err(|reason| {
+        let release = compat::check(path, &self.0.cluster.logs().await).await.map_err(|reason| {
             Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
         })?;
 
@@ -184,10 +183,10 @@ impl Daemon for DaemonApi {
     async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateResponse>, Status> {
         let manager = self.0.cluster.manager().await;
         let manager = manager.ok_or_else(|| Status::failed_precondition("this node has no running manager"))?;
-        let state = manager.store().snapshot();
-        let version = state.version;
+        let published = manager.store().published();
+        let version = published.state.version;
         let level = manager.feature_level();
-        let digest = tokio::task::spawn_blocking(move || codec::digest(&state)).await;
+        let digest = tokio::task::spawn_blocking(move || codec::digest_of(&published.encode())).await;
         let digest = digest.map_err(|error| Status::internal(error.to_string()))?.to_vec();
         Ok(Response::new(GetStateResponse { version, digest, level }))
     }

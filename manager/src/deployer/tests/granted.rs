@@ -7,7 +7,7 @@ use model::{AttachmentSpec, NetworkMode, PortRange, PortSpec, ServiceMode, Servi
 
 use super::{Case, assert_denied, cluster, deploy, other_stack, pair, run, web};
 use crate::deployer::{Refusal, usage};
-use crate::state::{Command, Entry, IdSource, codec};
+use crate::state::{Command, IdSource, codec};
 use crate::test_fixture::{
     STACK, TestCluster, config, config_file, hourly, network, node, on, port, replicas, secret, stack,
 };
@@ -422,9 +422,6 @@ fn grants_are_set_by_admins_and_survive_the_log_and_snapshots() {
         it.limits = [(Resource::Cpus, 7), (Resource::Routes, 0)].into();
     });
     assert_denied(run(&mut world, command.clone()), "admin role");
-
-    let entry = Entry::new(world.now, vec![command.clone()]);
-    assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
 
     world.apply([command]);
     let restored = codec::decode_state(&codec::encode_state(&world.state)).unwrap();

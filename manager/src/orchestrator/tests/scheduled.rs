@@ -8,7 +8,7 @@ use model::{
     ServiceSpec, TaskState, Timestamp,
 };
 
-use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state};
+use crate::state::codec::{decode_state, encode_state};
 use crate::state::{Command, Entry, IdSource, ScheduleStep, apply};
 use crate::test_fixture::{STACK, TestCluster, dependency, hourly, node, rolling, service, stack};
 
@@ -285,13 +285,9 @@ fn state_machine_rejects_a_repeated_occurrence_and_ignores_a_retried_request() {
     let revision = runs(&world).revision;
     let step = ScheduleStep { to: time(60), is_due: true, missed: Default::default() };
     let again = Command::AdvanceSchedule { service, step, revision };
-    assert!(world.try_apply([again.clone()]).unwrap_err().to_string().contains("already been handled"));
-    let mut entry = Entry { request_id: 7, ..Entry::new(world.now, vec![Command::RunJob { service, request: 7 }]) };
+    assert!(world.try_apply([again]).unwrap_err().to_string().contains("already been handled"));
+    let entry = Entry { request_id: 7, ..Entry::new(world.now, vec![Command::RunJob { service, request: 7 }]) };
     apply(&mut world.state, &entry).unwrap();
     apply(&mut world.state, &entry).unwrap();
     assert_eq!(states(&world), [Cancelled, Queued]);
-
-    let finish = Command::SetRunStatus { service, run: 1, status: model::RunStatus::new(Failed, "why"), revision };
-    entry.commands.extend([again, finish, Command::PauseSchedule { service, paused: true }]);
-    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
 }

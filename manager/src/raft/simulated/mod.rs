@@ -4,8 +4,6 @@
 #![allow(dead_code, reason = "the code that starts and serves a real node is unused in the simulation")]
 #![allow(clippy::duplicate_mod, reason = "the simulation deliberately compiles these files a second time")]
 
-#[path = "../batcher.rs"]
-mod batcher;
 #[path = "../encryption.rs"]
 mod encryption;
 mod executor;
@@ -14,6 +12,8 @@ mod log;
 #[path = "../membership.rs"]
 mod membership;
 mod network;
+#[path = "../proposal.rs"]
+mod proposal;
 #[path = "../record.rs"]
 mod record;
 #[path = "../rpc_timeout.rs"]
@@ -25,6 +25,7 @@ mod snapshot;
 mod state_machine;
 #[path = "../storage.rs"]
 mod storage;
+mod test_consensus;
 mod tests;
 #[path = "../types.rs"]
 mod types;
@@ -34,6 +35,6 @@ mod wal;
 mod wire;
 mod writer;
 
-use super::{Member, Replica, Reply};
+use super::{COMMIT_SIBLINGS, Member, Replica, Reply};
 
 type OpenRaft = openraft::Raft<types::Types, state_machine::StateMachine>;

@@ -21,11 +21,11 @@ use prost::Message;
 use testkit::Random;
 
 use super::OpenRaft;
-use super::batcher::ProposalBatcher;
 use super::record;
 use super::rpc_timeout::{append_timeout, coalesce_commits};
 use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
+use super::test_consensus::Proposer;
 use super::types::{Address, Types, Vote};
 use super::wire::{
     AppendMessage, AppendRange, AppendResponse, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
@@ -57,7 +57,7 @@ pub struct NetworkState {
 #[derive(Clone)]
 pub struct Member {
     pub raft: OpenRaft,
-    pub batcher: Arc<ProposalBatcher>,
+    pub proposer: Arc<Proposer>,
     pub snapshots: Arc<SnapshotStore>,
 }
 

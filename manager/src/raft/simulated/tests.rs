@@ -1,6 +1,8 @@
 //! Seeded Raft simulations with crashes, partitions, and dropped or delayed messages. They check that no acknowledged
-//! write is lost, each term has at most one leader, and all members converge to the same state.
+//! write is lost, each term has at most one leader, and all members converge to the same state. Each member decides by
+//! different rules while it leads.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +13,6 @@ use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
 use testkit::Random;
 use tokio::sync::watch;
 
-use super::batcher::{COMMIT_SIBLINGS, ProposalBatcher};
 use super::encryption::tests::test_cipher;
 use super::log::Log;
 use super::membership;
@@ -20,13 +21,16 @@ use super::rpc_timeout::wait_for_stall;
 use super::runtime::{Runtime, run_seeded};
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
-use super::types::{Address, Proposal};
+use super::types::Address;
 use super::writer::ACK_BEFORE_FSYNC;
-use super::{OpenRaft, Reply};
+use super::{COMMIT_SIBLINGS, OpenRaft, Replica, Reply, proposal};
 use crate::error::Error;
 use crate::raft::node;
+use crate::state::codec::CodecError;
 use crate::state::{Command, Entry, IdSource, State, codec};
+use crate::store::proposer::Proposer;
 use crate::store::replica::{PublishedState, StateReplica};
+use crate::store::{batch, rules};
 
 /// Duration of the fault injection phase.
 const FAULT_DURATION: Duration = Duration::from_secs(12);
@@ -43,6 +47,38 @@ const SEEDS: u64 = 12;
 /// Number of spare hosts, which start outside the Raft group and can join later.
 const SPARES: u64 = 3;
 
+thread_local! {
+    /// Whether members use [`Rejudging`].
+    static REJUDGES_ENTRIES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Returns the name of a member's rules, which refuse the configs that end with it.
+fn rules_of(member: u64) -> String {
+    format!("-for-{member}")
+}
+
+/// A mutant that judges each entry again, and drops what its own rules would have refused.
+struct Rejudging(StateReplica, String);
+
+impl Replica for Rejudging {
+    fn apply(&mut self, entry: &[u8]) -> Result<Reply, CodecError> {
+        let mut entry: api::log::Entry = prost::Message::decode(entry)?;
+        entry.changes.retain(|change| {
+            let config: api::types::Config = prost::Message::decode(&*change.fields).unwrap_or_default();
+            !config.spec.is_some_and(|spec| spec.name.ends_with(&self.1))
+        });
+        self.0.apply(&prost::Message::encode_to_vec(&entry))
+    }
+
+    fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {
+        self.0.freeze()
+    }
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
+        self.0.restore(state)
+    }
+}
+
 /// A simulated machine. Its disk contents survive a power failure.
 struct Host {
     id: u64,
@@ -56,10 +92,10 @@ impl Host {
         let snapshots = Arc::new(SnapshotStore::new(self.dir.path(), cipher.clone()).unwrap());
         let log = Log::open(self.dir.path(), cipher).unwrap();
         let shared = Arc::new(PublishedState::default());
-        let machine = StateMachine::new(
-            Box::new(StateReplica::new(shared.clone(), api::feature_level::LEVEL)),
-            snapshots.clone(),
-        );
+        let replica = StateReplica::new(shared.clone());
+        let replica: Box<dyn Replica> =
+            if REJUDGES_ENTRIES.get() { Box::new(Rejudging(replica, rules_of(self.id))) } else { Box::new(replica) };
+        let machine = StateMachine::new(replica, snapshots.clone(), log.committed_index());
 
         // The production configuration, but with more frequent snapshots.
         let config = Config {
@@ -72,9 +108,11 @@ impl Host {
         let connector = Connector { id: self.id, network: network.clone() };
         let config = Arc::new(config.validate().unwrap());
         let raft = OpenRaft::new(self.id, config, connector, log.clone(), machine).await.unwrap();
-        let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
-        Runtime::spawn(batcher_task);
-        network.state().members.insert(self.id, Member { raft: raft.clone(), batcher: Arc::new(batcher), snapshots });
+        let (proposer, queue) =
+            Proposer::new(Arc::new(raft.clone()), shared.clone(), rules::Rules::Variant(rules_of(self.id)));
+        Runtime::spawn(queue);
+
+        network.state().members.insert(self.id, Member { raft: raft.clone(), proposer: Arc::new(proposer), snapshots });
         self.running = Some((log, raft, shared));
     }
 
@@ -120,25 +158,47 @@ fn leader(network: &Network) -> Option<OpenRaft> {
     network.state().members.values().map(|member| &member.raft).find(|raft| raft.is_leader()).cloned()
 }
 
-fn proposal(command: Command) -> Proposal {
-    Proposal(codec::encode_entry(&Entry::new(Timestamp(1), vec![command])).into())
+/// Sends a request to a member. Returns `None` if there is no answer within a second.
+async fn request(network: &Network, raft: &OpenRaft, request: Entry) -> Option<Result<batch::Applied, Error>> {
+    let proposer = network.state().members.get(raft.node_id())?.proposer.clone();
+    Runtime::timeout(Duration::from_secs(1), proposer.propose(request)).await.ok()
 }
 
-async fn write(raft: &OpenRaft, command: Command) -> bool {
-    let written = Runtime::timeout(Duration::from_secs(1), raft.client_write(proposal(command))).await;
-    matches!(written, Ok(Ok(response)) if matches!(response.data, Reply::Applied(_)))
+async fn write(network: &Network, raft: &OpenRaft, command: Command) -> bool {
+    matches!(request(network, raft, Entry::new(Timestamp(1), vec![command])).await, Some(Ok(_)))
+}
+
+/// The names of the configs whose creation the clients have seen accepted or refused.
+#[derive(Default)]
+struct Answers {
+    accepted: Vec<String>,
+    refused: Vec<String>,
+    /// Accepted configs that a leader did not find afterwards.
+    missed: Vec<String>,
+}
+
+impl Answers {
+    fn check(&self, state: &State) -> Result<(), String> {
+        if let Some(lost) = self.accepted.iter().find(|name| state.config_named(name).is_none()) {
+            return Err(format!("acknowledged write {lost} was lost"));
+        }
+        if let Some(refused) = self.refused.iter().find(|name| state.config_named(name).is_some()) {
+            return Err(format!("refused write {refused} was applied"));
+        }
+        self.missed.first().map_or(Ok(()), |name| Err(format!("a leader has decided on a state without {name}")))
+    }
 }
 
 /// Returns a unique config name and the command that creates that config.
 fn create_config(client: u64, count: u64) -> (String, Command) {
-    let name = format!("config-{client}-{count}");
+    let name = format!("config-{client}-{count}{}", rules_of(count % 11));
     let spec = ConfigSpec { name: name.clone(), labels: BTreeMap::new(), stack: None, data: vec![1], template: false };
     let ids = IdSource::new(u128::from(client) << 64 | u128::from(count) << 8);
     (name, Command::CreateConfig { spec: Box::new(spec), ids })
 }
 
-/// Creates configs in a loop, sometimes several concurrently, and records the acknowledged ones.
-async fn run_client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<String>>>) {
+/// Creates configs in a loop, sometimes several concurrently, and records the answers.
+async fn run_client(number: u64, network: Network, answers: Arc<Mutex<Answers>>) {
     for first in (0u64..).step_by(COMMIT_SIBLINGS) {
         let pause = network.state().random.millis(5, 60);
         Runtime::sleep(pause).await;
@@ -147,15 +207,20 @@ async fn run_client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<S
         }
 
         let Some(leader) = leader(&network) else { continue };
-        let batcher = network.state().members[leader.node_id()].batcher.clone();
         let together = if network.state().random.chance(10) { COMMIT_SIBLINGS } else { 1 };
-        let batcher = &batcher;
-        let acknowledged = &acknowledged;
-        let writes = (first..).take(together).map(|count| async move {
+        let writes = (first..).take(together).map(async |count| {
             let (name, command) = create_config(number, count);
-            let written = Runtime::timeout(Duration::from_secs(1), batcher.propose(proposal(command))).await;
-            if matches!(written, Ok(Ok(Reply::Applied(_)))) {
-                acknowledged.lock().unwrap().push(name);
+            let earlier = answers.lock().unwrap().accepted.last().cloned();
+
+            let answer = request(&network, &leader, Entry::new(Timestamp(1), vec![command])).await;
+            let mut answers = answers.lock().unwrap();
+            match answer {
+                Some(Ok(applied)) => {
+                    answers.missed.extend(earlier.filter(|name| applied.before.config_named(name).is_none()));
+                    answers.accepted.push(name);
+                }
+                Some(Err(Error::Rejected(_))) => answers.refused.push(name),
+                _ => {}
             }
         });
         futures::future::join_all(writes).await;
@@ -266,26 +331,27 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     let network = Network::new(random.next_u64());
     let count = if random.chance(30) { 5 } else { 3 };
     let mut hosts = start_group(&network, count, SPARES).await?;
-    let acknowledged = Arc::new(Mutex::new(Vec::new()));
+    let answers = Arc::new(Mutex::new(Answers::default()));
+    let accepted = || answers.lock().unwrap().accepted.len();
     let mut leaders = Leaders::default();
     loop {
         leaders.record_and_check(&hosts)?;
         Runtime::sleep(POLL_INTERVAL).await;
         if let Some(leader) = leader(&network)
-            && write(&leader, bootstrap()).await
+            && write(&network, &leader, bootstrap()).await
         {
             break;
         }
     }
 
     for number in 0..CLIENTS {
-        Runtime::spawn(run_client(number, network.clone(), acknowledged.clone()));
+        Runtime::spawn(run_client(number, network.clone(), answers.clone()));
     }
 
     Runtime::spawn(run_operator(network.clone(), count + 1..=count + SPARES));
     let mut elapsed = Duration::ZERO;
     // If the faults prevented a quorum most of the time, extend the fault phase until enough writes have succeeded.
-    while elapsed < FAULT_DURATION || elapsed < 5 * FAULT_DURATION && acknowledged.lock().unwrap().len() <= MIN_WRITES {
+    while elapsed < FAULT_DURATION || elapsed < 5 * FAULT_DURATION && accepted() <= MIN_WRITES {
         Runtime::sleep(POLL_INTERVAL).await;
         elapsed += POLL_INTERVAL;
         leaders.record_and_check(&hosts)?;
@@ -300,29 +366,26 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     }
 
     heal(&mut hosts, &network).await;
-    let before = acknowledged.lock().unwrap().len();
+    let before = accepted();
     for _ in 0..CONVERGENCE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
         Runtime::sleep(POLL_INTERVAL).await;
         leaders.record_and_check(&hosts)?;
-        let names = acknowledged.lock().unwrap().clone();
         let members = leader(&network).map(|leader| members(&leader)).unwrap_or_default();
         let states: Vec<Arc<State>> = hosts.iter().filter(|host| members.contains(&host.id)).map(Host::state).collect();
 
         // Once writes are succeeding again, stop the clients and let the members converge.
-        network.state().writes_stopped |= names.len() > before + 5;
+        network.state().writes_stopped |= accepted() > before + 5;
         if network.state().writes_stopped && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
             let digests: BTreeSet<Vec<u8>> = states.iter().map(|state| codec::encode_state(state)).collect();
             if digests.len() > 1 {
                 return Err("equal states have different encodings".into());
             }
-            return match names.iter().find(|name| states[0].config_named(name).is_none()) {
-                Some(lost) => Err(format!("acknowledged write {lost} was lost")),
-                None => Ok((names.len(), network.state().membership_changes)),
-            };
+            answers.lock().unwrap().check(&states[0])?;
+            return Ok((accepted(), network.state().membership_changes));
         }
     }
 
-    let written = acknowledged.lock().unwrap().len() - before;
+    let written = accepted() - before;
     let members: Vec<String> = hosts.iter().map(Host::describe).collect();
     Err(format!("members did not converge or make progress ({written} writes since healing): {}", members.join("; ")))
 }
@@ -372,7 +435,7 @@ async fn start_healthy_group(count: u64, spares: u64) -> (Network, Vec<Host>, Op
     loop {
         Runtime::sleep(POLL_INTERVAL).await;
         if let Some(leader) = leader(&network)
-            && write(&leader, bootstrap()).await
+            && write(&network, &leader, bootstrap()).await
         {
             return (network, hosts, leader);
         }
@@ -388,11 +451,11 @@ fn isolate(network: &Network, id: u64) {
 fn partitioned_leader_fails_leadership_confirmation() {
     run_seeded(1, async {
         let (network, _hosts, first) = start_healthy_group(3, 0).await;
-        assert!(first.get_read_linearizer(node::linearizer_options()).await.is_ok());
+        assert!(first.get_read_linearizer(proposal::linearizer_options()).await.is_ok());
         isolate(&network, *first.node_id());
         Runtime::sleep(Duration::from_secs(1)).await;
         assert!(first.is_leader(), "the partitioned leader stepped down unexpectedly");
-        assert!(first.get_read_linearizer(node::linearizer_options()).await.is_err());
+        assert!(first.get_read_linearizer(proposal::linearizer_options()).await.is_err());
     });
 }
 
@@ -427,7 +490,7 @@ fn leadership_transfer_completes_before_election_timeout() {
                 }
                 let next = leader(&network).unwrap();
                 // The new leader accepts writes once a quorum has acknowledged it.
-                while !write(&next, create_config(0, id).1).await {
+                while !write(&network, &next, create_config(id, 0).1).await {
                     Runtime::sleep(Duration::from_millis(1)).await;
                 }
                 next
@@ -467,7 +530,7 @@ fn large_entry_replicates_over_slow_link() {
         if let Command::CreateConfig { spec, .. } = &mut large {
             spec.data = vec![1; ConfigSpec::MAX_SIZE];
         }
-        assert!(write(&first, large).await);
+        assert!(write(&network, &first, large).await);
     });
 }
 
@@ -516,7 +579,7 @@ fn membership_changes_never_lose_quorum() {
         for id in [3, other] {
             membership::remove(&first, id).await.unwrap();
         }
-        assert!(write(&first, create_config(0, 0).1).await);
+        assert!(write(&network, &first, create_config(0, 0).1).await);
     });
 }
 
@@ -530,4 +593,40 @@ fn same_seed_gives_same_simulation_result() {
 fn simulation_detects_ack_before_fsync() {
     ACK_BEFORE_FSYNC.set(true);
     assert!((0..80).any(|seed| run(seed).is_err()));
+}
+
+/// Checks that the simulation can detect a rule that runs while the log is applied.
+#[test]
+fn simulation_detects_members_that_judge_entries_again() {
+    REJUDGES_ENTRIES.set(true);
+    assert!(run(1).is_err());
+}
+
+/// The entry of a leader that was cut off is discarded, and the request's retry is applied once.
+#[test]
+fn deposed_leader_leaves_no_trace() {
+    run_seeded(1, async {
+        let (network, hosts, first) = start_healthy_group(3, 0).await;
+        let (name, command) = create_config(0, 0);
+        let retried = Entry { request_id: 7, ..Entry::new(Timestamp(1), vec![command]) };
+
+        isolate(&network, *first.node_id());
+        assert!(request(&network, &first, retried.clone()).await.is_none(), "the entry waits for a quorum");
+        let behind = request(&network, &first, Entry::new(Timestamp(1), Vec::new())).await;
+        assert!(matches!(behind, Some(Err(Error::NotLeader))), "{behind:?}");
+
+        Runtime::sleep(Duration::from_secs(3)).await;
+        let others = Vec::from_iter(network.state().members.values().map(|member| member.raft.clone()));
+        let next = others.into_iter().find(|raft| raft.is_leader() && raft.node_id() != first.node_id()).unwrap();
+        let applied = request(&network, &next, retried.clone()).await.unwrap().unwrap();
+        let again = request(&network, &next, retried).await.unwrap().unwrap();
+        assert_eq!(again.after.version, applied.after.version);
+
+        network.state().blocked.clear();
+        Runtime::sleep(Duration::from_secs(3)).await;
+        for host in &hosts {
+            assert_eq!(host.state(), applied.after);
+            assert_eq!(host.state().config_named(&name).unwrap().spec.labels["decided-by"], rules_of(*next.node_id()));
+        }
+    });
 }

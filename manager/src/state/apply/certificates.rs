@@ -37,7 +37,6 @@ impl Draft<'_> {
             }
             CertificateChange::SetZone { name, zone } => self.set_zone(name, zone.as_deref())?,
             CertificateChange::SetAccount(account) => certificates.account = Some(Arc::new(account.clone())),
-            CertificateChange::ForgetAccount(url) => drop(certificates.account.take_if(|account| account.url == *url)),
             CertificateChange::CreateLocalCa(_) if certificates.local_ca.is_some() => return Ok(()),
             CertificateChange::CreateLocalCa(ca) => certificates.local_ca = Some(Arc::new(ca.clone())),
             CertificateChange::Put { host, record, based_on } => {

@@ -1,4 +1,4 @@
-//! Applies log entries to the state. `apply(state, entry) -> events` is deterministic and atomic.
+//! The leader's rules for changing the state. `apply(state, request) -> events` is deterministic and atomic.
 
 mod addresses;
 mod adoption;

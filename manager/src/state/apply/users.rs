@@ -144,8 +144,9 @@ mod tests {
     use model::SecretData;
 
     use super::*;
-    use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state};
+    use crate::state::codec::{decode_state, encode_state};
     use crate::state::{Command, Entry, State, UserRejection, apply};
+    use crate::test_fixture::assert_log_records;
 
     fn ann(certificate: &str) -> ApiUser {
         ApiUser {
@@ -168,8 +169,9 @@ mod tests {
     /// Applies a command. Also checks the encodings that the log, snapshots and backups use.
     fn run(state: &mut State, now: i64, command: Command) -> Result<(), String> {
         let entry = Entry::new(Timestamp(now), vec![command]);
-        assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+        let before = state.clone();
         apply(state, &entry).map_err(|error| error.to_string())?;
+        assert_log_records(&before, state);
         assert_eq!(decode_state(&encode_state(state)).unwrap(), *state);
         Ok(())
     }

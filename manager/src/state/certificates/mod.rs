@@ -137,8 +137,6 @@ pub enum CertificateChange {
         zone: Option<Box<DnsZone>>,
     },
     SetAccount(AcmeAccount),
-    /// Deletes the account if it has this URL. Only existing logs contain it.
-    ForgetAccount(String),
     /// Stores the local CA, unless there is one.
     CreateLocalCa(KeyedCertificate),
     /// Replaces or deletes a host's record. It is rejected if the record or the settings have changed since the state

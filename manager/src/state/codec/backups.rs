@@ -1,13 +1,11 @@
-//! Conversions for backup targets and changes to backups.
+//! Conversions for backup targets and rebuilds.
 
 use api::backup as wire;
-use api::backup::backup_change::Change;
 use backup::Password;
-use model::VolumeUser;
 
 use super::CodecError;
 use super::from_wire::parse;
-use crate::state::backups::{BackupChange, StoredTarget};
+use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild};
 
 impl From<StoredTarget> for wire::StoredTarget {
@@ -30,47 +28,6 @@ impl TryFrom<wire::StoredTarget> for StoredTarget {
             seed: Password(seed),
             adopted: adopted.into_iter().map(|(path, password)| (path, Password(password))).collect(),
             version,
-        })
-    }
-}
-
-impl From<BackupChange> for wire::BackupChange {
-    fn from(change: BackupChange) -> Self {
-        let change = match change {
-            BackupChange::PutTarget(target) => Change::PutTarget((*target).into()),
-            BackupChange::RemoveTarget(name) => Change::RemoveTarget(name),
-            BackupChange::PutRepository(repository) => Change::PutRepository((*repository).into()),
-            BackupChange::RemoveRepository(id) => Change::RemoveRepository(id.to_string()),
-            BackupChange::Restored { repository, volume, node } => {
-                Change::Restored(wire::Restored { repository: repository.to_string(), volume, node: node.to_string() })
-            }
-            BackupChange::AwaitNodes(count) => Change::AwaitNodes(count),
-            BackupChange::NoteOmission(warning) => Change::NoteOmission(warning),
-            BackupChange::Rebind { volume, user: VolumeUser { service, slot }, node } => {
-                Change::Rebind(wire::Rebind { volume, service, slot, node: node.to_string() })
-            }
-        };
-        Self { change: Some(change) }
-    }
-}
-
-impl TryFrom<wire::BackupChange> for BackupChange {
-    type Error = CodecError;
-
-    fn try_from(wire::BackupChange { change }: wire::BackupChange) -> Result<Self, CodecError> {
-        Ok(match change.ok_or(api::Error::Missing("backup_change.change"))? {
-            Change::PutTarget(target) => Self::PutTarget(Box::new(target.try_into()?)),
-            Change::RemoveTarget(name) => Self::RemoveTarget(name),
-            Change::PutRepository(repository) => Self::PutRepository(Box::new(repository.try_into()?)),
-            Change::RemoveRepository(id) => Self::RemoveRepository(parse(id)?),
-            Change::Restored(wire::Restored { repository, volume, node }) => {
-                Self::Restored { repository: parse(repository)?, volume, node: parse(node)? }
-            }
-            Change::AwaitNodes(count) => Self::AwaitNodes(count),
-            Change::NoteOmission(warning) => Self::NoteOmission(warning),
-            Change::Rebind(wire::Rebind { volume, service, slot, node }) => {
-                Self::Rebind { volume, user: VolumeUser { service, slot }, node: parse(node)? }
-            }
         })
     }
 }

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use api::control::{self, UpdateAcmeRequest, UpdateDnsZoneRequest};
+use api::control;
 use api::log as wire;
 use api::log::acme_order::Challenge;
-use api::log::certificate_change::Change;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
 use crate::state::certificates::{
-    AcmeAccount, AcmeOrder, AcmeSettings, CertificateChange, Certificates, DnsProvider, DnsRecord, DnsZone,
-    HostCertificate, Issued, OrderFailure,
+    AcmeAccount, AcmeOrder, AcmeSettings, Certificates, DnsProvider, DnsRecord, DnsZone, HostCertificate, Issued,
+    OrderFailure,
 };
 
 fn encode_key(key: &SecretData) -> wire::PrivateKey {
@@ -22,11 +21,11 @@ fn decode_key(key: Option<wire::PrivateKey>) -> SecretData {
     SecretData::new(key.unwrap_or_default().data)
 }
 
-fn encode_pair(KeyedCertificate { chain, key }: KeyedCertificate) -> wire::KeyPair {
+pub(super) fn encode_pair(KeyedCertificate { chain, key }: KeyedCertificate) -> wire::KeyPair {
     wire::KeyPair { chain, key: Some(encode_key(&key)) }
 }
 
-fn decode_pair(wire::KeyPair { chain, key }: wire::KeyPair) -> KeyedCertificate {
+pub(super) fn decode_pair(wire::KeyPair { chain, key }: wire::KeyPair) -> KeyedCertificate {
     KeyedCertificate { chain, key: decode_key(key) }
 }
 
@@ -229,47 +228,5 @@ impl From<wire::Certificates> for Certificates {
             local_ca: local_ca.map(decode_pair).map(Arc::new),
             hosts: hosts.into_iter().map(|(host, record)| (host, Arc::new(HostCertificate::from(record)))).collect(),
         }
-    }
-}
-
-impl From<CertificateChange> for wire::CertificateChange {
-    fn from(change: CertificateChange) -> Self {
-        let change = match change {
-            CertificateChange::SetAcme { directory, email, ca } => {
-                Change::SetAcme(UpdateAcmeRequest { directory, email, ca })
-            }
-            CertificateChange::SetZone { name, zone } => {
-                Change::SetZone(UpdateDnsZoneRequest { name, zone: zone.map(|zone| (*zone).into()) })
-            }
-            CertificateChange::SetAccount(account) => Change::SetAccount(account.into()),
-            CertificateChange::ForgetAccount(url) => Change::ForgetAccount(url),
-            CertificateChange::CreateLocalCa(ca) => Change::CreateLocalCa(encode_pair(ca)),
-            CertificateChange::Put { host, record, based_on } => {
-                Change::Put(Box::new(wire::PutCertificate { host, record: record.map(|it| (*it).into()), based_on }))
-            }
-            CertificateChange::Renew(host) => Change::Renew(host),
-        };
-        Self { change: Some(change) }
-    }
-}
-
-impl TryFrom<wire::CertificateChange> for CertificateChange {
-    type Error = api::Error;
-
-    fn try_from(wire::CertificateChange { change }: wire::CertificateChange) -> Result<Self, api::Error> {
-        Ok(match change.ok_or(api::Error::Missing("change"))? {
-            Change::SetAcme(UpdateAcmeRequest { directory, email, ca }) => Self::SetAcme { directory, email, ca },
-            Change::SetZone(UpdateDnsZoneRequest { name, zone }) => {
-                Self::SetZone { name, zone: zone.map(|zone| Box::new(zone.into())) }
-            }
-            Change::SetAccount(account) => Self::SetAccount(account.into()),
-            Change::ForgetAccount(url) => Self::ForgetAccount(url),
-            Change::CreateLocalCa(ca) => Self::CreateLocalCa(decode_pair(ca)),
-            Change::Put(put) => {
-                let wire::PutCertificate { host, record, based_on } = *put;
-                Self::Put { host, record: record.map(|record| Box::new(record.into())), based_on }
-            }
-            Change::Renew(host) => Self::Renew(host),
-        })
     }
 }

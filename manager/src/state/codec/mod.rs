@@ -1,24 +1,26 @@
-//! Protobuf encoding of entries and states, for the Raft log and snapshots. The current format is 1. Any other format
-//! is rejected with an error that names it.
+//! Protobuf encoding of log entries and states, in the current format. [`crate::migration`] reads earlier ones.
 
 mod backups;
 mod certificates;
+mod entry;
 mod from_wire;
+mod patch;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod to_wire;
 
 use api::convert::RevisionSpecs;
-use api::feature_level::{self, ENTRY, LEVEL, STATE};
+use api::feature_level::{self, LEVEL, STATE};
 use api::log as wire;
-use model::Timestamp;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
-use super::{Command, Entry, State};
+use super::State;
+pub use entry::{EntryHeader, apply_entry, entry_between, strip_unsupported};
 
 /// The format version that this Orca release writes.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 /// The field number of `tasks` in [`wire::State`].
 const TASKS_FIELD: u32 = 6;
 
@@ -30,10 +32,10 @@ pub enum CodecError {
     #[error("the record is not a valid protobuf message: {0}")]
     Decode(#[from] prost::DecodeError),
     /// The record has a format that this version cannot read.
-    #[error("the record has format {found}; this version of Orca reads format {FORMAT}: run the version that wrote it")]
+    #[error("the record has format {found}, and this release reads formats up to {FORMAT}")]
     Format { found: u32 },
     /// The record contains a field from a newer version.
-    #[error("the record contains {what}, which this version of Orca does not support: run the version that wrote it")]
+    #[error("the record contains {what}, which this release does not support")]
     UnknownField {
         /// A description of the unsupported field.
         what: String,
@@ -44,94 +46,59 @@ pub enum CodecError {
     /// An ID, address or enum value cannot be parsed.
     #[error("the record contains an invalid ID or address: {0:?}")]
     InvalidValue(String),
+    /// The record has the encryption or the envelope of another release.
+    #[error(transparent)]
+    Envelope(#[from] crate::DecryptError),
+    /// A record of format 1 cannot be decoded.
+    #[error(transparent)]
+    Format1(#[from] format1::Error),
+    /// The log is from a build whose rules are not available for replay.
+    #[error("a build from before the first release wrote it")]
+    Prerelease,
+    /// The state at the end of a log of format 1 is not the leader's.
+    #[error("this manager's state differs from the leader's; move its `raft` directory away to copy the leader's")]
+    Diverged,
 }
 
-/// A [`wire::Entry`] whose commands are still encoded, so that they can be converted one at a time. This keeps the work
-/// in the CPU cache: a decoded command takes kilobytes, and an entry can have thousands of commands.
+impl From<std::convert::Infallible> for CodecError {
+    fn from(never: std::convert::Infallible) -> Self {
+        match never {}
+    }
+}
+
+/// The first field of a [`wire::State`].
 #[derive(Message)]
-#[prost(skip_debug)]
-struct Envelope {
+struct StateHeader {
     #[prost(uint32, tag = "1")]
     format: u32,
-    #[prost(int64, tag = "2")]
-    now: i64,
-    #[prost(bytes = "vec", repeated, tag = "3")]
-    commands: Vec<Vec<u8>>,
-    #[prost(string, tag = "4")]
-    by: String,
-    #[prost(fixed64, tag = "5")]
-    request: u64,
 }
 
-/// Encodes a log entry.
-pub fn encode_entry(entry: &Entry) -> Vec<u8> {
-    let Entry { now, actor, request_id, commands } = entry;
-    let mut specs = RevisionSpecs::default();
-    let commands = commands.iter().map(|command| command.clone().into_wire(&mut specs).encode_to_vec()).collect();
-    Envelope { format: FORMAT, now: now.0, commands, by: actor.clone(), request: *request_id }.encode_to_vec()
-}
-
-/// Decodes a log entry.
+/// Returns the format of an encoded state.
 ///
 /// # Errors
-/// Fails if the bytes are malformed or use an unsupported format or field.
-pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
-    let envelope = Envelope::decode(bytes)?;
-    let mut is_complete = envelope.encoded_len() == bytes.len();
-    let Envelope { format, now, commands: encoded, by: actor, request: request_id } = envelope;
-    from_wire::check_format(format)?;
-    let mut specs = RevisionSpecs::default();
-    let commands = encoded.iter().try_fold(Vec::new(), |mut commands, encoded| {
-        let command = wire::Command::decode(encoded.as_slice())?;
-        is_complete &= command.encoded_len() == encoded.len();
-        commands.push(Command::from_wire(command, &mut specs)?);
-        Ok::<_, CodecError>(commands)
-    });
+/// Fails if the bytes are not a protobuf message.
+pub fn format_of_state(bytes: &[u8]) -> Result<u32, CodecError> {
+    Ok(StateHeader::decode(bytes)?.format)
+}
 
-    // Check for unknown fields first. If a command failed to decode because a newer release wrote it, that is the more
-    // useful error.
-    if !is_complete || commands.is_err() {
-        check_known(LEVEL, ENTRY, bytes)?;
+/// Checks that a record has the current format.
+///
+/// # Errors
+/// Returns [`CodecError::Format`].
+pub fn check_format(found: u32) -> Result<(), CodecError> {
+    if found == FORMAT { Ok(()) } else { Err(CodecError::Format { found }) }
+}
+
+/// Decodes the message called `name`. Protobuf would drop unknown fields, so they are an error.
+fn decode_known<M: Message + Default>(name: &str, bytes: &[u8]) -> Result<M, CodecError> {
+    let message = M::decode(bytes)?;
+    // An equal length shows that nothing was dropped, and saves the scan.
+    if message.encoded_len() != bytes.len()
+        && let Some(what) = feature_level::first_unknown_field(LEVEL, name, bytes)?
+    {
+        return Err(CodecError::UnknownField { what });
     }
-    Ok(Entry { now: Timestamp(now), actor, request_id, commands: commands? })
-}
-
-/// Rejects a message with fields that feature level `level` does not support. The field scan is skipped if `level` is
-/// the current level and `reencoded_len` equals the original length, which shows that decoding dropped no fields.
-fn check(level: u32, message: &str, bytes: &[u8], reencoded_len: usize) -> Result<(), CodecError> {
-    if reencoded_len == bytes.len() && level >= LEVEL {
-        return Ok(());
-    }
-    check_known(level, message, bytes)
-}
-
-fn check_known(level: u32, message: &str, bytes: &[u8]) -> Result<(), CodecError> {
-    feature_level::first_unknown_field(level, message, bytes)?
-        .map_or(Ok(()), |what| Err(CodecError::UnknownField { what }))
-}
-
-/// Returns the encoded entry without the fields that feature level `level` does not support.
-///
-/// # Errors
-/// Fails if the bytes are not a valid entry.
-pub fn strip_unsupported_fields(level: u32, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
-    Ok(feature_level::without_unknown(level, ENTRY, bytes)?)
-}
-
-/// Checks that feature level `level` supports every field of an encoded entry.
-///
-/// # Errors
-/// Returns [`CodecError::UnknownField`] with the first unsupported field.
-pub fn check_entry(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
-    check(level, ENTRY, bytes, bytes.len())
-}
-
-/// Checks that feature level `level` supports every field of an encoded state.
-///
-/// # Errors
-/// Returns [`CodecError::UnknownField`] with the first unsupported field.
-pub fn check_state(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
-    check(level, STATE, bytes, bytes.len())
+    Ok(message)
 }
 
 /// Encodes a state. Tasks are converted one at a time, because a converted task takes kilobytes.
@@ -176,6 +143,8 @@ pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
 /// # Errors
 /// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
+    check_format(format_of_state(bytes)?)?;
+
     let mut rest = Vec::new();
     let mut tasks = Vec::new();
     let mut unread = bytes;
@@ -187,19 +156,12 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
         if number == TASKS_FIELD { tasks.push(field) } else { rest.extend_from_slice(field) }
     }
 
-    let mut state = State::try_from(decode_fields(&rest)?)?;
+    let mut state = State::try_from(decode_known::<wire::State>(STATE, &rest)?)?;
     let mut specs = RevisionSpecs::default();
     for field in tasks {
-        for task in decode_fields(field)?.tasks {
+        for task in decode_known::<wire::State>(STATE, field)?.tasks {
             state.put_task(specs.decode(task)?);
         }
     }
     Ok(state)
-}
-
-/// Decodes some of the fields of a state.
-fn decode_fields(bytes: &[u8]) -> Result<wire::State, CodecError> {
-    let fields = wire::State::decode(bytes)?;
-    check(LEVEL, STATE, bytes, fields.encoded_len())?;
-    Ok(fields)
 }

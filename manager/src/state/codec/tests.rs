@@ -7,54 +7,71 @@ mod samples;
 use proptest::prelude::*;
 use prost::Message;
 
-use super::{CodecError, FORMAT, decode_entry, decode_state, digest, encode_entry, encode_state};
-use crate::state::{Entry, State};
+use super::{CodecError, FORMAT, apply_entry, decode_state, digest, encode_state, entry_between};
+use crate::state::{Command, State};
+use crate::test_fixture::{TestCluster, assert_log_records, node, replicas, rolling, stack};
 use api::log as wire;
-use model::Timestamp;
 
 /// Encodes `content` as the length-delimited protobuf field `number`.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(content.len()).unwrap()], content].concat()
 }
 
+/// Returns `next` with the audit log and the request IDs of `earlier`, which an entry can only extend.
+fn with_history_of(earlier: &State, next: &State) -> State {
+    State { audit_log: earlier.audit_log.clone(), requests: earlier.requests.clone(), ..next.clone() }
+}
+
+fn creation() -> wire::Entry {
+    entry_between(&State::default(), &samples::state())
+}
+
+fn apply_to_empty(entry: &[u8]) -> Result<State, CodecError> {
+    apply_entry(&State::default(), entry)
+}
+
 #[test]
-fn base_commands_round_trip() {
-    for command in samples::commands() {
-        let entry = Entry::new(Timestamp(7), vec![command]);
-        assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+fn entry_turns_any_sample_into_any_other() {
+    let states = Vec::from_iter(samples::all().into_iter().chain([State::default()]));
+    for before in &states {
+        assert_log_records(&State::default(), before);
+        states.iter().for_each(|after| assert_log_records(before, &with_history_of(before, after)));
     }
 }
 
 #[test]
-fn base_samples_cover_command_field_numbers_1_to_19() {
-    let numbers: Vec<u32> = samples::commands().into_iter().map(number_of).collect();
-    assert_eq!(numbers, (1..=19).collect::<Vec<_>>());
+fn every_table_has_its_own_number_and_a_known_message() {
+    let names = Vec::from_iter(super::tables::TABLES.iter().map(|table| table.name()).chain([super::tables::TASKS]));
+    let numbers = std::collections::BTreeSet::from_iter(names.iter().map(|name| name.number));
+    assert_eq!(numbers.len(), names.len());
+
+    for name in names {
+        let is_known = |number: u8| {
+            api::feature_level::first_unknown_field(crate::LEVEL, name.message, &[number << 3, 0]).unwrap().is_none()
+        };
+        assert!((1..16).any(is_known), "{}", name.message);
+    }
 }
 
+/// One entry can hold many requests, so an object may take a name that a later change of the entry gives up.
 #[test]
-fn secret_and_config_updates_round_trip_with_stable_numbers() {
-    let entry = Entry::new(Timestamp(7), samples::label_commands());
-    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
-    assert_eq!(Vec::from_iter(samples::label_commands().into_iter().map(number_of)), [76, 77]);
-}
+fn name_passes_to_another_object_in_any_order_of_changes() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([rolling("web", |_| ())])).unwrap();
+    world.finish();
+    let before = world.state.clone();
 
-#[test]
-fn canary_commands_round_trip_with_stable_numbers() {
-    use crate::state::Command::{PromoteService, RecordCanary};
+    world.apply([Command::RemoveStack { stack: crate::test_fixture::STACK.into(), services: Vec::new() }]);
+    world.finish();
+    assert!(world.state.services.is_empty());
+    world.up(stack([rolling("web", |_| ())])).unwrap();
+    world.finish();
 
-    let service = model::ServiceId::from_random(1);
-    let canary = model::proxy::RequestCounts { responses: [1, 2, 3, 4, 5], latencies: [6; 25], latency_sum_micros: 7 };
-    let stats = model::proxy::CanaryStats { service, release: 8, stable: Default::default(), canary };
-    let entry =
-        Entry::new(Timestamp(7), vec![PromoteService { service, expected_version: 9 }, RecordCanary(Box::new(stats))]);
-    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
-    assert_eq!(Vec::from_iter(entry.commands.into_iter().map(number_of)), [46, 47]);
-}
-
-/// Returns a command's field number in `log.proto`.
-fn number_of(command: crate::state::Command) -> u32 {
-    let bytes = command.into_wire(&mut Default::default()).encode_to_vec();
-    prost::encoding::decode_key(&mut bytes.as_slice()).unwrap().0
+    let mut entry = entry_between(&before, &world.state);
+    for _ in 0..2 {
+        assert_eq!(apply_entry(&before, &entry.encode_to_vec()).unwrap(), world.state);
+        entry.changes.reverse();
+    }
 }
 
 #[test]
@@ -68,14 +85,18 @@ fn state_round_trips_with_indexes_and_digest() {
 }
 
 #[test]
-fn unknown_field_is_named_in_the_error() {
-    let entry = Entry::new(Timestamp(1), samples::commands());
-    // Append an empty command 15, which is known, and command 31, which is not.
-    let bytes = [encode_entry(&entry), field(3, &field(15, &[])), field(3, &[31 << 3 | 2, 0x01, 0])].concat();
-    match decode_entry(&bytes) {
-        Err(CodecError::UnknownField { what }) => assert_eq!(what, "field 31 of log.v1.Command"),
+fn unknown_field_or_table_is_named_in_the_error() {
+    let unknown = |entry: Vec<u8>| match apply_to_empty(&entry) {
+        Err(CodecError::UnknownField { what }) => what,
         other => panic!("{other:?}"),
-    }
+    };
+    let with_change = |change| wire::Entry { changes: vec![change], ..creation() }.encode_to_vec();
+
+    assert_eq!(unknown([creation().encode_to_vec(), field(15, b"x")].concat()), "field 15 of log.v1.Entry");
+    assert_eq!(unknown(with_change(wire::Change { table: 77, ..Default::default() })), "table 77");
+    let user_ca = wire::Change { table: 191, fields: field(15, b"x"), ..Default::default() };
+    assert_eq!(unknown(with_change(user_ca)), "field 15 of log.v1.UserCa");
+
     let state = [encode_state(&samples::state()), field(12, b"x")].concat();
     assert!(
         matches!(decode_state(&state), Err(CodecError::UnknownField { what }) if what == "field 12 of log.v1.State")
@@ -84,26 +105,23 @@ fn unknown_field_is_named_in_the_error() {
 
 #[test]
 fn unsupported_formats_and_corrupt_records_are_rejected() {
-    let entry = wire::Entry { format: FORMAT + 1, now: 1, commands: Vec::new(), ..wire::Entry::default() };
-    assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::Format { found: 2 })));
+    let later = wire::Entry { format: FORMAT + 1, ..creation() };
+    assert!(matches!(apply_to_empty(&later.encode_to_vec()), Err(CodecError::Format { found: 3 })));
     let state = wire::State { format: 0, ..wire::State::default() };
     assert!(matches!(decode_state(&state.encode_to_vec()), Err(CodecError::Format { found: 0 })));
 
-    let empty = [vec![1 << 3, 1], field(3, &[])].concat();
-    assert!(matches!(decode_entry(&empty), Err(CodecError::Field(api::Error::Missing("command")))));
-    let cut = encode_entry(&Entry::new(Timestamp(1), samples::commands()));
-    assert!(matches!(decode_entry(&cut[..cut.len() - 1]), Err(CodecError::Decode(_))));
+    let whole = creation().encode_to_vec();
+    assert!(matches!(apply_to_empty(&whole[..whole.len() - 1]), Err(CodecError::Decode(_))));
 
-    let node = wire::RegisterNode { node: "nobody".into(), description: Some(Default::default()) };
-    let command = wire::Command { command: Some(wire::command::Command::RegisterNode(node)) };
-    let entry = wire::Entry { format: FORMAT, now: 1, commands: vec![command], ..wire::Entry::default() };
-    assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::InvalidValue(text)) if text == "nobody"));
+    let mut short_key = creation();
+    short_key.changes[0].key.pop();
+    assert!(matches!(apply_to_empty(&short_key.encode_to_vec()), Err(CodecError::InvalidValue(_))));
 }
 
 proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
-        let _ = decode_entry(&bytes);
+        let _ = apply_to_empty(&bytes);
         let _ = decode_state(&bytes);
     }
 
@@ -113,26 +131,15 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] = byte;
         let _ = decode_state(&bytes);
-        let mut bytes = encode_entry(&Entry::new(Timestamp(1), samples::commands()));
+        let mut bytes = creation().encode_to_vec();
         let at = at % bytes.len();
         bytes[at] = byte;
-        let _ = decode_entry(&bytes);
+        let _ = apply_to_empty(&bytes);
     }
 }
 
 #[test]
-fn envelope_encoding_matches_protobuf_entry() {
-    let command = crate::state::Command::FinishRotation;
-    let commands = vec![command.clone().into_wire(&mut Default::default()); 2];
-    let message = wire::Entry { format: FORMAT, now: 7, commands, actor: "ann".into(), request: 9 };
-    let entry = Entry { now: model::Timestamp(7), actor: "ann".into(), request_id: 9, commands: vec![command; 2] };
-    assert_eq!(encode_entry(&entry), message.encode_to_vec());
-    assert_eq!(decode_entry(&message.encode_to_vec()).unwrap(), entry);
-}
-
-#[test]
 fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
-    use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
     const MARKER: &str = "only-in-the-spec";
     let copies = |bytes: &[u8]| bytes.windows(MARKER.len()).filter(|found| *found == MARKER.as_bytes()).count();
 
@@ -142,12 +149,20 @@ fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
     world.up(stack([spec])).unwrap();
     let without_tasks = copies(&encode_state(&world.state));
 
-    let entry = Entry::new(world.now, crate::orchestrator::reconcile(&world.state, world.now, &mut world.ids).commands);
-    assert_eq!(entry.commands.len(), 20);
-    assert_eq!(copies(&encode_entry(&entry)), 1);
-    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+    let declared = world.state.clone();
+    let plan = crate::orchestrator::reconcile(&declared, world.now, &mut world.ids);
+    world.apply(plan.commands);
+    assert_eq!(world.state.tasks.len(), 20);
+    assert_eq!(copies(&entry_between(&declared, &world.state).encode_to_vec()), 1);
 
+    // Changes to existing tasks and to their service repeat no spec.
+    let created = world.state.clone();
     world.finish();
+    let mut later = entry_between(&created, &world.state);
+    later.changes.retain(|change| [5, 6].contains(&change.table));
+    assert!(later.changes.len() >= 20);
+    assert_eq!(copies(&later.encode_to_vec()), 0);
+
     assert_eq!(copies(&encode_state(&world.state)), without_tasks + 1);
     assert_eq!(digest(&decode_state(&encode_state(&world.state)).unwrap()), digest(&world.state));
 

@@ -6,8 +6,8 @@ use model::{SecretData, ServiceSpec};
 
 use crate::assignment::test_agents::TestAgents;
 use crate::deployer::{Scope, admit};
-use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state};
-use crate::state::{Command, Entry, MAX_RELEASES, PullCredentials};
+use crate::state::codec::{decode_state, encode_state};
+use crate::state::{Command, MAX_RELEASES, PullCredentials};
 use crate::test_fixture::{STACK, TestCluster, node, rolling, stack};
 
 const WEB: &str = "shop_web";
@@ -130,9 +130,6 @@ fn credentials_round_trip_in_entries_and_snapshots() {
     let mut world = cluster();
     update_as_deployer(&mut world, "a.test/app:2", Some("deployer"));
     assert_eq!(decode_state(&encode_state(&world.state)).unwrap().pull_credentials, world.state.pull_credentials);
-
-    let entry = Entry::new(world.now, vec![set("admin")]);
-    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use api::held_task::{self, HeldTask};
 use model::{RaftMember, RestartCondition, ServiceMode, ServiceSpec, TaskId, TaskState};
 
 use crate::assignment::assignments;
-use crate::state::{Command, Entry, ForceNewCluster, State, codec};
+use crate::state::{Command, ForceNewCluster, State, codec};
 use crate::test_fixture::{TestCluster, hourly, node, replicas, rolling, stack};
 
 /// Returns a cluster that runs `spec` on its first node, without restarts.
@@ -39,8 +39,7 @@ fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
 }
 
 fn report(world: &mut TestCluster, number: u128, tasks: Vec<HeldTask>) {
-    let entry = Entry::new(world.now, vec![Command::RebuildTasks { node: node(number), tasks }]);
-    world.apply(codec::decode_entry(&codec::encode_entry(&entry)).unwrap().commands);
+    world.apply([Command::RebuildTasks { node: node(number), tasks }]);
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().restore, world.state.restore);
     world.converge();
 }

@@ -5,13 +5,12 @@ use model::{
     AddressPool, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, Config, ConfigId, ConfigSpec,
     ContainerSpec, Endpoint, FailureAction, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, MeshKey, Meta,
     Network, NetworkId, NetworkMode, NetworkSpec, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState,
-    Placement, PortSpec, Protocol, PublishMode, RaftMember, Revision, RootCa, RootRotation, RunRequest, Secret,
-    SecretData, SecretId, SecretSpec, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember,
-    Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
-    Vip, WireGuardEndpoint,
+    Placement, PortSpec, Protocol, PublishMode, RaftMember, Revision, RootCa, RunRequest, Secret, SecretData, SecretId,
+    SecretSpec, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, StackMember, Task, TaskId, TaskSpec,
+    TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, Vip, WireGuardEndpoint,
 };
 
-use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
+use crate::state::State;
 
 const NODE: NodeId = NodeId::from_random(1);
 const SERVICE: ServiceId = ServiceId::from_random(2);
@@ -20,7 +19,6 @@ const NETWORK: NetworkId = NetworkId::from_random(4);
 const SECRET: SecretId = SecretId::from_random(5);
 const CONFIG: ConfigId = ConfigId::from_random(6);
 const CLUSTER: ClusterId = ClusterId::from_random(7);
-const IDS: IdSource = IdSource::new(u128::MAX - 8);
 
 fn meta() -> Meta {
     Meta { version: 9, created_at: Timestamp(10), updated_at: Timestamp(11) }
@@ -157,57 +155,6 @@ fn task() -> Task {
     }
 }
 
-fn apply_stack() -> ApplyStack {
-    ApplyStack {
-        stack: Stack {
-            name: "shop".into(),
-            services: vec![service_spec()],
-            networks: vec![network_spec()],
-            external_networks: vec!["backbone".into()],
-            secrets: vec![secret_spec()],
-            configs: vec![config_spec()],
-        },
-        recreate: Recreate::Never,
-        remove_orphans: true,
-        start_stopped: true,
-        no_start: false,
-        force: Vec::new(),
-        stale_tasks: Vec::new(),
-        orphans: Vec::new(),
-        deferred: Vec::new(),
-        renew_volumes: false,
-        keep_replicas: vec!["web".into()],
-        expected_version: None,
-        ids: IDS,
-    }
-}
-
-/// Returns the basic commands, ordered by field number.
-pub fn commands() -> Vec<Command> {
-    let expected_version = 20;
-    vec![
-        Command::Bootstrap { cluster: CLUSTER, bridge: NETWORK },
-        Command::RegisterNode { node: NODE, description: description() },
-        Command::SetNodeState { node: NODE, state: NodeState::Down },
-        Command::ApplyStack(Box::new(apply_stack())),
-        Command::RemoveStack { stack: "shop".into(), services: vec!["web".into()] },
-        Command::SetIntent { tasks: vec![TASK], action: IntentAction::Restart, ids: IDS },
-        Command::ReportStatuses { node: NODE, reports: vec![(TASK, status())] },
-        Command::CreateTask { task: Box::new(task()), expected_version },
-        Command::SetDesired { task: TASK, desired: TaskState::Remove, expected_version },
-        Command::AssignTask { task: TASK, node: NODE, expected_version },
-        Command::OrphanTask { task: TASK, expected_version },
-        Command::DeleteTask { task: TASK, expected_version },
-        Command::SetSubnets { network: NETWORK, subnets: vec![subnet("10.4.0.0/24")], expected_version },
-        Command::SetLease { network: NETWORK, node: NODE, blocks: vec![subnet("10.4.0.64/26")], expected_version },
-        Command::SetEndpoint { service: SERVICE, endpoint: endpoint(), expected_version },
-        Command::RemoveService { service: SERVICE, expected_version },
-        Command::RemoveNetwork { network: NETWORK, expected_version },
-        Command::RemoveSecret { secret: SECRET, expected_version },
-        Command::RemoveConfig { config: CONFIG, expected_version },
-    ]
-}
-
 /// Returns a state with one object of each kind.
 pub fn state() -> State {
     let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
@@ -265,56 +212,6 @@ fn member() -> RaftMember {
     RaftMember { raft: 99, address: "10.0.0.1:2377".into() }
 }
 
-/// Returns the commands for multi-node clusters.
-pub fn cluster_commands() -> Vec<Command> {
-    let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
-    let open = InitSwarm {
-        identity: identity(),
-        spec: cluster_spec(),
-        address_pools: vec![pool],
-        node: NODE,
-        key: vec![4, 5, 6],
-        manager: member(),
-        address: "10.0.0.1".into(),
-        availability: Availability::Pause,
-        data_path_port: model::MESH_PORT,
-    };
-
-    let role = NodeRole::Manager;
-    let availability = Availability::Drain;
-    vec![
-        Command::InitSwarm(Box::new(open)),
-        Command::UpdateCluster { spec: cluster_spec() },
-        Command::RotateToken { role, secret: SecretData::new(vec![1, 2]) },
-        Command::AdmitNode { node: NODE, key: vec![4, 5], role, address: "10.0.0.2".into(), availability },
-        Command::UpdateNode { node: NODE, spec: node_spec(), expected_version: 20 },
-        Command::RemoveNode { node: NODE, force: true, volumes: Default::default() },
-        Command::SetManager { node: NODE, manager: Some(member()) },
-        Command::NodeLeft { node: NODE },
-    ]
-}
-
-/// Returns the commands for forcing a new cluster.
-pub fn recovery_commands() -> Vec<Command> {
-    let command = ForceNewCluster { node: NODE, key: vec![4, 5, 6], manager: member(), address: "10.0.0.1".into() };
-    vec![Command::ForceNewCluster(Box::new(command))]
-}
-
-/// Returns the commands for CA rotation.
-pub fn rotation_commands() -> Vec<Command> {
-    let ca_key = SecretData::new(b"key".to_vec());
-    let signer = String::new();
-    let next = RootRotation { ca: "ca".into(), ca_key, cross: "crossed".into(), signer };
-    let description = NodeDescription { authority: vec![7; 32], ..description() };
-    vec![Command::RotateCa(next), Command::RegisterNode { node: NODE, description }, Command::FinishRotation]
-}
-
-/// Returns the commands for rebalancing.
-pub fn rebalance_commands() -> Vec<Command> {
-    let spec = ClusterSpec { rebalance: true, ..cluster_spec() };
-    vec![Command::SetRebalance { service: SERVICE, on: true, expected_version: 9 }, Command::UpdateCluster { spec }]
-}
-
 /// Returns a state with the rebalancing and lease fields: a rebalancing singleton service, a fencing token and a node's
 /// volumes.
 pub fn rebalance_state() -> State {
@@ -362,29 +259,6 @@ pub fn cluster_state() -> State {
     let address = "10.0.0.1".to_owned();
     state.nodes.insert(NODE, Node { spec: node_spec(), key, manager: Some(member()), address, ..node });
     state
-}
-
-/// Returns commands with the mesh fields: a node's WireGuard endpoint and a custom data path port.
-pub fn mesh_commands() -> Vec<Command> {
-    let end = WireGuardEndpoint {
-        key: MeshKey::new([9; 32]),
-        address: "192.0.2.9".parse().unwrap(),
-        port: 7_000,
-        images: None,
-        mtu: None,
-        stale_since: None,
-        terminates_tls: false,
-    };
-
-    let description = NodeDescription { mesh: Some(end), ..description() };
-    let mut commands = cluster_commands();
-    commands.truncate(1);
-    if let Some(Command::InitSwarm(open)) = commands.first_mut() {
-        open.data_path_port = 7_000;
-    }
-
-    commands.push(Command::RegisterNode { node: NODE, description });
-    commands
 }
 
 /// Returns a state with a WireGuard endpoint and a custom data path port.
@@ -453,44 +327,6 @@ fn update_status() -> UpdateStatus {
     }
 }
 
-/// Returns the commands for standalone services.
-pub fn service_commands() -> Vec<Command> {
-    let spec = rolling_spec();
-    let expected_version = 20;
-    let global = ServiceSpec { mode: ServiceMode::Global, ..spec.clone() };
-    let failed = Some(model::ErrorText::with_detail("it ended with code 1", "no database"));
-    vec![
-        Command::CreateService { spec: Box::new(spec), ids: IDS },
-        Command::UpdateService { service: SERVICE, spec: Box::new(global), expected_version },
-        Command::RollbackService { service: SERVICE, failed, expected_version },
-        Command::RollbackService { service: SERVICE, failed: None, expected_version },
-        Command::WithdrawService { service: SERVICE, expected_version },
-        Command::DropReserve { service: SERVICE, expected_version },
-        Command::TakeOverTraffic { service: SERVICE, expected_version },
-        Command::SetUpdate { service: SERVICE, status: update_status(), expected_version },
-    ]
-}
-
-/// Returns the commands for standalone secrets and configs.
-pub fn secret_commands() -> Vec<Command> {
-    let expected_version = 27;
-    let secret = SecretSpec { stack: None, template: true, ..secret_spec() };
-    let config = ConfigSpec { stack: None, template: true, ..config_spec() };
-    vec![
-        Command::CreateSecret { spec: Box::new(secret), ids: IDS },
-        Command::CreateConfig { spec: Box::new(config), ids: IDS },
-        Command::WithdrawSecret { secret: SECRET, expected_version },
-        Command::WithdrawConfig { config: CONFIG, expected_version },
-    ]
-}
-
-pub fn label_commands() -> Vec<Command> {
-    vec![
-        Command::UpdateSecret { secret: SECRET, spec: Box::new(secret_spec()), expected_version: 27 },
-        Command::UpdateConfig { config: CONFIG, spec: Box::new(config_spec()), expected_version: 28 },
-    ]
-}
-
 /// Returns a state with superseded and templated secrets and configs.
 pub fn secret_state() -> State {
     let mut state = state();
@@ -524,11 +360,6 @@ pub fn service_state() -> State {
     state
 }
 
-/// Returns the commands for feature levels and agent keys.
-pub fn level_commands() -> Vec<Command> {
-    vec![Command::SetLevel { level: 1 }, Command::SetAgentKey { node: NODE, key: vec![7, 8] }]
-}
-
 /// Returns a state with a feature level and an agent key.
 pub fn level_state() -> State {
     let mut state = cluster_state();
@@ -537,11 +368,6 @@ pub fn level_state() -> State {
         node.agent_key = vec![7, 8];
     });
     state
-}
-
-/// Returns the command for stack rollback.
-pub fn release_commands() -> Vec<Command> {
-    vec![Command::RollbackStack { stack: "shop".into(), release: 3, ids: IDS }]
 }
 
 /// Returns a state with audit log events and a release.
@@ -578,37 +404,32 @@ pub fn audit_log_state() -> State {
     state
 }
 
-/// Returns the commands that set and remove firewall rules for published ports.
-pub fn firewall_commands() -> Vec<Command> {
-    let source = "203.0.113.0/24".parse().ok();
-    let clients = FirewallMatch { source, port: Some((Protocol::Udp, 53)), node: Some(NODE) };
-    vec![
-        Command::SetFirewallRule { clients, access: Some(FirewallAction::Allow) },
-        Command::SetFirewallRule { clients: FirewallMatch::default(), access: Some(FirewallAction::Deny) },
-        Command::SetFirewallRule { clients, access: None },
-    ]
-}
-
 /// Returns a state with firewall rules.
 pub fn firewall_state() -> State {
     let mut state = cluster_state();
-    let rules = firewall_commands().into_iter().filter_map(|command| match command {
-        Command::SetFirewallRule { clients, access } => Some(FirewallRule { clients, access: access? }),
-        _ => None,
-    });
-    state.cluster_mut().firewall = rules.collect();
+    let source = "203.0.113.0/24".parse().ok();
+    let clients = FirewallMatch { source, port: Some((Protocol::Udp, 53)), node: Some(NODE) };
+    let rules = [
+        FirewallRule { clients, access: FirewallAction::Allow },
+        FirewallRule { clients: FirewallMatch::default(), access: FirewallAction::Deny },
+    ];
+    state.cluster_mut().firewall = rules.into_iter().collect();
     state
 }
 
-/// Returns the commands for standalone networks, and a node report of standalone containers.
-pub fn network_commands() -> Vec<Command> {
-    let spec = NetworkSpec { stack: None, ..network_spec() };
-    let addresses = vec!["10.4.0.70".parse().unwrap()];
-    let attached =
-        vec![model::StandaloneEndpoint { network: NETWORK, names: vec!["db".into(), "store".into()], addresses }];
-    vec![
-        Command::CreateNetwork { spec: Box::new(spec), ids: IDS },
-        Command::WithdrawNetwork { network: NETWORK },
-        Command::RegisterNode { node: NODE, description: NodeDescription { attached, ..description() } },
+/// Returns every sample state.
+pub fn all() -> [State; 11] {
+    [
+        state(),
+        cluster_state(),
+        mesh_state(),
+        secret_state(),
+        service_state(),
+        level_state(),
+        audit_log_state(),
+        firewall_state(),
+        rebalance_state(),
+        shortened_heartbeat_state(),
+        request_state(),
     ]
 }
