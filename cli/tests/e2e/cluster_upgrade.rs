@@ -1,7 +1,9 @@
 //! Tests for in-place daemon upgrades, and for clusters whose managers run different versions.
 
+mod previous_format;
 mod rolling;
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -94,7 +96,7 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
 
     write_executable(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 encrypted-records'\n");
     let error = refused(&next);
-    assert!(error.contains("orca 0.0.1 reads node-identity up to version 0"), "{error}");
+    assert!(error.contains("orca 0.0.1 reads cluster-state up to version 1"), "{error}");
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
 
     // If the new binary fails to start, the previous one takes over again.
@@ -150,6 +152,14 @@ fn write_label(host: &Host, label: &str) {
 fn reachable_managers(cluster: &Cluster, via: usize) -> usize {
     let nodes = node_ls(cluster.host(via));
     nodes.iter().filter(|line| line.ends_with("Reachable") || line.ends_with("Leader")).count()
+}
+
+/// Returns the number of the host that leads, if `host` knows one.
+fn leader(host: &Host) -> Option<usize> {
+    let nodes = host.orca(&["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]).stdout;
+    String::from_utf8_lossy(&nodes)
+        .lines()
+        .find_map(|line| line.strip_prefix("host")?.strip_suffix(" Leader")?.parse().ok())
 }
 
 fn feature_level(host: &Host) -> String {
@@ -221,4 +231,57 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     assert_three_managers_agree(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);
     assert!(labels.iter().all(|label| written.contains(label)), "{written}");
+}
+
+#[test]
+fn managers_with_different_rules_lead_in_turn_and_replay_to_the_same_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(Path::new(orca_binary()), 3);
+    for number in 1..=3 {
+        let program = dir.path().join(number.to_string());
+        let script = format!("#!/bin/sh\nORCA_RULES_VARIANT=host{number} exec {} \"$@\"\n", orca_binary());
+        write_executable(&program, script.as_bytes());
+
+        cluster.stop_daemon(number);
+        cluster.hosts[number - 1].program = program;
+        cluster.start_daemon(number);
+    }
+    cluster.form(3, 0);
+
+    // Each leader accepts the configs that the other two would refuse, and labels them in its own way.
+    let mut expected = Vec::new();
+    let mut leaders = BTreeSet::new();
+    for turn in 0..30 {
+        cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 1) == 3);
+        let host = cluster.host(1);
+        let leads = leader(host).unwrap();
+        for number in 1..=3 {
+            let name = format!("turn{turn}-host{number}");
+            if host.orca_with(&["config", "create", &name, "-"], "x").status.success() {
+                let rules = host.ok(&["config", "inspect", "-f", "{{index .Spec.Labels \"decided-by\"}}", &name]);
+                assert_ne!(rules.trim(), format!("host{number}"));
+                expected.push(format!("{name} decided-by={}", rules.trim()));
+                leaders.insert(rules);
+            }
+        }
+        if leaders.len() == 3 {
+            break;
+        }
+
+        // Without a chance to pass the leadership on, any of the others may win.
+        cluster.kill_daemon(leads);
+        let other = cluster.host(leads % 3 + 1);
+        cluster.wait_for("another manager leads", || leader(other).is_some_and(|next| next != leads));
+        cluster.start_daemon(leads);
+    }
+    assert_eq!(leaders.len(), 3);
+
+    (1..=3).for_each(|number| cluster.kill_daemon(number));
+    (1..=3).for_each(|number| cluster.start_daemon(number));
+    let host = cluster.host(1);
+    cluster.wait_for("the managers have replayed their logs", || host.orca(&["swarm", "verify"]).status.success());
+    assert_three_managers_agree(host);
+
+    let stored = host.ok(&["config", "ls", "--format", "{{.Name}} {{.Labels}}"]);
+    assert_eq!(BTreeSet::from_iter(stored.lines()), expected.iter().map(String::as_str).collect());
 }
