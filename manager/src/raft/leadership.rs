@@ -1,5 +1,4 @@
-//! Tracks Raft leadership and runs the heartbeat and election timers. These timers cause almost all wakeups of an idle
-//! manager.
+//! Tracks Raft leadership and times the heartbeats, which cause almost all wakeups of an idle manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,8 +74,7 @@ pub fn record_confirmation(raft: &OpenRaft, outages: &Mutex<OutageTracker>) {
     }
 }
 
-/// Publishes leadership changes until Raft stops. Drives the heartbeat and election timers while the group has other
-/// members.
+/// Publishes leadership changes until Raft stops. Sends heartbeats while the group has other members.
 pub async fn watch_leadership(
     raft: OpenRaft,
     address_book: Arc<AddressBook>,
@@ -101,9 +99,12 @@ pub async fn watch_leadership(
 
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
-        // A leader disables openraft's timer, which ticks five times per heartbeat interval, and triggers heartbeats
-        // directly instead.
-        raft.runtime_config().tick(has_peers && !is_leader);
+        // openraft's timer only sends heartbeats until a new leader has caught up. Setting it wakes openraft, which
+        // publishes metrics, so setting it in every round would never let this loop wait.
+        let needs_timer = has_peers && !is_leader;
+        if raft.runtime_config().is_tick_enabled() != needs_timer {
+            raft.runtime_config().tick(needs_timer);
+        }
 
         let running = match now {
             Leadership::Stopped { .. } => return,

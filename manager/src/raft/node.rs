@@ -439,7 +439,7 @@ pub(super) fn config() -> Config {
         max_in_snapshot_log_to_keep: 1_000,
         // In milliseconds per MiB of snapshot.
         install_snapshot_timeout: 10_000,
-        // openraft's timer is enabled later, on nodes that may have to start an election.
+        // `leadership` decides when openraft's heartbeat timer runs.
         enable_tick: false,
         ..Config::default()
     }
@@ -560,7 +560,6 @@ async fn start_openraft(network: Network, log: &Log, machine: StateMachine, join
 
     if joins && (!is_member || !is_sole_voter(&raft)) {
         // The leader and the missing entries come from other managers, so there is nothing to wait for here.
-        raft.runtime_config().tick(true);
         return Ok(raft);
     }
 
@@ -569,8 +568,6 @@ async fn start_openraft(network: Network, log: &Log, machine: StateMachine, join
         raft.initialize(members).await.map_err(|error| stopped(&error))?;
     } else if is_sole_voter(&raft) {
         raft.trigger().elect(false).await.map_err(|error| stopped(&error))?;
-    } else {
-        raft.runtime_config().tick(true);
     }
 
     let recovered = raft.wait_for_recovery(Some(START_TIMEOUT)).await;

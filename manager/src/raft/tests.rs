@@ -467,3 +467,21 @@ async fn log_of_few_large_entries_is_compacted() {
     wait_until("the first entry is deleted", || raft.purged() == first).await;
     raft.shutdown().await;
 }
+
+/// A member without a leader must wait, and leave Raft's thread to the elections.
+#[tokio::test]
+async fn member_without_a_leader_does_not_spin() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = model::NodeId::from_random(1);
+    let joins = Some(model::ClusterId::from_random(1));
+    let config = RaftConfig { dir: dir.path().to_owned(), node, peers: PeerConfig::standalone(), joins, unlock: None };
+    let raft = Raft::start(config, Box::new(RecordingReplica::default())).await.unwrap();
+
+    let (sender, runtime) = tokio::sync::oneshot::channel();
+    raft.spawn(async { drop(sender.send(tokio::runtime::Handle::current())) });
+    let metrics = runtime.await.unwrap().metrics();
+
+    // The count is odd while the thread is parked.
+    wait_until("Raft's thread is parked", || metrics.worker_park_unpark_count(0) % 2 == 1).await;
+    raft.shutdown().await;
+}
