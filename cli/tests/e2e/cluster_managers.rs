@@ -8,29 +8,13 @@ use testkit::{Cluster, Host};
 
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 
-/// Number of Raft log entries to write. It exceeds the number that the log retains after a snapshot.
-const ENTRY_COUNT: usize = 6_400;
-const CONCURRENT_WRITERS: usize = 32;
-
-/// Appends `entries` entries to the Raft log.
-fn fill_raft_log(host: &Host, entries: usize) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let address = api::client::Endpoint::parse(&host.socket()).unwrap();
-        let channel = api::client::connect(&address).await.unwrap();
-        let control = api::client::control_client(channel, api::client::CallPolicy::default());
-        let mut writers = tokio::task::JoinSet::new();
-        for _ in 0..CONCURRENT_WRITERS {
-            let mut control = control.clone();
-            writers.spawn(async move {
-                for _ in 0..entries / CONCURRENT_WRITERS {
-                    // The request names no task, so it changes nothing.
-                    control.control_tasks(api::control::ControlTasksRequest::default()).await.unwrap();
-                }
-            });
-        }
-        writers.join_all().await;
-    });
+/// Writes so many bytes that the Raft log is compacted twice, which deletes its first entries.
+fn fill_raft_log(host: &Host) {
+    let content = "x".repeat(1_000_000);
+    for _ in 0..36 {
+        assert!(host.orca_with(&["config", "create", "filler", "-"], &content).status.success());
+        host.ok(&["config", "rm", "filler"]);
+    }
 }
 
 fn reachable_managers(cluster: &Cluster, via: usize) -> usize {
@@ -59,7 +43,7 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     let first = cluster.host(1).address();
     cluster.host(1).ok(&["swarm", "init", "--advertise-addr", &first]);
     write_label(cluster.host(1), "early");
-    fill_raft_log(cluster.host(1), ENTRY_COUNT);
+    fill_raft_log(cluster.host(1));
 
     for number in [2, 3] {
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "manager"]);
