@@ -77,7 +77,7 @@ impl State {
             let node = node.map_or_else(|| "its node".to_owned(), model::Node::name);
             notes.insert(format!(
                 "project {project}: is not restored, because a swarm no longer stores Compose projects; run `orca up` \
-                 on {node}, which keeps its volumes"
+                 on {node}, which keeps its named volumes but starts with new anonymous ones"
             ));
         }
         notes
