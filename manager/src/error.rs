@@ -120,6 +120,12 @@ pub enum Error {
         /// The manager's Raft ID.
         manager: u64,
     },
+    /// A joining manager cannot read the log.
+    #[error("manager {manager:x} runs an earlier release than the cluster: it becomes a voter once it is upgraded")]
+    OutdatedManager {
+        /// The manager's Raft ID.
+        manager: u64,
+    },
     /// Removing this manager would leave the others without a quorum.
     #[error(
         "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring the unreachable managers back, or demote them first (`orca node demote`)",

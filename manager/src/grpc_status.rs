@@ -70,6 +70,7 @@ fn code(error: &Error) -> Code {
         | Error::OutcomeUnknown
         | Error::Upgrading { .. }
         | Error::Behind { .. }
+        | Error::OutdatedManager { .. }
         | Error::Unreachable { .. }
         | Error::Membership { .. }
         | Error::Stopped { .. }

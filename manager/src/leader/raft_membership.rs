@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::feature_level::FIRST_LEVEL;
 use model::{Node, NodeId, NodeRole};
 
 use super::backoff::Backoff;
@@ -141,11 +142,27 @@ async fn apply_first_possible(store: &Store, pending: Vec<MembershipChange>) -> 
     result
 }
 
+/// Checks that a learner can apply the log. It acknowledges entries before it applies them, so it would seem to be up
+/// to date, and then stop as a voter.
+async fn check_release(store: &Store, id: u64) -> Result<(), Error> {
+    let reported = || store.raft().feature_level_of(id);
+    let mut levels = store.raft().watch_feature_levels();
+    drop(tokio::time::timeout(RETRY_DELAY, levels.wait_for(|_| reported().is_some())).await);
+    let level = reported().ok_or(Error::Unreachable { manager: id })?;
+
+    let needed = store.snapshot().cluster.as_ref().map_or(0, |cluster| cluster.level);
+    let is_outdated = level < needed && needed >= FIRST_LEVEL;
+    if is_outdated { Err(Error::OutdatedManager { manager: id }) } else { Ok(()) }
+}
+
 async fn apply_change(store: &Store, change: MembershipChange) -> Result<(), Error> {
     let raft = store.raft();
     match change {
         MembershipChange::Add(id, address) => raft.add_learner(id, address).await,
-        MembershipChange::Promote(id) => raft.promote(id).await,
+        MembershipChange::Promote(id) => {
+            check_release(store, id).await?;
+            raft.promote(id).await
+        }
         MembershipChange::SetAddress(id, address) => raft.set_address(id, address).await,
         MembershipChange::Remove(id) => raft.remove(id).await,
         MembershipChange::ClearManager(node) => {

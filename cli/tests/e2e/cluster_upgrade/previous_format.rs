@@ -155,3 +155,19 @@ fn demoting_a_lost_manager_completes_the_upgrade() {
     host.ok(&["node", "demote", "host1"]);
     host.ok(&["service", "update", "-d", "--label-add", "a=b", "web"]);
 }
+
+#[test]
+fn manager_that_joins_with_the_previous_build_gets_no_vote() {
+    let mut cluster = Cluster::start(&previous_binary(), 2);
+    cluster.form(1, 1);
+    cluster.stop_daemon(1);
+    cluster.hosts[0].program = orca_binary().into();
+    cluster.start_daemon(1);
+
+    let host = cluster.host(1);
+    cluster.wait_for("the log has switched", || create_config(host, "before"));
+    cluster.wait_for("the level is raised", || feature_level(host) != "1");
+    host.ok(&["node", "promote", "host2"]);
+    cluster.wait_for("the leader withholds the vote", || host.daemon_log().contains("runs an earlier release"));
+    assert!(create_config(host, "after"));
+}
