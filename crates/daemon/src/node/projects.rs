@@ -78,7 +78,7 @@ impl ClusterNode {
         Ok(())
     }
 
-    /// Lets the log of the projects leave format 1 once that of the cluster has. The old binary must read both to return.
+    /// Lets the log of the projects leave format 1 once that of the cluster has, because the old binary needs both.
     pub(super) fn switch_projects_after(&self, manager: &Manager) {
         let store = manager.store().clone();
         let may_switch = self.projects_may_switch.clone();
