@@ -41,7 +41,7 @@ impl State {
         codec::decode_state(snapshot).map(Self).map_err(Error::new)
     }
 
-    /// Applies a log entry. An entry that the rules refuse changes nothing, and is no error.
+    /// Applies a log entry. An entry that the rules reject leaves the state unchanged and returns `Ok`.
     ///
     /// # Errors
     /// Fails if the bytes are malformed, or have another format or an unknown field.

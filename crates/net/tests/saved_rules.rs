@@ -22,7 +22,7 @@ table inet admin {
 }
 END";
 
-/// Adds to a cluster's plan the features that have rules or sets of their own.
+/// Adds to a cluster's plan the features that need extra rules or sets.
 fn use_every_feature(plan: &mut NodePlan) {
     plan.networks[1].link = NetworkDriver::Bridge { name: Some("br-back".into()) };
     plan.networks[1].isolate_containers = true;

@@ -1,4 +1,4 @@
-//! States of commit 5c5146d9, which also calls its format 1. Its feature level, 2, tells them apart.
+//! States of commit 5c5146d9, which also calls its format 1. Feature level 2 identifies them.
 //!
 //! Commit c694da8f2 keeps that level when it restores such a state, and then maintains the newer fields itself.
 

@@ -1,5 +1,5 @@
-//! The file `formats` in the data directory, with one `VERSION NAME` line per format. It holds the versions of the data
-//! that has none of its own. A format that it does not list has version 1.
+//! The file `formats` in the data directory, with one `VERSION NAME` line per format. It holds the versions of data
+//! that stores no version itself. An unlisted format has version 1.
 
 use std::fs;
 use std::io::ErrorKind;

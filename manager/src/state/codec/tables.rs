@@ -244,7 +244,7 @@ pub static TABLES: &[&dyn AnyTable] = &[
         get: |state, name| state.vacant_routes.get(name).cloned().map(Into::into),
         set: |state, name, route| set_in(&mut state.vacant_routes, name, route.map(TryInto::try_into).transpose()?),
     },
-    // The remaining values have no message of their own, so each is stored as a state with just that field.
+    // The remaining values have no separate message, so each is stored as a state with just that field.
     &Table {
         name: TableName { number: 170, message: STATE },
         changed: |before, after| changed_value(&before.moves, &after.moves),
