@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 
 /// Interval between requests on new connections, regardless of how long earlier requests take.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(15);
@@ -90,7 +91,10 @@ async fn run_clients(targets: &[SocketAddr], stop_flag: &Arc<AtomicBool>, stats:
         all.spawn(run_keep_alive_client(targets[index % targets.len()], stop_flag.clone(), stats.clone()));
     }
 
+    // Catching up after a pause of this thread would overflow a server's accept queue, which has 9 places in busybox.
+    // The dropped connections would then retransmit in lockstep, and overflow it again until they time out.
     let mut ticks = tokio::time::interval(REQUEST_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for target in targets.iter().cycle().copied() {
         ticks.tick().await;
         if stop_flag.load(Ordering::Relaxed) {
