@@ -27,6 +27,8 @@ use crate::body::{Body, empty, full};
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to another node of the cluster.
 const NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node may be silent. A response timeout would not do, because a node may take minutes to copy an image.
+const NODE_SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of redirects to follow.
 const MAX_REDIRECTS: usize = 8;
 /// Maximum size of an error, token or tag list response, in bytes.
@@ -311,7 +313,8 @@ impl HttpClient {
 
         let connector = Connector::new(self.resolver.with_public_only(public), proxies, timeout, config);
         let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
-        let client = Connector { guard, dialer, ..connector }.into_client();
+        let silence_timeout = self.node.is_some().then_some(NODE_SILENCE_TIMEOUT);
+        let client = Connector { guard, dialer, silence_timeout, ..connector }.into_client();
         clients.insert(key, client.clone());
         Ok(client)
     }

@@ -285,7 +285,7 @@ impl Registries {
         let repository = self.repository(peer, name, None).ok_or(Error::Internal("looking for a node"))?;
         let target = tag_or_digest(name);
 
-        // The copy itself may take many minutes, so its timeout cannot detect a manager that is down.
+        // The copy itself may take many minutes, so its timeout cannot detect a daemon that hangs.
         let probe = tokio::time::timeout(QUERY_TIMEOUT, repository.lookup(&target, None)).await;
         probe.map_err(|_| Error::Interrupted {
             host: repository.host(),

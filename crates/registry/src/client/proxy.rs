@@ -33,6 +33,9 @@ use crate::body::Body;
 /// Timeout for looking up a name that a proxy resolves too. A host behind a proxy may have no working DNS.
 const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The idle time before a TCP keepalive probe, and between probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Opens connections to a node through a tunnel via other nodes.
 pub type TunnelDialer = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>;
 
@@ -48,6 +51,8 @@ pub struct Connector {
     pub guard: Option<Guard>,
     /// If set, all connections use this dialer instead of TCP.
     pub dialer: Option<TunnelDialer>,
+    /// If set, a connection fails once the server's machine has acknowledged nothing for this long.
+    pub silence_timeout: Option<Duration>,
 }
 
 /// An HTTP/1.1 client that reuses its connections.
@@ -57,7 +62,7 @@ impl Connector {
     /// Creates a connector whose TCP connection attempts fail after `timeout`. Ignores the ALPN protocols of `tls`.
     pub fn new(resolver: DnsResolver, proxies: Proxies, timeout: Duration, mut tls: ClientConfig) -> Connector {
         tls.alpn_protocols.clear();
-        Connector { proxies, resolver, timeout, tls: Arc::new(tls), guard: None, dialer: None }
+        Connector { proxies, resolver, timeout, tls: Arc::new(tls), guard: None, dialer: None, silence_timeout: None }
     }
 
     fn tcp<R>(&self, resolver: R) -> HttpConnector<R> {
@@ -65,6 +70,12 @@ impl Connector {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(self.timeout));
+
+        let probe_interval = self.silence_timeout.map(|_| KEEPALIVE_INTERVAL);
+        tcp.set_keepalive(probe_interval);
+        tcp.set_keepalive_interval(probe_interval);
+        #[cfg(target_os = "linux")]
+        tcp.set_tcp_user_timeout(self.silence_timeout);
         tcp
     }
 
