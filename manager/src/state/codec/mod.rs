@@ -125,12 +125,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
     bytes
 }
 
-/// Returns the SHA-256 digest of the state. Managers that have applied the same entries have the same digest.
-pub fn digest(state: &State) -> [u8; 32] {
-    digest_of(&encode_state(state))
-}
-
-/// Returns the SHA-256 digest of an encoded state.
+/// Returns the SHA-256 digest of an encoded state. Managers that have applied the same entries have the same one.
 pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
     let digest = ring::digest::digest(&ring::digest::SHA256, encoded);
     let mut bytes = [0; 32];

@@ -7,7 +7,7 @@ mod samples;
 use proptest::prelude::*;
 use prost::Message;
 
-use super::{CodecError, FORMAT, apply_entry, decode_state, digest, encode_state, entry_between};
+use super::{CodecError, FORMAT, apply_entry, decode_state, digest_of, encode_state, entry_between};
 use crate::state::{Command, State};
 use crate::test_fixture::{TestCluster, assert_log_records, node, replicas, rolling, stack};
 use api::log as wire;
@@ -72,6 +72,10 @@ fn name_passes_to_another_object_in_any_order_of_changes() {
         assert_eq!(apply_entry(&before, &entry.encode_to_vec()).unwrap(), world.state);
         entry.changes.reverse();
     }
+}
+
+fn digest(state: &State) -> [u8; 32] {
+    digest_of(&encode_state(state))
 }
 
 #[test]
