@@ -19,7 +19,7 @@ use tonic::service::Routes;
 use crate::assignment_loop::AssignmentLoop;
 use crate::capture::Captures;
 use crate::containers::ContainerManager;
-use crate::db::{Db, startable_assignments};
+use crate::db::{Db, LoadedState, startable_assignments};
 use crate::events::Events;
 use crate::executor::{self, ContainerSocket, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::history::{Recorder, Sources};
@@ -27,6 +27,7 @@ use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
+use crate::lost_projects::{self, ProjectLog};
 use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET, SessionStatus};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController, default_network};
@@ -81,6 +82,8 @@ pub struct AgentConfig {
     pub api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
     /// Whether to start no container, and to stop one only on request (ADR 91).
     pub safe_mode: bool,
+    /// Whether a manager will know the node's Compose projects.
+    pub project_log: ProjectLog,
 }
 
 /// A running agent.
@@ -122,6 +125,7 @@ impl Agent {
             generic,
             api_sockets,
             safe_mode,
+            project_log,
         } = config;
 
         let paths = Paths::new(&data_dir, &run_dir);
@@ -145,6 +149,9 @@ impl Agent {
             Ok((identity, images, database))
         })
         .await?;
+        if project_log == ProjectLog::Missing {
+            release_projects(&db, &mut contents).await?;
+        }
 
         if let Err(error) = cgroup::vacate_namespace_root() {
             tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
@@ -451,6 +458,23 @@ impl Agent {
         self.node.containers.abort_actions().await;
         self.node.containers.flush().await
     }
+}
+
+/// Makes the containers of projects standalone. This must be on disk before a manager creates its new log.
+async fn release_projects(db: &Db, contents: &mut LoadedState) -> Result<()> {
+    let mut has_released = false;
+    for record in &mut contents.containers {
+        if lost_projects::release_container(record) {
+            tracing::warn!(container = %record.name, "the log of its project is gone; run `orca up` to take it over");
+            db.save_container(record);
+            has_released = true;
+        }
+    }
+
+    if let Some(assigned) = &mut contents.assigned {
+        lost_projects::unassign(assigned);
+    }
+    if has_released { db.flush().await } else { Ok(()) }
 }
 
 /// Keeps a swarm task from a backup off its data, which may have moved since, until a manager assigns it again.

@@ -108,6 +108,7 @@ impl Node {
         Agent::start(AgentConfig {
             api_sockets: tokio::sync::mpsc::channel(1).0,
             safe_mode: false,
+            project_log: agent::ProjectLog::Present,
             data_dir: self.dir.join("data"),
             run_dir: self.dir.join("run"),
             managers: self.managers.subscribe(),

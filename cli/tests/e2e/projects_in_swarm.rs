@@ -417,3 +417,34 @@ fn project_waits_for_the_disk_of_its_volume() {
     cluster.wait_for("the container runs", || host.orca(&["exec", "app-db-1", "touch", "/data/row"]).status.success());
     assert_eq!(host.run(&["ls", dir]), "row\n");
 }
+
+#[test]
+fn project_keeps_running_and_keeps_its_volumes_when_its_log_is_moved_away() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    up(cluster.host(1), 1);
+    run(cluster.host(1), "exec app-db-1 touch /data/row");
+
+    for (version, log) in [(2, "raft"), (3, "projects")] {
+        if log == "projects" {
+            cluster.form(1, 0);
+        }
+        let before = process(cluster.host(1));
+
+        cluster.kill_daemon(1);
+        std::fs::remove_dir_all(cluster.host(1).data_dir().join(log)).unwrap();
+        cluster.start_daemon(1);
+        cluster.kill_daemon(1);
+        cluster.start_daemon(1);
+
+        // Once another project runs, the agent has reconciled with the new log.
+        let host = cluster.host(1);
+        pipe(host, &format!("up -d -p other{version} -f -"), &format!("services: {{idle: {{{SERVICE}}}}}")).unwrap();
+        assert_eq!(process(host), before, "{log}");
+        run(host, "restart app-db-1");
+
+        up(host, version);
+        assert_eq!(run(host, "exec app-db-1 ls /data"), "row\n", "{log}");
+        assert_eq!(run(host, "ps -a --filter name=app-db --format {{.Names}}"), "app-db-1\n", "{log}");
+    }
+}

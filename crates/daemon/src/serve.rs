@@ -134,6 +134,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         generic,
         api_sockets,
         safe_mode,
+        project_log: node::project_log(&data_dir),
     };
 
     start_reserve::release_if_full(&data_dir);

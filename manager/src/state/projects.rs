@@ -76,8 +76,8 @@ impl State {
             let node = service.spec.placement.node.and_then(|id| before.nodes.get(&id));
             let node = node.map_or_else(|| "its node".to_owned(), model::Node::name);
             notes.insert(format!(
-                "project {project}: is not restored, because a swarm no longer stores Compose projects; run `orca up` \
-                 on {node}, which keeps its named volumes but starts with new anonymous ones"
+                "project {project}: a swarm no longer stores Compose projects; run `orca up` on {node}, which takes \
+                 over its containers and volumes"
             ));
         }
         notes

@@ -217,7 +217,10 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
             format!("run {}, and repeat `orca volume create` for each plugin volume", aside(agent::db::VOLUME_KEY_FILE))
         }
         RAFT_DIR if !data_dir.join(SWARM_DIR).join(MEMBERSHIP).exists() => {
-            format!("run {} to remove this node's projects and secrets and keep its volumes", aside(RAFT_DIR))
+            format!(
+                "run {} to remove this node's services and secrets, and then `orca up` for each project",
+                aside(RAFT_DIR)
+            )
         }
         // With autolock, the node key is encrypted with the Raft key, so the node needs a new identity.
         RAFT_DIR if !data_dir.join(SWARM_DIR).join(ENCRYPTED_KEY).exists() => format!(
@@ -225,7 +228,7 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
             aside(RAFT_DIR),
             aside(SWARM_DIR)
         ),
-        PROJECTS_DIR => format!("run {} to remove this node's projects and keep their volumes", aside(PROJECTS_DIR)),
+        PROJECTS_DIR => format!("run {}, and then `orca up` for each project", aside(PROJECTS_DIR)),
         IMAGE_DIR => format!("run {}, and then pull, load or build the images again", aside(IMAGE_DIR)),
         RAFT_DIR | SWARM_DIR => format!(
             "run {} (on a manager, also {}), and then `orca swarm join` or `orca swarm restore`",

@@ -64,6 +64,7 @@ use crate::router::Router;
 use state_file::{MembershipState, StateFiles};
 
 pub use address::{AddressSpec, PORT as CLUSTER_PORT, default_route_source};
+pub use projects::project_log;
 pub use service::SwarmApi;
 
 /// The channels that the agent and the cluster node share. Created before either is started.

@@ -1,23 +1,37 @@
 //! The project manager: a manager of one node, which keeps the node's Compose projects while it is in a swarm (ADR 85).
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::ProjectLog;
 use manager::migration::FORMAT_1;
-use manager::raft::PeerConfig;
-use manager::store::PausedRequests;
+use manager::raft::{KEY_FILE, PeerConfig};
+use manager::store::{PausedRequests, RAFT_DIR};
 use manager::{Manager, ManagerConfig, projects};
 use model::AttachmentSpec;
 use model::compose_label::PROJECT;
 use tokio::sync::watch;
 
 use super::project_backups::PolicyReporter;
-use super::state_file::MembershipState;
+use super::state_file::{self, MembershipState};
 use super::{ClusterNode, Components, acme};
 use crate::error::{Result, failed};
 
 /// How long the project manager may take to record the swarm's settings. A hung disk must not block role changes.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns whether `data_dir` has the log of the node's projects. Outside a swarm, that is the node's only log.
+pub fn project_log(data_dir: &Path) -> ProjectLog {
+    let has_log = |dir: &Path| dir.join(RAFT_DIR).join(KEY_FILE).exists();
+    let is_standalone = !data_dir.join(state_file::DIR).join(state_file::FILE).exists();
+
+    if has_log(&data_dir.join(projects::DIR)) || is_standalone && has_log(data_dir) {
+        ProjectLog::Present
+    } else {
+        ProjectLog::Missing
+    }
+}
 
 impl ClusterNode {
     /// Hands a standalone node's projects over to the project manager, and saves the node's first `membership`.
