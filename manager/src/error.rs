@@ -126,6 +126,11 @@ pub enum Error {
         /// The manager's Raft ID.
         manager: u64,
     },
+    /// A node that is to become a manager could not read the log.
+    #[error(
+        "the node cannot become a manager, because it runs an earlier release than the cluster: run `orca daemon upgrade` on it first"
+    )]
+    OutdatedNode,
     /// Removing this manager would leave the others without a quorum.
     #[error(
         "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring the unreachable managers back, or demote them first (`orca node demote`)",

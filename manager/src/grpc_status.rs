@@ -75,7 +75,9 @@ fn code(error: &Error) -> Code {
         | Error::Membership { .. }
         | Error::Stopped { .. }
         | Error::NotReady { .. } => Code::Unavailable,
-        Error::Locked | Error::Unreadable { .. } | Error::WouldLoseQuorum { .. } => Code::FailedPrecondition,
+        Error::Locked | Error::Unreadable { .. } | Error::OutdatedNode | Error::WouldLoseQuorum { .. } => {
+            Code::FailedPrecondition
+        }
         Error::WrongKey => Code::InvalidArgument,
         Error::DiskFull { .. } => Code::ResourceExhausted,
         Error::File { .. }

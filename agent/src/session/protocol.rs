@@ -31,6 +31,8 @@ pub fn hello(
     ToManager::Hello(Hello {
         protocol: SESSION.lowest,
         highest_protocol: SESSION.highest,
+        is_prerelease: false,
+        feature_level: api::feature_level::LEVEL,
         node: node.to_string(),
         description: Some(super::outgoing::description(description)),
         is_clone,

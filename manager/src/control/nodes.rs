@@ -181,6 +181,12 @@ pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result
     if was_manager && spec.role == NodeRole::Worker {
         check_demotion(&api.store, node).await.map_err(|error| to_status(&error))?;
     }
+
+    let is_outdated = |level| !leader::can_apply_log(&api.store.snapshot(), level);
+    if !was_manager && spec.role == NodeRole::Manager && api.nodes.feature_level_of(node).is_some_and(is_outdated) {
+        return Err(to_status(&Error::OutdatedNode));
+    }
+
     let applied = api.propose(Command::UpdateNode { node, spec, expected_version }).await?;
     Ok(UpdateNodeResponse { warnings: warnings::of_nodes(&applied.before, &applied.after) })
 }

@@ -104,6 +104,7 @@ pub async fn open(
         Err(error) => return Err(to_status(&error)),
     };
     shared.nodes.record_heartbeat(node);
+    shared.nodes.record_feature_level(node, agent.feature_level);
     tracing::info!(%node, "session opened");
     // One extra slot is reserved for the final error status, so it can be queued even if the agent has not read the
     // other messages.
@@ -168,6 +169,7 @@ async fn rebuild_tasks(
 struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
+    feature_level: u32,
     boot_id: u64,
     tables: TableSender,
 }
@@ -186,7 +188,23 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
-    let Hello { protocol, highest_protocol, node, description, is_clone, table_digests, tasks } = hello;
+    let Hello {
+        protocol,
+        highest_protocol,
+        is_prerelease,
+        feature_level,
+        node,
+        description,
+        is_clone,
+        table_digests,
+        tasks,
+    } = hello;
+    if is_prerelease {
+        return Err(Status::failed_precondition(
+            "this agent would remove its Compose projects, which a swarm no longer stores: run `orca daemon upgrade` on its node",
+        ));
+    }
+
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -200,7 +218,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         node,
         is_clone,
         description: description.try_into()?,
-        agent: AgentCapabilities { protocol, boot_id, tables: TableSender::new(&table_digests) },
+        agent: AgentCapabilities { protocol, feature_level, boot_id, tables: TableSender::new(&table_digests) },
         tasks,
     })
 }

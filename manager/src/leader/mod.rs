@@ -28,7 +28,7 @@ use std::sync::Arc;
 use model::NetworkId;
 
 pub use node_liveness::NodeMonitor;
-pub use raft_membership::check_demotion;
+pub use raft_membership::{can_apply_log, check_demotion};
 
 use crate::error::Error;
 use crate::raft::Leadership;

@@ -47,6 +47,8 @@ struct MonitorState {
     next_orphan_at: Option<Duration>,
     /// Nodes whose tasks the last check decided to orphan. That decision may not be in the state yet.
     orphaned_nodes: BTreeSet<NodeId>,
+    /// The feature level that each node has reported in its last session with this manager.
+    feature_levels: BTreeMap<NodeId, u32>,
 }
 
 impl Default for NodeMonitor {
@@ -65,6 +67,16 @@ impl NodeMonitor {
         if !is_ready && inner.newly_alive.insert(node) {
             self.wake.notify_one();
         }
+    }
+
+    /// Records the feature level that a node would support as a manager.
+    pub fn record_feature_level(&self, node: NodeId, level: u32) {
+        self.inner.lock().feature_levels.insert(node, level);
+    }
+
+    /// Returns the feature level of a node, if it has had a session with this manager.
+    pub fn feature_level_of(&self, node: NodeId) -> Option<u32> {
+        self.inner.lock().feature_levels.get(&node).copied()
     }
 
     /// Marks nodes as ready or down for one leader term. All deadlines restart at the beginning of the term.
@@ -112,7 +124,9 @@ impl NodeMonitor {
     /// Resets the tracker for a new leader term. Starts with the longest lease that the previous leader may have
     /// granted as the timeout.
     fn start_term(&self, state: &State, wall: Timestamp) {
-        let alive = std::mem::take(&mut *self.inner.lock()).newly_alive;
+        let MonitorState { newly_alive: alive, mut feature_levels, .. } = std::mem::take(&mut *self.inner.lock());
+        feature_levels.retain(|node, _| state.nodes.contains_key(node));
+        self.inner.lock().feature_levels.extend(feature_levels);
         self.inner.lock().liveness.set_timeout(liveness::longest_lease(state, wall), self.start.elapsed());
         for node in alive {
             self.record_heartbeat(node);
@@ -169,6 +183,9 @@ impl NodeMonitor {
 
         let known = std::mem::replace(&mut inner.nodes, OrdMap::clone(&state.nodes));
         for change in known.diff(&state.nodes) {
+            if let DiffItem::Remove(node, _) = change {
+                inner.feature_levels.remove(node);
+            }
             if let DiffItem::Add(_, node) | DiffItem::Update { new: (_, node), .. } = change
                 && node.state != NodeState::Unknown
             {

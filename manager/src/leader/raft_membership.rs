@@ -150,9 +150,13 @@ async fn check_release(store: &Store, id: u64) -> Result<(), Error> {
     drop(tokio::time::timeout(RETRY_DELAY, levels.wait_for(|_| reported().is_some())).await);
     let level = reported().ok_or(Error::Unreachable { manager: id })?;
 
-    let needed = store.snapshot().cluster.as_ref().map_or(0, |cluster| cluster.level);
-    let is_outdated = level < needed && needed >= FIRST_LEVEL;
-    if is_outdated { Err(Error::OutdatedManager { manager: id }) } else { Ok(()) }
+    if can_apply_log(&store.snapshot(), level) { Ok(()) } else { Err(Error::OutdatedManager { manager: id }) }
+}
+
+/// Returns whether a manager with the feature level `level` can apply the log of this cluster.
+pub fn can_apply_log(state: &State, level: u32) -> bool {
+    let needed = state.cluster.as_ref().map_or(0, |cluster| cluster.level);
+    level >= needed || needed < FIRST_LEVEL
 }
 
 async fn apply_change(store: &Store, change: MembershipChange) -> Result<(), Error> {

@@ -10,7 +10,9 @@ use tonic::Status;
 use super::MembershipApi;
 use crate::authz::Caller;
 use crate::ca;
+use crate::error::Error;
 use crate::grpc_status::to_status;
+use crate::leader::can_apply_log;
 use crate::state::Command;
 use crate::store::{id_source, now};
 use crate::worker_input::{Account, Join, assign_id, validate_address, validate_move};
@@ -71,6 +73,10 @@ impl MembershipApi {
             // The middleware and the joining node retry on this code.
             return Err(Status::unavailable("too many nodes are joining at the same time: try again"));
         }
+        if role == NodeRole::Manager && !can_apply_log(&self.store.snapshot(), request.feature_level) {
+            return Err(to_status(&Error::OutdatedNode));
+        }
+
         let availability = api::types::Availability::try_from(request.availability).map(Availability::from);
         let availability = availability.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let address = validate_address(&request.address)?;

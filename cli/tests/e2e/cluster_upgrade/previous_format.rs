@@ -157,8 +157,8 @@ fn demoting_a_lost_manager_completes_the_upgrade() {
 }
 
 #[test]
-fn manager_that_joins_with_the_previous_build_gets_no_vote() {
-    let mut cluster = Cluster::start(&previous_binary(), 2);
+fn node_with_the_previous_build_cannot_become_a_manager() {
+    let mut cluster = Cluster::start(&previous_binary(), 3);
     cluster.form(1, 1);
     cluster.stop_daemon(1);
     cluster.hosts[0].program = orca_binary().into();
@@ -167,7 +167,14 @@ fn manager_that_joins_with_the_previous_build_gets_no_vote() {
     let host = cluster.host(1);
     cluster.wait_for("the log has switched", || create_config(host, "before"));
     cluster.wait_for("the level is raised", || feature_level(host) != "1");
-    host.ok(&["node", "promote", "host2"]);
-    cluster.wait_for("the leader withholds the vote", || host.daemon_log().contains("runs an earlier release"));
+    let worker = cluster.host(2).ok(&["info", "-f", "{{.Swarm.NodeID}}"]);
+    let opened = format!("session opened node={}", worker.trim());
+    cluster.wait_for("the worker has a new session", || host.daemon_log().matches(&opened).count() > 1);
+    let error = host.fails(&["node", "promote", "host2"]);
+    assert!(error.contains("runs an earlier release"), "{error}");
+
+    let token = host.ok(&["swarm", "join-token", "-q", "manager"]);
+    let error = cluster.host(3).fails(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
+    assert!(error.contains("runs an earlier release"), "{error}");
     assert!(create_config(host, "after"));
 }

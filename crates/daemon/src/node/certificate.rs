@@ -90,6 +90,7 @@ pub async fn join_with_token(
         availability: api::types::Availability::from(availability).into(),
         for_agent: false,
         certificate_request: key.csr().map_err(internal)?,
+        feature_level: api::feature_level::LEVEL,
     };
 
     let call = |mut client: MembershipClient<Channel>| {
