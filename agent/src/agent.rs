@@ -462,19 +462,23 @@ impl Agent {
 
 /// Makes the containers of projects standalone. This must be on disk before a manager creates its new log.
 async fn release_projects(db: &Db, contents: &mut LoadedState) -> Result<()> {
-    let mut has_released = false;
-    for record in &mut contents.containers {
-        if lost_projects::release_container(record) {
-            tracing::warn!(container = %record.name, "the log of its project is gone; run `orca up` to take it over");
-            db.save_container(record);
-            has_released = true;
-        }
+    if !contents.containers.iter().any(lost_projects::is_replica) {
+        return Ok(());
     }
 
+    // First, or a daemon that is killed between the two writes would let the stored tasks adopt the containers again.
     if let Some(assigned) = &mut contents.assigned {
         lost_projects::unassign(assigned);
+        db.save_assigned(assigned, assigned.has_contents());
+        db.save_networks(assigned);
     }
-    if has_released { db.flush().await } else { Ok(()) }
+
+    for record in contents.containers.iter_mut().filter(|record| lost_projects::is_replica(record)) {
+        tracing::warn!(container = %record.name, "the log of its project is gone; run `orca up` to take it over");
+        lost_projects::release(record);
+        db.save_container(record);
+    }
+    db.flush().await
 }
 
 /// Keeps a swarm task from a backup off its data, which may have moved since, until a manager assigns it again.

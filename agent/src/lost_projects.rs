@@ -19,22 +19,20 @@ pub enum ProjectLog {
     Missing,
 }
 
-/// Makes a project's current container standalone. Returns whether `record` has changed.
-pub(crate) fn release_container(record: &mut ContainerRecord) -> bool {
-    let is_of_project = record.task.is_some_and(|task| task.volumes_since.is_some()) && !record.is_member();
-    if !is_of_project {
-        return false;
-    }
+/// Returns whether a container is a replica of a project's service, and is meant to stay.
+pub(crate) fn is_replica(record: &ContainerRecord) -> bool {
+    let is_leaving = matches!(record.lifecycle.desired_state, DesiredState::Remove { .. });
+    record.task.is_some_and(|task| task.volumes_since.is_some()) && !record.is_member() && !is_leaving
+}
 
-    record.lifecycle.desired_state = match record.lifecycle.desired_state {
-        DesiredState::Remove { .. } => return false,
-        DesiredState::Run => DesiredState::Run,
-        // No manager would end a wait, or replace a container that it has shut down.
-        _ => DesiredState::Created,
-    };
+/// Makes a replica standalone.
+pub(crate) fn release(record: &mut ContainerRecord) {
+    // No manager would end a wait, or replace a container that it has shut down.
+    if record.lifecycle.desired_state != DesiredState::Run {
+        record.lifecycle.desired_state = DesiredState::Created;
+    }
     record.spec.labels = record.own_labels();
     record.task = None;
-    true
 }
 
 /// Removes the projects from stored assignments, so that their tasks get no new containers.
