@@ -69,6 +69,11 @@ pub async fn open(
     let mut description = {
         let state = shared.store.snapshot();
         let sender = Sender::current(&state, caller, node)?;
+        if agent.is_prerelease && state.has_removed_projects_of(node) {
+            return Err(Status::failed_precondition(
+                "this agent would remove its Compose projects, which a swarm no longer stores: run `orca daemon upgrade` on its node",
+            ));
+        }
         if sender.is_worker() {
             shared.throttle.admit_request(node, bytes)?;
         }
@@ -169,6 +174,7 @@ async fn rebuild_tasks(
 struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
+    is_prerelease: bool,
     feature_level: u32,
     boot_id: u64,
     tables: TableSender,
@@ -199,12 +205,6 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         table_digests,
         tasks,
     } = hello;
-    if is_prerelease {
-        return Err(Status::failed_precondition(
-            "this agent would remove its Compose projects, which a swarm no longer stores: run `orca daemon upgrade` on its node",
-        ));
-    }
-
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -218,7 +218,13 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         node,
         is_clone,
         description: description.try_into()?,
-        agent: AgentCapabilities { protocol, feature_level, boot_id, tables: TableSender::new(&table_digests) },
+        agent: AgentCapabilities {
+            protocol,
+            is_prerelease,
+            feature_level,
+            boot_id,
+            tables: TableSender::new(&table_digests),
+        },
         tasks,
     })
 }

@@ -142,6 +142,9 @@ fn restore_names_the_projects_of_a_prerelease_swarm() {
     let differences = restored.restore_differences();
     let names_project = |line: &String| line.starts_with("project notes:") && line.contains("`orca up` on n1");
     assert!(differences.iter().any(names_project), "{differences:?}");
+    for node in restored.nodes.values() {
+        assert_eq!(restored.has_removed_projects_of(node.id), node.name() == "n1");
+    }
 }
 
 #[test]

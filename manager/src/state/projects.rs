@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{Cluster, ClusterId, Config, ConfigSpec, Secret, SecretSpec, Service, ServiceSpec, Stack};
+use model::{Cluster, ClusterId, Config, ConfigSpec, NodeId, Secret, SecretSpec, Service, ServiceSpec, Stack};
 
 use super::{BRIDGE, State};
 
@@ -22,6 +22,12 @@ fn secret_names(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
 
 fn config_names(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
     spec.config_files().map(|file| &file.config)
+}
+
+fn takeover_advice(node: &str) -> String {
+    format!(
+        "a swarm no longer stores Compose projects; run `orca up` on {node}, which takes over its containers and volumes"
+    )
 }
 
 impl State {
@@ -75,12 +81,15 @@ impl State {
             let project = service.spec.stack.as_ref().map_or(&service.spec.name, |member| &member.stack);
             let node = service.spec.placement.node.and_then(|id| before.nodes.get(&id));
             let node = node.map_or_else(|| "its node".to_owned(), model::Node::name);
-            notes.insert(format!(
-                "project {project}: a swarm no longer stores Compose projects; run `orca up` on {node}, which takes \
-                 over its containers and volumes"
-            ));
+            notes.insert(format!("project {project}: {}", takeover_advice(&node)));
         }
         notes
+    }
+
+    /// Returns whether the last restore has reported that it removed a project of `node`.
+    pub(crate) fn has_removed_projects_of(&self, node: NodeId) -> bool {
+        let advice = self.nodes.get(&node).map(|node| takeover_advice(&node.name()));
+        advice.is_some_and(|advice| self.restore.differences.iter().any(|line| line.ends_with(&advice)))
     }
 
     /// Lists what users have created, except for what [`projects`](Self::projects) keeps, as in
