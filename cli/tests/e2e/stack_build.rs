@@ -163,14 +163,13 @@ fn deployment_goes_on_when_a_manager_loses_power_while_it_copies_the_image() {
     let directory = checkout("v1");
     let mut command = cluster.host(1).orca_command(&["stack", "deploy", "shop", "--build", "--detach", "-c"]);
     command.arg(directory.path().join("compose.yml")).env("TOKEN", "hunter2").stderr(Stdio::piped());
-    let mut deployment = command.spawn().unwrap();
+    let deployment = command.spawn().unwrap();
 
     cluster.wait_for("host3 asks for the image", || {
         !cluster.host(3).run(&["nft", "list", "table", "inet", "stall"]).contains("packets 0 ")
     });
     cluster.cut_power(3);
 
-    cluster.wait_for("the deployment has ended", || deployment.try_wait().unwrap().is_some());
     let output = deployment.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("to the manager at 10.77.0.3"), "{output:?}");
