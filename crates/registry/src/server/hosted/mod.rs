@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! lock                                 locked by the process that serves the directory
+//! format                               the version of this layout; 1 if the file is missing
 //! blobs/sha256/<hex>                   manifests, configs, layers
 //! staging/                             incomplete uploads; emptied on open
 //! repositories/<name>/                 _manifests/<hex>, _blobs/<hex>, _tags/<tag>, _referrers/<hex>/<hex>
@@ -45,10 +46,27 @@ use image::{Error, Result};
 use oci::manifest::DOCUMENT_LIMIT;
 
 const VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
+/// The version of the directory's layout.
+const FORMAT: u64 = 1;
 /// Default and maximum number of entries in one page of a listing.
 const PAGE_SIZE: usize = 1000;
 /// How long a client may take to send a manifest.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Checks that this release can read the registry in `dir`.
+fn check_format(dir: &Path) -> Result<()> {
+    let path = dir.join("format");
+    let read_error = |error| Error::io("read", path.display(), error);
+    let text = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        read => read.map_err(read_error)?,
+    };
+
+    match text.trim().parse().map_err(|error| read_error(std::io::Error::other(error)))? {
+        FORMAT => Ok(()),
+        found => Err(Error::StoreVersion { path: dir.to_owned(), found, known: FORMAT }),
+    }
+}
 
 /// An OCI registry backed by a directory.
 pub struct Registry {
@@ -64,8 +82,11 @@ impl Registry {
     /// Opens the registry in `dir`, creating it if necessary.
     ///
     /// # Errors
-    /// Returns [`Error::StoreBusy`] if another process serves the directory, or [`Error::Io`].
+    /// Returns [`Error::StoreBusy`] if another process serves the directory, [`Error::StoreVersion`] if a later release
+    /// has written it, or [`Error::Io`].
     pub fn open(dir: &Path) -> Result<Registry> {
+        check_format(dir)?;
+
         let open_error = |error| Error::io("open", dir.display(), error);
         match image::permissions::ensure_dir(dir, 0o700) {
             // An unprivileged registry may be given a directory that it can write but does not own, such as a volume.

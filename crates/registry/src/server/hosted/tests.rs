@@ -382,3 +382,14 @@ fn registry_directory_is_private() {
     Registry::open(dir.path()).unwrap();
     assert_eq!(std::fs::metadata(dir.path()).unwrap().permissions().mode() & 0o7777, 0o700);
 }
+
+#[test]
+fn directory_of_a_later_release_is_refused_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("format"), "2\n").unwrap();
+    assert!(matches!(Registry::open(dir.path()), Err(Error::StoreVersion { found: 2, known: 1, .. })));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+
+    fs::write(dir.path().join("format"), "1\n").unwrap();
+    Registry::open(dir.path()).unwrap();
+}
