@@ -18,8 +18,10 @@ use crate::{Error, Result, random};
 pub const FILE: &str = "node.json";
 /// Name of the lock file in the data directory.
 pub(crate) const LOCK: &str = "daemon.lock";
-/// The format version of `node.json`.
-pub(crate) const FORMAT: u32 = 1;
+/// The format version of `node.json`. Version 1 has the same content, and marks a node whose logs may have format 1.
+pub(crate) const FORMAT: u32 = 2;
+/// The name of that format in `orca formats`.
+pub const FORMAT_NAME: &str = "node-identity";
 /// Name of the file on the secrets tmpfs in which `system stop` leaves a random number for the next daemon.
 const NEXT_BOOT: &str = "next-boot";
 /// Name of that file once a daemon has started with it.
@@ -149,6 +151,20 @@ impl Origin {
 /// # Errors
 /// Returns [`Error::Format`], [`Error::Damaged`] or [`Error::Io`] if the identity file cannot be loaded.
 pub fn read_id(data_dir: &Path) -> Result<Option<NodeId>> {
+    Ok(read(data_dir)?.map(|document| document.id))
+}
+
+/// Rewrites the identity file in the current format. An earlier release reads that file first, so it then refuses the
+/// data directory before it changes anything.
+///
+/// # Errors
+/// Fails if the file cannot be read or written.
+pub fn upgrade_format(data_dir: &Path) -> Result<()> {
+    let outdated = read(data_dir)?.filter(|document| document.format < FORMAT);
+    outdated.map_or(Ok(()), |document| write(&data_dir.join(FILE), document.id))
+}
+
+fn read(data_dir: &Path) -> Result<Option<IdentityFile>> {
     let path = data_dir.join(FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -158,25 +174,42 @@ pub fn read_id(data_dir: &Path) -> Result<Option<NodeId>> {
 
     let damaged = |error: serde_json::Error| Error::Damaged { path: path.clone(), reason: error.to_string() };
     let Versioned { format } = serde_json::from_slice(&bytes).map_err(damaged)?;
-    if format != FORMAT {
+    if !(1..=FORMAT).contains(&format) {
         return Err(Error::Format { path, found: format, known: FORMAT });
     }
 
-    let document: IdentityFile = serde_json::from_slice(&bytes).map_err(damaged)?;
-    Ok(Some(document.id))
+    serde_json::from_slice(&bytes).map(Some).map_err(damaged)
 }
 
 fn create_id(path: &Path) -> Result<NodeId> {
-    let document = IdentityFile { format: FORMAT, id: NodeId::from_random(random::bits128()?) };
-    let text = serde_json::to_vec(&document)
+    let id = NodeId::from_random(random::bits128()?);
+    write(path, id).map(|()| id)
+}
+
+fn write(path: &Path, id: NodeId) -> Result<()> {
+    let text = serde_json::to_vec(&IdentityFile { format: FORMAT, id })
         .map_err(|error| Error::Damaged { path: path.into(), reason: error.to_string() })?;
-    write_atomic(path, &text, 0o644, Durability::Synced).map_err(Error::io("write", path))?;
-    Ok(document.id)
+    write_atomic(path, &text, 0o644, Durability::Synced).map_err(Error::io("write", path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn format_changes_only_on_request_and_keeps_the_id() {
+        let dir = tempfile::tempdir().unwrap();
+        let stored = r#"{"format":1,"id":"0000000000000000000000007"}"#;
+        fs::write(dir.path().join(FILE), stored).unwrap();
+        let content = || fs::read_to_string(dir.path().join(FILE)).unwrap();
+
+        assert_eq!(Identity::open(dir.path()).unwrap().id, NodeId::from_random(7));
+        assert_eq!(content(), stored);
+
+        upgrade_format(dir.path()).unwrap();
+        assert_eq!(content(), stored.replace(":1,", ":2,"));
+        assert_eq!(read_id(dir.path()).unwrap(), Some(NodeId::from_random(7)));
+    }
 
     #[test]
     fn boot_id_changes_even_if_the_device_number_does_not() {
@@ -227,8 +260,8 @@ mod tests {
     #[test]
     fn newer_format_and_corrupt_file_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(FILE), r#"{"format":2}"#).unwrap();
-        assert!(matches!(Identity::open(dir.path()), Err(Error::Format { found: 2, .. })));
+        fs::write(dir.path().join(FILE), r#"{"format":3}"#).unwrap();
+        assert!(matches!(Identity::open(dir.path()), Err(Error::Format { found: 3, .. })));
         fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::Damaged { .. })));
         // A valid file in format version 1.

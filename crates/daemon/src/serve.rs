@@ -159,6 +159,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));
+    if trial.is_none() {
+        tokio::spawn(cluster.refuse_downgrade_after_switch());
+    }
     if let Some(key) = unlock_key
         && let Err(error) = cluster.unlock(&key).await
     {

@@ -178,3 +178,39 @@ fn node_with_the_previous_build_cannot_become_a_manager() {
     assert!(error.contains("runs an earlier release"), "{error}");
     assert!(create_config(host, "after"));
 }
+
+#[test]
+fn previous_build_changes_no_file_after_the_switch() {
+    let mut cluster = Cluster::start(&previous_binary(), 3);
+    cluster.form(1, 1);
+
+    // A manager, a worker and a standalone node.
+    for number in 1..=3 {
+        cluster.stop_daemon(number);
+        cluster.hosts[number - 1].program = orca_binary().into();
+        cluster.start_daemon(number);
+
+        let data_dir = cluster.host(number).data_dir();
+        let identity = || std::fs::read_to_string(data_dir.join("node.json")).unwrap();
+        cluster.wait_for("the node has switched", || identity().contains(r#""format":2"#));
+    }
+
+    for number in 1..=3 {
+        cluster.kill_daemon(number);
+        let host = cluster.host(number);
+        let data_dir = host.data_dir();
+        let checksums = || host.run(&["find", data_dir.to_str().unwrap(), "-type", "f", "-exec", "cksum", "{}", "+"]);
+        let before = checksums();
+
+        let mut daemon = host.command(previous_binary().to_str().unwrap());
+        let output = daemon
+            .args(["daemon", "--data-dir"])
+            .arg(&data_dir)
+            .arg("--run-dir")
+            .arg(data_dir.with_file_name("run"))
+            .output();
+        let error = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert!(error.contains("was written by an unsupported version"), "{error}");
+        assert_eq!(checksums(), before);
+    }
+}

@@ -85,7 +85,7 @@ fn check_versions(data_dir: &Path) -> Result<()> {
     formats::check(data_dir)?;
 
     let documents = [
-        (data_dir.join(agent::identity::FILE), "node-identity"),
+        (data_dir.join(agent::identity::FILE), agent::identity::FORMAT_NAME),
         (data_dir.join(SWARM_DIR).join(MEMBERSHIP), "cluster-membership"),
         (data_dir.join(IMAGE_DIR).join(CATALOG_FILE), "image-catalog"),
     ];
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn files_of_another_release_are_not_called_damaged() {
         assert_unreadable(&check_with("formats", "1 metrics\n2 standby-state\n"));
-        assert_unreadable(&check_with("node.json", r#"{"format":2}"#));
+        assert_unreadable(&check_with("node.json", r#"{"format":3}"#));
         assert_unreadable(&check_with("image/index.json", r#"{"version":2}"#));
         assert_unreadable(&check_with("swarm/node.json", r#"{"format":2}"#));
         assert_unreadable(&check_with("swarm/node.json", r#"{"format":1,"role":"witness"}"#));

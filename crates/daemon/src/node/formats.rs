@@ -70,9 +70,9 @@ pub(super) fn check(data_dir: &Path) -> Result<()> {
 /// Records this release's versions. Call it once the previous release can no longer return from a failed upgrade, and
 /// before writing a format that it cannot read.
 pub fn record(data_dir: &Path) {
-    // These depend on the other managers, and the Raft log holds them.
-    let is_of_cluster = |name: &str| [manager::LOG_FORMAT_NAME, manager::STATE_FORMAT_NAME].contains(&name);
-    let formats = current().filter(|(name, _)| !is_of_cluster(name));
+    // These depend on the other managers, and their own files hold them.
+    let of_cluster = [manager::LOG_FORMAT_NAME, manager::STATE_FORMAT_NAME, agent::identity::FORMAT_NAME];
+    let formats = current().filter(|(name, _)| !of_cluster.contains(name));
     let text: String = formats.map(|(name, version)| format!("{version} {name}\n")).collect();
 
     let path = data_dir.join(FILE);

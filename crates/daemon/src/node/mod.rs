@@ -4,6 +4,7 @@
 //! - `state_file`: the persisted membership
 //! - `damage`: detects damaged state files at startup
 //! - `formats`: the versions of the stored formats
+//! - `log_switch`: follows the switch of the logs from format 1
 //! - `key`: the node's private key, including while its manager is locked
 //! - `address`: listen and advertise addresses
 //! - `certificate`: first issue and renewal of the node certificate
@@ -25,6 +26,7 @@ mod cfssl;
 pub mod damage;
 pub mod formats;
 mod key;
+mod log_switch;
 mod port;
 mod project_backups;
 mod projects;
@@ -139,6 +141,8 @@ pub struct ClusterNode {
     projects_gate: watch::Sender<Option<AuthProxyLayer>>,
     /// Whether the log of the node's projects may leave format 1.
     projects_may_switch: watch::Sender<bool>,
+    /// Whether one of the node's logs has left format 1.
+    has_switched_log: watch::Sender<bool>,
     /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
@@ -223,6 +227,7 @@ impl ClusterNode {
             gate: watch::channel(None).0,
             projects_gate: watch::channel(None).0,
             projects_may_switch: watch::Sender::new(true),
+            has_switched_log: watch::Sender::new(false),
             locked: watch::channel(false).0,
             images: Arc::new(images),
             image_store,
@@ -382,7 +387,9 @@ impl ClusterNode {
     fn install_manager(&self, running: &mut Components, manager: Manager) {
         self.gate.send_replace(Some(manager.authorized_services()));
         running.projects.iter().for_each(|projects| projects.set_swarm_manager(Some(&manager)));
-        self.switch_projects_after(&manager);
+        // The log of the projects waits for that of the cluster, because the old binary needs both.
+        log_switch::signal(&manager, self.projects_may_switch.clone());
+        log_switch::signal(&manager, self.has_switched_log.clone());
         running.manager = Some(Arc::new(manager));
         self.locked.send_replace(false);
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::ProjectLog;
-use manager::migration::FORMAT_1;
 use manager::raft::{KEY_FILE, PeerConfig};
 use manager::store::{PausedRequests, RAFT_DIR};
 use manager::{Manager, ManagerConfig, projects};
@@ -15,7 +14,7 @@ use tokio::sync::watch;
 
 use super::project_backups::PolicyReporter;
 use super::state_file::{self, MembershipState};
-use super::{ClusterNode, Components, acme};
+use super::{ClusterNode, Components, acme, log_switch};
 use crate::error::{Result, failed};
 
 /// How long the project manager may take to record the swarm's settings. A hung disk must not block role changes.
@@ -85,25 +84,12 @@ impl ClusterNode {
         };
         let manager = Manager::start(config).await.map_err(failed("read its projects"))?;
 
+        log_switch::signal(&manager, self.has_switched_log.clone());
         manager.set_swarm_manager(running.manager.as_deref());
         self.projects_gate.send_replace(Some(manager.authorized_services()));
         running.project_backups = Some(PolicyReporter::start(manager.store().clone(), self.description.clone()));
         running.projects = Some(manager);
         Ok(())
-    }
-
-    /// Lets the log of the projects leave format 1 once that of the cluster has, because the old binary needs both.
-    pub(super) fn switch_projects_after(&self, manager: &Manager) {
-        let store = manager.store().clone();
-        let may_switch = self.projects_may_switch.clone();
-        tokio::spawn(async move {
-            let mut versions = store.watch();
-            let has_switched = versions.wait_for(|version| *version > 0 && store.published().format() != FORMAT_1);
-            tokio::select! {
-                _ = has_switched => { may_switch.send_replace(true); }
-                () = store.stopped() => {}
-            }
-        });
     }
 
     pub(super) async fn stop_project_manager(&self, running: &mut Components) {

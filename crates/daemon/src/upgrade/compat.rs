@@ -55,6 +55,8 @@ fn formats_in_use(logs: &[Published]) -> impl Iterator<Item = (&'static str, u32
         manager::LOG_FORMAT_NAME => (name, logs.iter().map(level).max().unwrap_or(0)),
         // The log of a locked manager is unknown.
         manager::STATE_FORMAT_NAME => (name, logs.iter().map(Published::format).max().unwrap_or(version)),
+        // Its version follows that of the logs.
+        agent::identity::FORMAT_NAME => (name, 1),
         _ => (name, version),
     })
 }
