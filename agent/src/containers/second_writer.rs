@@ -6,9 +6,6 @@ use super::ContainerManagerInner;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
-/// Programs whose options name the code to run, without their version suffixes.
-const INTERPRETERS: [&str; 11] = ["ash", "bash", "dash", "env", "java", "node", "perl", "php", "python", "ruby", "sh"];
-
 impl ContainerManagerInner {
     /// Checks that a container may start next to the others that write to its volumes.
     pub(super) fn check_second_writer(&self, id: ContainerId) -> Result<()> {
@@ -48,51 +45,27 @@ fn exclusive_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
     record.spec.mounts.iter().filter_map(Mount::exclusive_volume).chain(anonymous.map(|volume| volume.name.as_str()))
 }
 
-/// Returns whether a swarm task and a container from outside its stack run the same program.
+/// Returns whether a swarm task and a container from outside its stack run the same image with the same command.
 fn is_duplicate(one: &ContainerRecord, other: &ContainerRecord) -> bool {
     let service = |record: &ContainerRecord| record.task.filter(|_| record.is_balanced()).map(|task| task.service);
     let is_same_stack = one.spec.labels.get(STACK_LABEL) == other.spec.labels.get(STACK_LABEL);
     let are_both_tasks = service(one).is_some() && service(other).is_some();
-    program(&one.args) == program(&other.args) && service(one) != service(other) && !(are_both_tasks && is_same_stack)
+    let is_same_image = one.image_id == other.image_id || one.spec.has_same_repository(&other.spec);
+
+    is_same_image
+        && has_same_command(one, other)
+        && service(one) != service(other)
+        && !(are_both_tasks && is_same_stack)
 }
 
-/// Returns whether `copy` is a standalone container with the labels and the program of a project's `replica`.
+/// Returns whether `copy` is a standalone container with the labels and the command of a project's `replica`.
 fn is_copy(copy: &ContainerRecord, replica: &ContainerRecord) -> bool {
     let slot = compose_label::copied_replica(&copy.spec.labels, &replica.spec.labels);
     let is_same_replica = copy.task.is_none() && replica.task.is_some_and(|task| Some(task.slot) == slot);
-    is_same_replica && program(&copy.args) == program(&replica.args)
+    is_same_replica && has_same_command(copy, replica)
 }
 
-/// Returns the words of a command that say what it runs: those before its first option, without directories. They
-/// usually stay the same when a server is upgraded or tuned.
-fn program(args: &[String]) -> Vec<&str> {
-    let words = args.iter().take_while(|word| !word.starts_with('-') || *word == "--");
-    let words = Vec::from_iter(words.filter_map(|word| word.rsplit('/').next()));
-
-    let unversioned = words.last().map(|word| word.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.'));
-    if unversioned.is_some_and(|name| INTERPRETERS.contains(&name)) {
-        return args.iter().map(String::as_str).collect();
-    }
-    words
-}
-
-#[cfg(test)]
-mod tests {
-    use super::program;
-
-    #[test]
-    fn options_and_directories_do_not_make_another_program() {
-        for (one, other, expected) in [
-            ("docker-entrypoint.sh postgres", "docker-entrypoint.sh postgres -c fsync=on", true),
-            ("/usr/lib/postgresql/15/bin/postgres -D /data", "postgres -D /var/lib/data", true),
-            ("sh -c serve", "sh -c serve", true),
-            ("docker-entrypoint.sh postgres", "docker-entrypoint.sh pg_dump -U postgres", false),
-            ("tini -- serve", "tini -- backup", false),
-            ("/bin/sh -c serve", "/bin/sh -c backup", false),
-            ("python3.12 -m web", "python3.12 -m backup", false),
-        ] {
-            let [one, other] = [one, other].map(|line| Vec::from_iter(line.split(' ').map(String::from)));
-            assert_eq!(program(&one) == program(&other), expected, "{one:?} {other:?}");
-        }
-    }
+/// Returns whether two containers have the same command. One may spell out what the other takes from its image.
+fn has_same_command(one: &ContainerRecord, other: &ContainerRecord) -> bool {
+    one.args == other.args || one.spec.has_same_command(&other.spec)
 }

@@ -212,6 +212,8 @@ fn command_of_a_service_does_not_run_twice_on_its_volume() {
 
     assert_refused("compose -p project up -d");
     assert_refused("run -d -v data:/data busybox sleep 700");
+    node.ok(&words("tag busybox busybox:next"));
+    assert_refused("run -d -v data:/data busybox:next sleep 700");
     node.ok(&words("run --rm -v data:/data busybox true"));
     node.ok(&words("run -d --init -v data:/data:ro busybox sleep 700"));
     node.ok(&words("run -d --init -l io.orca.volume.shared=true -v data:/data busybox sleep 700"));

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{CACHE_VOLUME_LABEL, Mount, MountSource, Node, Service, ServiceSpec, TemplateContext, VolumeSpec};
+use crate::{
+    CACHE_VOLUME_LABEL, ContainerSpec, Mount, MountSource, Node, Service, ServiceSpec, TemplateContext, VolumeSpec,
+};
 
 /// The label that lets a task write to a volume while its predecessor still does, if it is `true`. On a service, it
 /// applies to all volumes.
@@ -62,6 +64,21 @@ impl Mount {
         // The volume of a plugin may be a block device.
         let is_guarded = spec.is_local() || spec.driver.is_some();
         self.writable_volume().filter(|name| is_guarded && !has_shared_label(&spec.labels) && !is_per_task(name))
+    }
+}
+
+impl ContainerSpec {
+    /// Returns whether two containers have the same image name, whatever its registry, namespace, tag or digest.
+    pub fn has_same_repository(&self, other: &Self) -> bool {
+        fn name(image: &str) -> Option<&str> {
+            image.rsplit('/').next()?.split([':', '@']).next()
+        }
+        name(&self.image) == name(&other.image)
+    }
+
+    /// Returns whether two containers declare the same entrypoint and command.
+    pub fn has_same_command(&self, other: &Self) -> bool {
+        self.entrypoint == other.entrypoint && self.command == other.command
     }
 }
 

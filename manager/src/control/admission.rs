@@ -131,8 +131,9 @@ mod tests {
         let mut service = rolling("web", |_| ());
         (service.name, service.network) = (format!("{stack}_web"), NetworkMode::None);
         service.stack = Some(StackMember { stack: stack.into(), key: "web".into() });
-        // With the same target, the state machine would refuse a renamed service as soon as the first one has a task.
-        service.container.mounts = vec![Mount { target: format!("/{stack}"), read_only: false, source }];
+        service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        // With the same command, the state machine would refuse a second copy as soon as the first one has a task.
+        service.container.command = Some(vec![stack.into()]);
         let declared = Stack { name: stack.into(), services: vec![service], ..Stack::default() };
         let mut request = Request::new(ApplyStackRequest { stack: Some(declared.into()), ..Default::default() });
         request.extensions_mut().insert(Scope([stack.into()].into()));

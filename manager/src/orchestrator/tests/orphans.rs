@@ -91,16 +91,13 @@ fn renamed_writer_is_recognized_without_a_list_of_services() {
     let mut world = running(1, with_volume(named("web")));
     let labels = [(model::STACK_LABEL.into(), "shop".into())].into();
     let mut spec = Box::new(ServiceSpec { name: "shop_db".into(), stack: None, labels, ..with_volume(named("db")) });
+    spec.container.image = "orca/demo:next".into();
+    spec.container.env.insert("CHANGED".into(), "yes".into());
     let error = world.try_apply([Command::CreateService { spec: spec.clone(), ids: IdSource::new(7) }]).unwrap_err();
     assert!(error.to_string().contains("--prune"), "{error}");
 
     spec.container.command = Some(vec!["worker".into()]);
-    let create = Command::CreateService { spec: spec.clone(), ids: IdSource::new(7) };
-    world.clone().apply([create.clone()]);
     world.now = world.now.plus(std::time::Duration::from_secs(3600));
-    world.try_apply([create]).unwrap_err();
-
-    spec.container.image = "backup".into();
     world.apply([Command::CreateService { spec, ids: IdSource::new(7) }]);
 
     let mut world = running(1, with_volume(service("web")));
@@ -220,37 +217,65 @@ fn rolled_back_service_restarts_despite_the_failed_migration() {
 }
 
 #[test]
-fn stack_does_not_start_a_twin_of_a_writer_outside_it() {
+fn stack_does_not_start_a_second_copy_of_a_writer_outside_it() {
     for old in [named("web"), service("web")] {
         let mut world = running(1, with_volume(old));
-        let mut twin = ServiceSpec { name: "next-web".into(), network: NetworkMode::None, ..with_volume(named("web")) };
-        twin.stack.as_mut().unwrap().stack = "next".into();
+        let mut copy = ServiceSpec { name: "next-web".into(), network: NetworkMode::None, ..with_volume(named("web")) };
+        copy.stack.as_mut().unwrap().stack = "next".into();
 
-        let error = world.up(model::Stack { name: "next".into(), networks: Vec::new(), ..stack([twin]) }).unwrap_err();
+        let error = world.up(model::Stack { name: "next".into(), networks: Vec::new(), ..stack([copy]) }).unwrap_err();
         assert!(error.to_string().contains("remove that one first"), "{error}");
     }
 }
 
 #[test]
-fn writer_with_another_image_is_refused_if_it_is_configured_alike_and_otherwise_announced() {
-    let configured = |key, command: &str| {
-        let mut spec = with_volume(named(key));
-        spec.container.command = Some(vec![command.into()]);
-        spec
-    };
-    let create = |command| {
+fn writer_with_another_image_or_command_is_announced() {
+    for (image, command) in [("postgis", None), ("orca/demo", Some(vec!["backup".into()]))] {
         let labels = [(model::STACK_LABEL.into(), "other".into())].into();
-        let mut spec = ServiceSpec { name: "other_db".into(), stack: None, labels, ..configured("db", command) };
-        spec.container.image = "postgis".into();
+        let mut spec = ServiceSpec { name: "other_db".into(), stack: None, labels, ..with_volume(named("db")) };
+        spec.container.image = image.into();
+        spec.container.command = command;
         spec.network = NetworkMode::None;
-        [Command::CreateService { spec: Box::new(spec), ids: IdSource::new(7) }]
+
+        let mut world = running(1, with_volume(named("web")));
+        let before = world.state.clone();
+        world.apply([Command::CreateService { spec: Box::new(spec), ids: IdSource::new(7) }]);
+        assert!(crate::warnings::between(&before, &world.state).concat().contains("together with service shop-web"));
+    }
+}
+
+fn with_host_path(mut spec: ServiceSpec, path: &str, command: &str) -> ServiceSpec {
+    let source = model::MountSource::Bind {
+        path: path.into(),
+        create: true,
+        propagation: Default::default(),
+        recursive: Default::default(),
+        relabel: None,
     };
-    let mut world = running(1, configured("web", "postgres"));
+    spec.container.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }];
+    spec.container.command = Some(vec![command.into()]);
+    spec
+}
 
-    let error = world.try_apply(create("postgres")).unwrap_err();
-    assert!(error.to_string().contains("together with service shop-web"), "{error}");
+#[test]
+fn dropped_service_keeps_its_host_path_from_any_image() {
+    for (path, is_refused) in [("/srv/db", true), ("/var/run/docker.sock", false)] {
+        let mut world = running(1, with_host_path(named("web"), path, "postgres"));
+        let mut renamed = with_host_path(named("db"), path, "tuned");
+        renamed.container.image = "postgis".into();
 
-    let before = world.state.clone();
-    world.apply(create("backup"));
-    assert!(crate::warnings::between(&before, &world.state).concat().contains("together with service shop-web"));
+        let error = world.up(stack([renamed])).err().map(|error| error.to_string());
+        assert_eq!(error.is_some_and(|error| error.contains("the host path /srv/db")), is_refused, "{path}");
+    }
+}
+
+#[test]
+fn second_file_of_a_project_can_add_a_worker_but_no_second_copy() {
+    for (command, is_refused) in [("serve", true), ("work", false)] {
+        let mut world = running(1, with_host_path(service("web"), "/code", "serve"));
+        let added = with_host_path(service("other"), "/code", command);
+
+        let result = world.up_with(stack([added]), |apply| apply.orphans.push("web".into()));
+        assert_eq!(result.is_err(), is_refused, "{command}");
+    }
 }

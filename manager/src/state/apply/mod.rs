@@ -38,6 +38,7 @@ mod revisions;
 mod routes;
 mod scale_down;
 mod schedules;
+mod second_copies;
 mod secrets;
 mod services;
 mod size_limits;

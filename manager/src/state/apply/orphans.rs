@@ -1,19 +1,15 @@
 //! Decides what happens to orphans: the services that their stack no longer declares (ADR 83).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec, Timestamp};
+use model::{Mount, PortSpec, Service, ServiceSpec};
 
 use super::conflicts::fixed_addresses;
 use super::handover::can_hand_over;
+use super::second_copies::check_orphan;
 use super::{ApplyError, Draft};
+use crate::state::State;
 use crate::state::running::is_running_migration;
-use crate::state::succession::has_same_process;
-use crate::state::{ApplyStack, State};
-
-/// Services that are created one by one within this time count as coming from the same stack file.
-const DEPLOYMENT_SPAN: Duration = Duration::from_secs(60);
 
 impl Draft<'_> {
     /// Retires the orphans of a stack that are pruned, and checks that the others can stay. `before` is the state
@@ -42,7 +38,7 @@ impl Draft<'_> {
                 check_not_migrating(before, &orphan)?;
             }
             if !prune && !orphan.retiring {
-                declared.iter().try_for_each(|service| check_one_writer(before, &orphan, service))?;
+                declared.iter().try_for_each(|service| check_orphan(before, &orphan, service))?;
                 continue;
             }
 
@@ -73,76 +69,6 @@ impl Draft<'_> {
             }
         }
     }
-}
-
-/// Rejects the new services of a deployment that would write to the same files as the services that they replace.
-pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
-    let declared = BTreeSet::from_iter(apply.stack.services.iter().map(|spec| &spec.name));
-    let is_orphan = |old: &ServiceSpec| {
-        !declared.contains(&old.name) && (old.is_swarm() || apply.orphans.iter().any(|key| key == old.key()))
-    };
-
-    let mut added = apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none());
-    added.try_for_each(|spec| {
-        check_no_twin(after, spec, |twin, storage| {
-            if is_same_stack(&twin.spec, spec) {
-                return is_orphan(&twin.spec);
-            }
-            // The whole stack may have been renamed, or may replace a Compose project.
-            spec.is_swarm() && is_exclusive(spec, storage)
-        })
-    })
-}
-
-/// Rejects a service that is created on its own, and may be a renamed one. Docker's CLI neither says which services a
-/// stack file has dropped, nor shows warnings.
-pub(super) fn check_created_service(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<(), ApplyError> {
-    check_no_twin(state, spec, |twin, storage| {
-        let is_identical = has_same_process(&twin.spec.container, &spec.container);
-        let is_established = now.since(twin.meta.created_at) > DEPLOYMENT_SPAN && !state.is_one_off(twin);
-        (is_identical || is_established) && is_exclusive(spec, storage)
-    })
-}
-
-fn is_same_stack(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    one.stack.as_ref().map(|member| &member.stack) == other.stack.as_ref().map(|member| &member.stack)
-}
-
-fn is_exclusive(spec: &ServiceSpec, volume: &str) -> bool {
-    spec.mounts().any(|mount| mount.exclusive_volume() == Some(volume))
-}
-
-fn check_no_twin(
-    state: &State,
-    spec: &ServiceSpec,
-    is_dropped: impl Fn(&Service, &str) -> bool,
-) -> Result<(), ApplyError> {
-    let twin = state.twins_of(spec).find(|(twin, storage)| is_dropped(twin, storage));
-    twin.map_or(Ok(()), |(twin, storage)| Err(second_writer(spec, storage, twin)))
-}
-
-fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {
-    let remedy = match (is_same_stack(spec, &writer.spec), spec.is_swarm()) {
-        (true, true) => "add `--prune`",
-        (true, false) => "add `--remove-orphans`",
-        (false, _) => "remove that one first",
-    };
-    let reason = format!(
-        "it would write to volume {volume} together with service {}. If it replaces that service, {remedy}. \
-         Otherwise allow both writers with the label {SHARED_VOLUME_LABEL}=true",
-        writer.spec.name
-    );
-    ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason }
-}
-
-/// Rejects a service that starts to write a volume of an orphan, as after a rename. Compose projects are exempt,
-/// because `up` may declare only some of their services.
-fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Result<(), ApplyError> {
-    let declared = before.service_named(&service.spec.name).filter(|it| !it.retiring);
-    let known = declared.map(exclusive_volumes).unwrap_or_default();
-    let added = &exclusive_volumes(service) - &known;
-    let volume = (&added & &exclusive_volumes(orphan)).pop_first();
-    volume.map_or(Ok(()), |volume| Err(second_writer(&service.spec, volume, orphan)))
 }
 
 /// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.

@@ -37,7 +37,7 @@ impl Draft<'_> {
         }
         self.pin_backend_cas(&mut spec, []);
         self.check_service(&spec)?;
-        super::orphans::check_created_service(&self.state, &spec, self.now)?;
+        super::second_copies::check_created_service(&self.state, &spec)?;
 
         let create_only = spec.container.needs_client();
         self.submit_service(Service::new(id, self.new_meta(), spec, create_only))

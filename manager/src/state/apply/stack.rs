@@ -104,7 +104,7 @@ impl Draft<'_> {
         let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
         if apply.deferred.is_empty() {
             self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
-            super::orphans::check_renames(&before, &self.state, apply)?;
+            super::second_copies::check_deployment(&before, &self.state, apply)?;
         } else if !apply.stack.services.iter().all(|spec| spec.is_swarm() && spec.mode.is_job()) {
             let reason = "only jobs can be deployed while other services are deferred".into();
             return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });

@@ -1,0 +1,124 @@
+//! Refuses a renamed or duplicated service that would write to storage which another one is using (ADR 80).
+
+use std::collections::BTreeSet;
+
+use model::{ContainerSpec, Mount, SHARED_VOLUME_LABEL, Service, ServiceSpec, Task, has_shared_label};
+
+use super::ApplyError;
+use crate::state::{ApplyStack, State};
+
+/// A volume or host path to which only one service should write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Storage<'a> {
+    Volume(&'a str),
+    HostPath(&'a str),
+}
+
+impl<'a> Storage<'a> {
+    fn of(mount: &'a Mount) -> Option<Self> {
+        // Two services expand such a name differently.
+        let volume = mount.exclusive_volume().filter(|name| !name.contains(".Service."));
+        let path = mount.writable_path().filter(|path| !path.ends_with(".sock") && !path.contains(".Service."));
+        volume.map(Self::Volume).or(path.map(Self::HostPath))
+    }
+}
+
+/// Rejects the new services of a deployment that are second copies of services which its file does not declare.
+pub(super) fn check_deployment(before: &State, after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
+    let declared = BTreeSet::from_iter(apply.stack.services.iter().map(|spec| &spec.name));
+
+    for spec in apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none()) {
+        // `up` may leave out services of its file, so it lists the others.
+        let is_listed =
+            |other: &ServiceSpec| is_same_stack(spec, other) && apply.orphans.iter().any(|it| it == other.key());
+        check_no_original(after, spec, |other| {
+            !declared.contains(&other.name) && (spec.is_swarm() || is_listed(other))
+        })?;
+    }
+    Ok(())
+}
+
+/// Rejects a second copy that Docker's CLI creates for a stack. That client does not say what its file declares.
+pub(super) fn check_created_service(state: &State, spec: &ServiceSpec) -> Result<(), ApplyError> {
+    if spec.stack.is_none() { Ok(()) } else { check_no_original(state, spec, |_| true) }
+}
+
+/// Rejects a service of a stack that starts to write to the storage of `orphan`, whatever the two run.
+pub(super) fn check_orphan(before: &State, orphan: &Service, service: &Service) -> Result<(), ApplyError> {
+    let declared = before.service_named(&service.spec.name).filter(|it| !it.retiring);
+    let added = &storage_of_revisions(service) - &declared.map(storage_of_revisions).unwrap_or_default();
+
+    let taken = (&added & &storage_of_revisions(orphan)).pop_first();
+    taken.map_or(Ok(()), |storage| Err(refusal(&service.spec, storage, orphan)))
+}
+
+/// Rejects `spec` if a running service for which `counts` holds has the same image and command on its storage.
+fn check_no_original(
+    state: &State,
+    spec: &ServiceSpec,
+    counts: impl Fn(&ServiceSpec) -> bool,
+) -> Result<(), ApplyError> {
+    if spec.mode.is_job() || spec.max_slots() == Some(0) || storage_of_service(spec).next().is_none() {
+        return Ok(());
+    }
+
+    let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
+    let staying = state.services.values().filter(|it| !it.removing && !it.retiring && it.spec.name != spec.name);
+    for other in staying.filter(|other| counts(&other.spec)) {
+        if let Some(storage) = duplicated_storage(spec, &other.spec)
+            && state.tasks_of(other.id).any(runs)
+        {
+            return Err(refusal(spec, storage, other));
+        }
+    }
+    Ok(())
+}
+
+/// Returns storage on which both services run the same image with the same command.
+fn duplicated_storage<'a>(spec: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<Storage<'a>> {
+    // In another stack, the same path may well be on another node.
+    let is_comparable = |storage: &Storage<'_>| matches!(storage, Storage::Volume(_)) || is_same_stack(spec, other);
+
+    spec.containers().find_map(|own| {
+        let originals = other.containers().filter(|it| own.has_same_repository(it) && own.has_same_command(it));
+        let held = BTreeSet::from_iter(originals.flat_map(|original| storage_of(other, original)));
+        storage_of(spec, own).filter(is_comparable).find(|storage| held.contains(storage))
+    })
+}
+
+fn storage_of<'a>(spec: &'a ServiceSpec, container: &'a ContainerSpec) -> impl Iterator<Item = Storage<'a>> {
+    container.mounts.iter().filter(|_| !has_shared_label(&spec.labels)).filter_map(Storage::of)
+}
+
+fn storage_of_service(spec: &ServiceSpec) -> impl Iterator<Item = Storage<'_>> {
+    spec.containers().flat_map(move |container| storage_of(spec, container))
+}
+
+/// Returns the storage that the revisions of a swarm service write to.
+fn storage_of_revisions(service: &Service) -> BTreeSet<Storage<'_>> {
+    let runs = service.may_have_containers() && service.spec.is_swarm();
+    [&service.spec, service.serving_spec()].into_iter().filter(|_| runs).flat_map(storage_of_service).collect()
+}
+
+fn is_same_stack(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.stack.as_ref().map(|member| &member.stack) == other.stack.as_ref().map(|member| &member.stack)
+}
+
+fn refusal(spec: &ServiceSpec, storage: Storage<'_>, writer: &Service) -> ApplyError {
+    let storage = match storage {
+        Storage::Volume(name) => format!("volume {name}"),
+        Storage::HostPath(path) => format!("the host path {path}"),
+    };
+    let remedy = match (is_same_stack(spec, &writer.spec), spec.is_swarm()) {
+        (true, true) => "add `--prune`",
+        (true, false) => "add `--remove-orphans`",
+        (false, _) => "remove that one first",
+    };
+
+    let reason = format!(
+        "it would write to {storage} together with service {}. If it replaces that service, {remedy}. \
+         Otherwise allow both writers with the label {SHARED_VOLUME_LABEL}=true",
+        writer.spec.name
+    );
+    ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason }
+}
