@@ -21,7 +21,7 @@ pub enum Error {
     #[error("the leader changed while the change was being committed: check whether it was applied before retrying")]
     OutcomeUnknown,
     /// The log has format 1, in which this release cannot write, and not every manager can read format 2.
-    #[error("the cluster accepts no changes until its upgrade is complete{}", upgrade_advice(managers))]
+    #[error("this change must wait until the cluster's upgrade is complete{}", upgrade_advice(managers))]
     Upgrading {
         /// The names of the other managers that are not known to run this release.
         managers: Vec<String>,

@@ -64,7 +64,8 @@ pub fn view(
         error: machine.error().cloned().or(machine.passive_reason().map(Into::into)),
         attachments: attachments.collect(),
         mounts: mounts(record, volumes),
-        stopped_by_user: machine.is_stopped(),
+        stopped_by_user: machine.is_stopped()
+            && (record.intent.stopped || record.task.is_none_or(|task| task.volumes_since.is_none())),
         last_run_oom_killed: machine.last_exit().is_some_and(|exit| exit.oom_killed),
         labels: record.labels.clone(),
         health_log: monitor.map(Monitor::log).unwrap_or_default(),

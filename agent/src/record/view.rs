@@ -46,6 +46,8 @@ pub struct ContainerView {
     /// The container's network attachments.
     pub attachments: Vec<AttachmentView>,
     pub mounts: Vec<MountView>,
+    /// Whether a user has stopped the container. For a project's, only once its manager has recorded that, because a
+    /// start must otherwise be requested as a restart.
     pub stopped_by_user: bool,
     /// Whether the OOM killer ended the last run. Unlike in `status`, this stays set while the next run is running.
     pub last_run_oom_killed: bool,

@@ -40,6 +40,9 @@ impl<'a> Lifecycle<'a> {
     /// Starts the stopped containers of the services in `graph`. With `until_serving`, also waits until they are
     /// running and healthy.
     pub async fn start(self, view: &ProjectState, graph: ServiceGraph, until_serving: bool) -> Result<()> {
+        // A manager that cannot record changes refuses even this. Its view may list stopped containers as running.
+        control_tasks(self.session.connection(), Vec::new(), IntentAction::Start).await?;
+
         let mut progress = Progress::new(self.session);
         let keys = graph.keys(&[]);
         self.run_startup(Startup::new(graph, view), view.version, &mut progress).await?;

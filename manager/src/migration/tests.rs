@@ -228,6 +228,10 @@ async fn log_keeps_format_1_at_level_1() {
 
         let refused = store.propose(change(&before)).await.map(drop);
         assert!(matches!(refused, Err(Error::Upgrading { .. })), "{name}: {refused:?}");
+
+        let user = store::RequestMeta { actor: "root".into(), request_id: 7 };
+        let unchanged = store.propose_for(&user, Vec::new()).await.map(drop);
+        assert!(matches!(unchanged, Err(Error::Upgrading { .. })), "{name}: {unchanged:?}");
         store.shutdown().await;
 
         let stored = store::read(dir.path(), None).unwrap();

@@ -50,12 +50,17 @@ pub struct Batch {
 /// Decides `requests` in order, each on the state that the previous one has left.
 pub fn decide(rules: &Rules, base: &Published, outdated: &Outdated, requests: &[Entry]) -> Batch {
     let mut state = base.state.clone();
-    let answer = |request| {
+    let answer = |request: &Entry| {
         let before = state.clone();
-        if let Some((next, _)) = rules.next_state(&before, request)? {
-            if base.format1.is_some() {
-                check_switch(outdated, &next)?;
-            }
+        let next = rules.next_state(&before, request)?.map(|(next, _)| next);
+
+        // A log that cannot be written lacks what the nodes report, so a user must not hear that nothing is to be done.
+        let is_new_of_user = !request.actor.is_empty() && !before.requests.contains(request.request_id);
+        if base.format1.is_some() && (next.is_some() || is_new_of_user) {
+            check_switch(outdated, next.as_ref().unwrap_or(&before))?;
+        }
+
+        if let Some(next) = next {
             state = Arc::new(next);
         }
         Ok(Applied { before, after: state.clone() })

@@ -214,3 +214,35 @@ fn previous_build_changes_no_file_after_the_switch() {
         assert_eq!(checksums(), before);
     }
 }
+
+#[test]
+fn project_that_is_stopped_during_the_upgrade_is_not_called_running_and_starts_afterwards() {
+    let mut cluster = Cluster::start(&previous_binary(), 2);
+    with_busybox(&cluster);
+    cluster.form(2, 0);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let project = "name: mine\nservices: {web: {image: busybox, init: true, command: sleep 600}}";
+    std::fs::write(file.path(), project).unwrap();
+    let compose =
+        |command: &'static str| ["compose", "-f", file.path().to_str().unwrap()].into_iter().chain(command.split(' '));
+    cluster.host(2).ok(&Vec::from_iter(compose("up -d")));
+
+    let upgrade = |cluster: &mut Cluster, number: usize| {
+        cluster.stop_daemon(number);
+        cluster.hosts[number - 1].program = orca_binary().into();
+        cluster.start_daemon(number);
+    };
+    upgrade(&mut cluster, 2);
+    cluster.host(2).ok(&["stop", "mine-web-1"]);
+    for command in [Vec::from_iter(compose("up -d")), Vec::from_iter(compose("start")), vec!["start", "mine-web-1"]] {
+        let error = cluster.host(2).fails(&command);
+        assert!(error.contains("upgrade is complete"), "{command:?}: {error}");
+    }
+
+    upgrade(&mut cluster, 1);
+    let host = cluster.host(2);
+    cluster.wait_for("the log has switched", || create_config(host, "after"));
+    host.ok(&["start", "mine-web-1"]);
+    host.ok(&["exec", "mine-web-1", "true"]);
+}
