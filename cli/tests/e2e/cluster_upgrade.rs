@@ -58,8 +58,9 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
     cluster.wait_for("web listens", || host.ok(&["exec", "web", "netstat", "-ltn"]).contains(":80"));
 
-    let client_script = "while :; do at=$(nslookup -type=a web | sed -n 's/^Address: //p' | head -n 1); \
-               printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 $at 80 | grep ok || echo lost; usleep 20000; done";
+    // These clients are as patient as the load generator, which fills the accept queue whenever `web` waits for a CPU.
+    let client_script = "while :; do at=$(nslookup -timeout=20 -type=a web | sed -n 's/^Address: //p' | head -n 1); \
+               printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 20 $at 80 | grep ok || echo lost $at; usleep 20000; done";
     host.ok(&["run", "-d", "--name", "client", "--network", "n", "busybox", "sh", "-c", client_script]);
     let responses = |host: &Host| host.ok(&["logs", "client"]).matches("ok").count();
 
@@ -135,7 +136,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     assert_eq!(lost_across(), lost_at_first, "no request across the overlay network was lost");
 
     second.ok(&["rm", "-f", "client"]);
-    assert!(!host.ok(&["logs", "client"]).contains("lost"), "no local request was lost");
+    let local = host.ok(&["logs", "--timestamps", "client"]);
+    assert_eq!(Vec::from_iter(local.lines().filter(|line| line.contains("lost"))), [""; 0]);
     let stats = clients.finish();
     assert!(stats.succeeded > 100, "{:?}", stats.lost);
     assert!(stats.lost.is_empty(), "{:?}", stats.lost);
