@@ -150,6 +150,7 @@ impl Agent {
         })
         .await?;
         if project_log == ProjectLog::Missing {
+            keep_volumes_of_services(&db, &mut contents).await?;
             release_projects(&db, &mut contents).await?;
         }
 
@@ -458,6 +459,19 @@ impl Agent {
         self.node.containers.abort_actions().await;
         self.node.containers.flush().await
     }
+}
+
+/// Keeps the anonymous volumes of swarm tasks when their containers are removed because a new log lacks them.
+async fn keep_volumes_of_services(db: &Db, contents: &mut LoadedState) -> Result<()> {
+    let is_swarm_task = |record: &&mut ContainerRecord| record.task.is_some_and(|task| task.volumes_since.is_none());
+    let has_anonymous = |record: &&mut ContainerRecord| record.volumes.iter().any(|volume| volume.anonymous);
+
+    for record in contents.containers.iter_mut().filter(is_swarm_task).filter(has_anonymous) {
+        record.volumes.iter_mut().for_each(|volume| volume.anonymous = false);
+        db.save_container(record);
+        db.flush().await?;
+    }
+    Ok(())
 }
 
 /// Makes the containers of projects standalone. This must be on disk before a manager creates its new log.

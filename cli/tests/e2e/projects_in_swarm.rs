@@ -448,3 +448,21 @@ fn project_keeps_running_and_keeps_its_volumes_when_its_log_is_moved_away() {
         assert_eq!(run(host, "ps -a --filter name=app-db --format {{.Names}}"), "app-db-1\n", "{log}");
     }
 }
+
+#[test]
+fn anonymous_volume_of_a_stack_stays_when_the_log_is_moved_away() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    let file = "services: {db: {image: busybox, init: true, command: sleep 600, volumes: [/data]}}";
+    pipe(cluster.host(1), "stack deploy -q -c - shop", file).unwrap();
+    let volume = run(cluster.host(1), "volume ls -q");
+    assert_eq!(volume.lines().count(), 1);
+
+    cluster.kill_daemon(1);
+    std::fs::remove_dir_all(cluster.host(1).data_dir().join("raft")).unwrap();
+    cluster.start_daemon(1);
+
+    let host = cluster.host(1);
+    cluster.wait_for("the container is removed", || run(host, "ps -aq").is_empty());
+    assert_eq!(run(host, "volume ls -q"), volume);
+}
