@@ -131,6 +131,16 @@ pub enum Error {
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
     #[error(
+        "the image has new files in {target}, which the replica's anonymous volume there would hide. If {target} holds \
+         code, remove its VOLUME or mount, or give the service the label {label}=true (deploy.labels), so that each \
+         task gets a new volume. If it holds data, mount a named volume there"
+    )]
+    HiddenFiles { target: String, label: &'static str },
+    #[error(
+        "{mount} would hide the files that the replica has at {target}, in its anonymous volume {anonymous}: {remedy}"
+    )]
+    HiddenData { mount: String, target: String, anonymous: String, remedy: &'static str },
+    #[error(
         "this definition of {service} was restored, and a later one kept its data in {locations}. Deploy a version \
          that mounts it, or continue without that data with `{force}`"
     )]
@@ -313,6 +323,8 @@ impl Error {
             | Self::Signal { .. }
             | Self::Setting(_)
             | Self::Spec { .. }
+            | Self::HiddenFiles { .. }
+            | Self::HiddenData { .. }
             | Self::Log(_)
             | Self::OomScore { .. }
             | Self::NotAttachable(_)

@@ -325,6 +325,7 @@ impl Session {
             authority,
             volumes,
             volume_ids,
+            anonymous_volume_owners: self.volumes.by_slot().into_keys().map(|(service, _)| service).collect(),
             handovers,
             replaced_volumes: self.volumes.replaced(),
             move_reports,

@@ -14,6 +14,8 @@ use testkit::Random;
 
 /// The label of a container that changes no file in its volumes.
 pub const IDLE_LABEL: &str = "sim.idle";
+/// The label of a container whose image declares a `VOLUME`.
+pub const IMAGE_VOLUME_LABEL: &str = "sim.image-volume";
 /// A limit per node that no run reaches. It gives the replicas on each node their own copy of a volume.
 pub const AMPLE_PER_NODE: u32 = 100_000;
 /// The tag of an image that no registry has.

@@ -25,6 +25,7 @@ fn release_mutants_are_caught_by_their_invariants() {
         (Bug::RollsBackOneService, "the whole stack", "keeps the failed release"),
         (Bug::OverlooksChangedFiles, "changed its files", "on data of"),
         (Bug::HidesFailure, "the whole stack", "succeeded without"),
+        (Bug::ForgetsHome, "an image's volume", "empty anonymous volume"),
         (Bug::TakesOverEarly, "a route moves", "before it had succeeded"),
     ] {
         let sequence = SEQUENCES.iter().find(|sequence| sequence.name.contains(name)).unwrap();

@@ -1,6 +1,7 @@
 //! The anonymous volumes of swarm replicas, which pass from task to task within a slot and have one writer (ADR 80).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::{Assignments, ServiceId, Task};
 
@@ -13,7 +14,7 @@ use crate::worker::{self, VolumeWriter};
 
 impl ContainerManagerInner {
     /// Gives the anonymous volumes of a container to its slot, if it was created before its task counted as a replica.
-    pub(super) fn claim_replica_volumes(&self, desired: &Assignments) {
+    pub(super) fn claim_replica_volumes(self: &Arc<Self>, desired: &Assignments) {
         let is_replica = |entry: &&Entry| {
             entry.record.task.and_then(|owner| desired.tasks.get(&owner.task)).is_some_and(|task| task.is_replica)
         };
@@ -38,6 +39,13 @@ impl ContainerManagerInner {
             {
                 task.is_replica = true;
                 self.db.save_container(&entry.record);
+
+                let adoption = self.executor.clone().adopt_replica_volumes(entry.record.clone());
+                self.spawn(async move {
+                    if let Err(error) = adoption.await {
+                        tracing::warn!(container = %id, %error, "failed to record the image's files in its volumes");
+                    }
+                });
             }
         }
     }

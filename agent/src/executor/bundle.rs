@@ -36,6 +36,11 @@ impl Executor {
             self.reset_writable_layer(record, &image)?;
         }
 
+        for name in
+            record.spec.mounts.iter().filter(|_| record.is_swarm_task()).filter_map(model::Mount::writable_volume)
+        {
+            self.volumes.mark_service_data(name)?;
+        }
         self.inherit_volumes(record)?;
         // The first attempt may have failed or been interrupted.
         self.initialize_once(record, &image)?;

@@ -85,6 +85,33 @@ impl Executor {
         on_dedicated_thread("populating volumes", move || executor.initialize_once(&record, &image)).await
     }
 
+    /// Checks that a replica's new container hides neither the replica's data nor its own image's files. The slot's last
+    /// task still runs then. Blocks the thread.
+    pub(crate) fn check_replica_volumes(&self, record: &ContainerRecord, image: &Image) -> Result<()> {
+        if !record.task.is_some_and(|task| task.is_replica) {
+            return Ok(());
+        }
+        for inheritance in self.inheritances(record) {
+            self.volumes.check_inheritance(&inheritance)?;
+        }
+
+        let is_anonymous = |name: &str| record.volumes.iter().any(|volume| volume.anonymous && volume.name == name);
+        for copy in volume_copies(record).filter(|copy| is_anonymous(copy.volume)) {
+            let root = MergedRoot::new(self.images.prepare(image, &self.unpacker)?);
+            self.volumes.check_hides_nothing(copy, &record.image_id, &root)?;
+        }
+        Ok(())
+    }
+
+    /// Records which image's files the anonymous volumes of a running container have.
+    ///
+    /// # Errors
+    /// Fails if the image cannot be read.
+    pub async fn adopt_replica_volumes(self: Arc<Self>, record: ContainerRecord) -> Result<()> {
+        let check = move || self.check_replica_volumes(&record, &self.images.get(&record.image_id)?);
+        on_dedicated_thread("reading the files below a volume", check).await
+    }
+
     /// Fills the named volumes that replace a replica's anonymous ones. Only a start may call this, because the slot's
     /// last writer still runs while the container is prepared. Blocks the thread.
     pub(super) fn inherit_volumes(&self, record: &ContainerRecord) -> Result<()> {
@@ -112,7 +139,7 @@ impl Executor {
         let of_main = main.into_iter().flat_map(|main| &main.spec.container.mounts).map(|mount| (None, mount));
         own.chain(of_main)
             .filter_map(|(member, mount)| self.volumes.inheritance(task, member, mount))
-            .filter(|found| record.volumes.iter().any(|volume| volume.name == found.named))
+            .filter(|found| record.spec.mounts.contains(&found.mount) || mounts_volume_of(record, found))
             .collect()
     }
 
@@ -131,7 +158,7 @@ impl Executor {
         let holder = format!("populate-{}", record.id);
         let awaited = self.inheritances(record);
         let populated = volume_copies(record)
-            .filter(|copy| awaited.iter().all(|it| it.named != copy.volume))
+            .filter(|copy| awaited.iter().all(|it| it.mount.writable_volume() != Some(copy.volume)))
             .filter(|copy| !(is_remapped && self.volumes.is_host_path(copy.volume)))
             .try_for_each(|copy| self.volumes.populate(copy, &root, &holder));
         self.volumes.release_mounts(&holder);
@@ -174,6 +201,10 @@ impl Executor {
         }
         Ok(root)
     }
+}
+
+fn mounts_volume_of(record: &ContainerRecord, inheritance: &Inheritance) -> bool {
+    record.volumes.iter().any(|volume| inheritance.mount.writable_volume() == Some(volume.name.as_str()))
 }
 
 fn needs_initialization(record: &ContainerRecord, image: &Image) -> bool {

@@ -303,6 +303,7 @@ impl Executor {
         on_dedicated_thread("preparing a container", move || {
             check_bind_sources(&executor.paths, &record.spec)?;
             executor.images.prepare(&image, &executor.unpacker)?;
+            executor.check_replica_volumes(&record, &image)?;
             create_dirs(&executor.paths, record.id)?;
             if record.task.is_some()
                 && let Err(error) = executor.initialize_once(&record, &image)

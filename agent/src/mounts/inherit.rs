@@ -1,6 +1,6 @@
-//! Fills a named volume from the anonymous volume whose place it takes in a replica.
+//! Passes the files of a replica's anonymous volume on to the mount that takes its place (ADR 80).
 //!
-//! Two markers next to the data keep old files from coming back into a volume that was emptied or removed on purpose.
+//! An empty local volume gets a copy. The task fails if any other mount would hide the files by accident.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,58 +10,101 @@ use image::MergedRoot;
 use model::{Mount, MountSource};
 use sys::fs::{Durability, remove_synced, write_atomic};
 
+use super::populate::is_empty;
 use super::{VolumeCopy, Volumes};
 use crate::record::{TaskRef, VolumeOwner};
 use crate::{Error, Result};
 
-/// Marks an anonymous volume whose slot has started on a named one, until the slot returns to it.
+/// Marks an anonymous volume whose slot has started on another mount, until the slot returns to it. It is empty, or
+/// has the name of the volume to which a copy has begun.
 const SUPERSEDED: &str = "superseded";
-/// Holds the name of the only anonymous volume from which a named one may be filled.
-const INHERITED: &str = "inherited";
 
-/// A named volume that is mounted where the slot last had an anonymous one.
+/// A mount at the path where the slot last had an anonymous volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inheritance {
-    pub named: String,
-    pub anonymous: String,
+    pub mount: Mount,
+    anonymous: String,
 }
 
 impl Volumes {
     /// Returns what `mount` takes over in the main container of `task`, or in its init step or sidecar `member`.
     pub fn inheritance(&self, task: TaskRef, member: Option<&str>, mount: &Mount) -> Option<Inheritance> {
-        let is_copied = matches!(mount.source, MountSource::Volume { no_copy: false, subpath: None, .. });
-        let named = self.get(mount.writable_volume().filter(|_| task.is_replica && is_copied)?)?;
-        if named.anonymous || !named.spec.is_plain() {
+        let is_anonymous = match &mount.source {
+            MountSource::Volume { name: Some(name), .. } => self.get(name)?.anonymous,
+            MountSource::Volume { name: None, .. } => true,
+            _ => false,
+        };
+        if !task.is_replica || is_anonymous {
             return None;
         }
 
         let owner = VolumeOwner { member: member.map(str::to_owned), ..task.volume_owner(&mount.target) };
         let anonymous = self.find_reusable(&owner, 0, &BTreeSet::new())?;
-        let is_current = self.directory(&anonymous)?.is_dir() && !self.home(&anonymous).join(SUPERSEDED).exists();
-        is_current.then_some(Inheritance { named: named.name, anonymous })
+        let is_current = self.directory(&anonymous)?.is_dir() && self.superseded(&anonymous).as_deref() != Some("");
+        is_current.then(|| Inheritance { mount: mount.clone(), anonymous })
     }
 
-    /// Copies the anonymous volume into the named one, if that is empty and no other replica has started on it in this
-    /// way. The anonymous volume must have no writer, and keeps its files. Another call resumes an interrupted one.
+    /// Returns the volume that must get a copy of the anonymous one, if any.
     ///
     /// # Errors
-    /// Fails if the disk of either volume is missing, or the files cannot be copied.
-    pub fn inherit(&self, inheritance: &Inheritance, holder: &str) -> Result<()> {
-        let Inheritance { named, anonymous } = inheritance;
-        self.check_disk(anonymous)?;
-        let files = MergedRoot::new(vec![self.mountpoint(anonymous)]);
-        let copy = VolumeCopy { volume: named, target: "/", subpath: None, durability: Durability::Synced };
+    /// Returns [`Error::HiddenData`] if the mount can neither take the files, nor shows that the user has dealt with
+    /// them: with `nocopy`, or with a host directory that is not empty.
+    pub fn check_inheritance<'a>(&self, inheritance: &'a Inheritance) -> Result<Option<&'a str>> {
+        let Inheritance { mount, anonymous } = inheritance;
+        let refuse = |mount_name: String, remedy| {
+            let target = mount.target.clone();
+            Err(Error::HiddenData { mount: mount_name, target, anonymous: anonymous.clone(), remedy })
+        };
+        if is_empty(&self.mountpoint(anonymous)) {
+            return Ok(None);
+        }
 
-        self.with_source(named, holder, |data, staging| {
-            let marker = self.home(named).join(INHERITED);
-            if fs::read_to_string(&marker).is_ok_and(|first| first != *anonymous) {
-                return Ok(());
+        let (name, subpath) = match &mount.source {
+            MountSource::Volume { name: Some(name), no_copy: false, subpath, .. } => (name, subpath),
+            MountSource::Bind { path, .. } if !has_files(Path::new(path)) => {
+                let remedy = "copy them into the directory first, or mount a new named volume, which Orca fills";
+                return refuse(format!("the empty directory {path}"), remedy);
             }
+            _ => return Ok(None),
+        };
 
-            self.fill(copy, &files, data, staging)?;
-            write_marker(&marker, anonymous)
-        })?;
-        write_marker(&self.home(anonymous).join(SUPERSEDED), named)
+        let is_plain = self.get(name).is_some_and(|volume| volume.spec.is_plain());
+        if !is_plain || subpath.is_some() || mount.read_only {
+            let remedy = "Orca fills only a writable local volume without options or a subpath. Copy the files \
+                          yourself, and mount it with `nocopy`";
+            return refuse(format!("volume {name}"), remedy);
+        }
+
+        let has_begun = self.superseded(anonymous).as_ref() == Some(name);
+        if !has_begun && has_files(&self.mountpoint(name)) {
+            let remedy = "it has other files already. Give the volume a new name, and Orca copies the replica's files \
+                          there. To use it as it is, mount it with `nocopy`";
+            return refuse(format!("volume {name}"), remedy);
+        }
+        Ok(Some(name))
+    }
+
+    /// Copies the anonymous volume if the mount needs that, and marks it as superseded. It must have no writer, and
+    /// keeps its files. Another call resumes an interrupted one.
+    ///
+    /// # Errors
+    /// See [`Self::check_inheritance`]. Also fails if a disk is missing, or the files cannot be copied.
+    pub fn inherit(&self, inheritance: &Inheritance, holder: &str) -> Result<()> {
+        let anonymous = &inheritance.anonymous;
+        let marker = self.home(anonymous).join(SUPERSEDED);
+        self.check_disk(anonymous)?;
+
+        if let Some(named) = self.check_inheritance(inheritance)? {
+            let files = MergedRoot::new(vec![self.mountpoint(anonymous)]);
+            let copy = VolumeCopy { volume: named, target: "/", subpath: None, durability: Durability::Synced };
+            self.with_source(named, holder, |data, staging| {
+                // Another replica may have filled the volume before this one got its lock.
+                self.check_inheritance(inheritance)?;
+                write_marker(&marker, named)?;
+                self.fill(copy, &files, data, staging)
+            })?;
+        }
+        write_marker(&marker, "")
     }
 
     /// Records that a replica starts on the anonymous volume `name`, which so holds its current data again.
@@ -75,10 +118,18 @@ impl Volumes {
         }
         remove_synced(&marker).map_err(Error::io("remove", &marker))
     }
+
+    fn superseded(&self, anonymous: &str) -> Option<String> {
+        fs::read_to_string(self.home(anonymous).join(SUPERSEDED)).ok()
+    }
 }
 
-fn write_marker(path: &Path, volume: &str) -> Result<()> {
-    write_atomic(path, volume.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", path))
+fn has_files(directory: &Path) -> bool {
+    directory.exists() && !is_empty(directory)
+}
+
+fn write_marker(path: &Path, content: &str) -> Result<()> {
+    write_atomic(path, content.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", path))
 }
 
 #[cfg(test)]
@@ -126,46 +177,92 @@ mod tests {
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
     }
 
-    fn start(volumes: &Volumes, slot: u32) -> Option<Inheritance> {
-        let inheritance = volumes.inheritance(replica(slot), None, &mount(false))?;
-        volumes.inherit(&inheritance, "test").unwrap();
-        Some(inheritance)
+    fn start(volumes: &Volumes, slot: u32, mount: &Mount) -> Result<()> {
+        volumes.inheritance(replica(slot), None, mount).map_or(Ok(()), |found| volumes.inherit(&found, "test"))
+    }
+
+    fn anonymous(volumes: &Volumes, slot: u32) -> String {
+        volumes.find_reusable(&replica(slot).volume_owner("/data"), 0, &BTreeSet::new()).unwrap()
+    }
+
+    #[track_caller]
+    fn assert_refused(result: Result<()>) {
+        assert!(matches!(result, Err(Error::HiddenData { .. })), "{result:?}");
     }
 
     #[test]
-    fn named_volume_is_filled_once_and_again_only_after_a_rollback() {
+    fn named_volume_is_filled_once() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = volumes(dir.path());
-        let first = start(&volumes, 1).unwrap();
+        start(&volumes, 1, &mount(false)).unwrap();
         assert_eq!(files(&volumes, "named"), ["1"]);
-        assert_eq!(files(&volumes, &first.anonymous), ["1"]);
+        assert_eq!(files(&volumes, &anonymous(&volumes, 1)), ["1"]);
 
         fs::remove_file(volumes.mountpoint("named").join("1")).unwrap();
-        start(&volumes, 1);
-        start(&volumes, 2);
+        start(&volumes, 1, &mount(false)).unwrap();
         assert!(files(&volumes, "named").is_empty());
-
-        volumes.mark_current(&first.anonymous).unwrap();
-        start(&volumes, 1);
-        assert_eq!(files(&volumes, "named"), ["1"]);
     }
 
     #[test]
-    fn volume_with_data_inherits_nothing() {
+    fn volume_with_the_files_of_another_replica_or_from_before_a_rollback_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = volumes(dir.path());
+        start(&volumes, 1, &mount(false)).unwrap();
+        assert_refused(start(&volumes, 2, &mount(false)));
+
+        volumes.mark_current(&anonymous(&volumes, 1)).unwrap();
+        assert_refused(start(&volumes, 1, &mount(false)));
+    }
+
+    #[test]
+    fn interrupted_copy_is_not_taken_for_other_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = volumes(dir.path());
+        start(&volumes, 1, &mount(false)).unwrap();
+        write_marker(&volumes.home(&anonymous(&volumes, 1)).join(SUPERSEDED), "named").unwrap();
+
+        start(&volumes, 1, &mount(false)).unwrap();
+        assert_eq!(volumes.inheritance(replica(1), None, &mount(false)), None);
+    }
+
+    #[test]
+    fn nocopy_gives_the_files_up_for_good() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = volumes(dir.path());
         fs::write(volumes.source("named", "test").unwrap().join("own"), "").unwrap();
+        assert_refused(start(&volumes, 1, &mount(false)));
 
-        start(&volumes, 1).unwrap();
+        start(&volumes, 1, &mount(true)).unwrap();
+        start(&volumes, 1, &mount(false)).unwrap();
         assert_eq!(files(&volumes, "named"), ["own"]);
     }
 
     #[test]
-    fn nocopy_and_tasks_that_are_no_replicas_inherit_nothing() {
+    fn mounts_that_cannot_be_filled_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = volumes(dir.path());
+        assert_refused(start(&volumes, 1, &Mount { read_only: true, ..mount(false) }));
+
+        let host = dir.path().join("host");
+        let source = MountSource::Bind {
+            path: host.to_str().unwrap().into(),
+            create: true,
+            propagation: model::Propagation::Rprivate,
+            recursive: model::Recursive::default(),
+            relabel: None,
+        };
+        let bind = Mount { source, ..mount(false) };
+        assert_refused(start(&volumes, 1, &bind));
+
+        fs::create_dir_all(host.join("copied")).unwrap();
+        start(&volumes, 1, &bind).unwrap();
+    }
+
+    #[test]
+    fn tasks_that_are_no_replicas_inherit_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = volumes(dir.path());
 
-        assert_eq!(volumes.inheritance(replica(1), None, &mount(true)), None);
         assert_eq!(volumes.inheritance(TaskRef { is_replica: false, ..replica(1) }, None, &mount(false)), None);
     }
 }

@@ -6,6 +6,7 @@
 //! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
 //! - [`late_disk`]: refuses host paths whose disk is not mounted yet
 //! - [`plugins`]: volume plugins
+//! - `hidden_files`: refuses an image whose new files an anonymous volume would hide
 //! - `inherit`: fills a named volume from the anonymous volume that it replaces
 //! - `populate`: copies files from the image into empty volumes, with `staged_copy` for those on other file systems
 //! - [`scratch`], `subpath`, `fs_group`: create scratch volumes and subpaths, and give a group access to volumes
@@ -17,6 +18,7 @@ pub mod changes;
 mod driver;
 pub mod etc_files;
 mod fs_group;
+mod hidden_files;
 mod hosts_file;
 mod inherit;
 mod init;

@@ -154,7 +154,7 @@ fn copy_attributes(root: &MergedRoot, copy: VolumeCopy<'_>, to: &Path) -> Result
     Ok(())
 }
 
-fn is_empty(dir: &Path) -> bool {
+pub(super) fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
 }
 

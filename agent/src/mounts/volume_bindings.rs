@@ -11,6 +11,9 @@ fn services(binding: &VolumeBinding) -> Option<String> {
     (!binding.services.is_empty()).then(|| Vec::from_iter(binding.services.iter().cloned()).join(", "))
 }
 
+/// Marks a volume to which a swarm service has written.
+const SERVICE_DATA: &str = "service-data";
+
 impl Volumes {
     /// Stores the bindings, and returns whether they have changed. A copy that was given up loses its identity, so that
     /// managers that are restored from a backup cannot take it for the current one.
@@ -41,11 +44,27 @@ impl Volumes {
         services.map_or(Ok(()), |services| Err(Error::VolumeBound { name: name.into(), services }))
     }
 
-    /// Returns whether a swarm service is bound to this node's copy, or has started on it. The identity that shows the
-    /// latter outlives the service.
+    /// Returns whether a swarm service is bound to this node's copy, or has started on it. The identity or the marker
+    /// that shows the latter outlives the service.
     pub fn has_service_data(&self, name: &str) -> bool {
         let has_identity = self.ids.lock().contains_key(name);
-        has_identity || !self.binding(name).services.is_empty()
+        has_identity || !self.binding(name).services.is_empty() || self.home(name).join(SERVICE_DATA).exists()
+    }
+
+    /// Records that a swarm service writes to a volume, unless its identity or a stack's label shows that already.
+    /// Global services, caches and the volumes of plugins have no identity. Blocks the thread.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`].
+    pub fn mark_service_data(&self, name: &str) -> Result<()> {
+        let is_labelled = self.get(name).is_none_or(|volume| volume.spec.labels.contains_key(model::STACK_LABEL));
+        let marker = self.home(name).join(SERVICE_DATA);
+        if is_labelled || self.ids.lock().contains_key(name) || marker.exists() {
+            return Ok(());
+        }
+
+        super::volumes::make_dir(&self.home(name))?;
+        sys::fs::write_atomic(&marker, b"", 0o600, sys::fs::Durability::Synced).map_err(Error::io("write", &marker))
     }
 
     /// Returns whether a task has written to this node's copy, although services are bound to another one and this one

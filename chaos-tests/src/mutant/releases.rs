@@ -16,10 +16,18 @@ pub enum Bug {
     HidesFailure,
     /// A service takes over a route before it has succeeded.
     TakesOverEarly,
+    /// A new task does not know the node that has its slot's anonymous volume.
+    ForgetsHome,
 }
 
 impl Bug {
     pub(super) fn break_plan(self, state: &State, commands: &mut Vec<Command>) {
+        for command in commands.iter_mut().filter(|_| self == Self::ForgetsHome) {
+            if let Command::CreateTask { task, .. } = command {
+                task.home = None;
+            }
+        }
+
         // The rest of the plan builds on the true verdict.
         if let Some(index) = commands.iter_mut().position(|command| self.break_verdict(state, command)) {
             commands.truncate(index + 1);

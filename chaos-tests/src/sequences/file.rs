@@ -5,6 +5,7 @@
 //! | `replicas=N`, `global`, `job`, `cron` | The mode. The default is one replica. |
 //! | `crashes`, `hangs`, `starting` | The process exits with 1, never exits, or never gets ready. |
 //! | `volume`, `idle` | It has a volume, and changes no file there if it is idle. |
+//! | `image-volume` | Its image declares a `VOLUME`. |
 //! | `open=NAME:PORT`, `protected=NAME:PORT` | A route without or with an access rule. |
 //! | `publish=PORT`, `secret=VALUE` | A published port, and a secret. |
 //! | `after=KEY` | It waits for that job. |
@@ -21,7 +22,7 @@ use model::{
 };
 
 use crate::rollout::healthcheck;
-use crate::stacks::{Behaviour, IDLE_LABEL, volume_mount};
+use crate::stacks::{Behaviour, IDLE_LABEL, IMAGE_VOLUME_LABEL, volume_mount};
 
 pub(super) const STACK: &str = "app";
 const NETWORK: &str = "app_default";
@@ -92,6 +93,7 @@ fn add_word(spec: &mut ServiceSpec, secrets: &mut Vec<SecretSpec>, word: &str) -
             spec.container.mounts = vec![volume_mount(&spec.name)];
             spec.update_config_mut()?.order = UpdateOrder::StopFirst;
         }
+        "image-volume" => drop(spec.container.labels.insert(IMAGE_VOLUME_LABEL.into(), String::new())),
         "idle" => drop(spec.container.labels.insert(IDLE_LABEL.into(), String::new())),
 
         "open" | "protected" => {

@@ -307,6 +307,24 @@ pub const SEQUENCES: &[Sequence] = &[
         ],
     },
     Sequence {
+        name: "an image's volume survives a release, a lost node and the removal of its service",
+        first: "db:v1 image-volume replicas=2, web:v1",
+        steps: &[
+            Deploy("db:v2 image-volume replicas=2, web:v1"),
+            Ends(Succeeded),
+            Lose("db:v2"),
+            Wait(120),
+            Reconnect,
+            Runs("db:v2 db:v2 web:v1"),
+            Deploy("web:v1 replicas=2"),
+            Ends(Succeeded),
+            Runs("web:v1 web:v1"),
+            Deploy("db:v3 image-volume replicas=2, web:v1 replicas=2"),
+            Ends(Succeeded),
+            Runs("db:v3 db:v3 web:v1 web:v1"),
+        ],
+    },
+    Sequence {
         name: "a rollback restores a mistyped secret",
         first: "web:v1 secret=right",
         steps: &[

@@ -22,7 +22,7 @@ use super::invariants::{Observation, ports};
 use super::removal::Membership;
 use crate::event::{Event, short_id};
 use crate::mutant::Mutant;
-use crate::stacks::named_volumes;
+use crate::stacks::{IMAGE_VOLUME_LABEL, named_volumes};
 
 /// A simulated cluster node.
 #[derive(Debug)]
@@ -408,6 +408,7 @@ impl World {
         let names = record.group_specs().flat_map(|spec| named_volumes(spec, record.slot));
         next.volumes = names.filter_map(|name| Some((name.clone(), *agent.volume_ids.get(&name)?))).collect();
         next.storage = record.status.storage;
+        next.has_anonymous_volume = record.spec.labels.contains_key(IMAGE_VOLUME_LABEL);
         if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
         }

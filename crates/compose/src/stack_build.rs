@@ -358,6 +358,7 @@ mod tests {
             agent_key: Vec::new(),
             stale_since: None,
             lost_in_outage: false,
+            removed_replicas: BTreeSet::new(),
         }
     }
 

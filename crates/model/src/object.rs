@@ -245,6 +245,19 @@ pub struct Node {
     pub stale_since: Option<u64>,
     /// Whether the node is down, and disappeared while the cluster had no leader to notify of a shutdown (ADR 86).
     pub lost_in_outage: bool,
+    /// The replicas of removed services whose anonymous volumes are still on the node (ADR 80).
+    pub removed_replicas: BTreeSet<RemovedReplica>,
+}
+
+/// A replica that gets its anonymous volumes back if its stack deploys the service again.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RemovedReplica {
+    /// The ID under which the node keeps the volumes.
+    pub service: ServiceId,
+    pub stack: String,
+    /// The name of the service.
+    pub name: String,
+    pub slot: u32,
 }
 
 /// The properties that a node reports to the managers.
@@ -288,6 +301,8 @@ pub struct NodeDescription {
     pub volumes: BTreeSet<String>,
     /// The IDs of those volumes that a service task has started on.
     pub volume_ids: BTreeMap<String, crate::VolumeId>,
+    /// The services whose slots have anonymous volumes on the node.
+    pub anonymous_volume_owners: BTreeSet<ServiceId>,
     /// The volumes that the node has given up in a move and has not used since, each with the target of that move.
     pub handovers: BTreeMap<String, NodeId>,
     /// The volumes whose files a restore or an import has replaced since the daemon started, each with the node's time.
@@ -391,6 +406,7 @@ impl Node {
             agent_key: Vec::new(),
             stale_since: None,
             lost_in_outage: false,
+            removed_replicas: BTreeSet::new(),
         }
     }
 

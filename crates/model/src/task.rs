@@ -189,9 +189,33 @@ impl Task {
         self.pinned_node.is_some() || !self.volumes.is_empty() || self.home.is_some()
     }
 
-    /// Names what ties the task to its [`home`](Self::home).
-    pub fn home_storage(&self) -> &'static str {
-        if self.spec.mounts().any(|mount| mount.exclusive_path().is_some()) { "host path" } else { "anonymous volume" }
+    /// Returns whether the task's slot keeps data in an anonymous volume of its `service`.
+    pub fn keeps_anonymous_volume(&self, service: Option<&crate::Service>) -> bool {
+        self.is_replica && service.is_some_and(crate::Service::has_anonymous_volume)
+    }
+
+    /// Says that the task waits for its [`home`](Self::home), and which commands end the wait.
+    pub fn describe_wait(&self, service: Option<&crate::Service>, home: &crate::Node) -> String {
+        let name = home.name();
+        if !self.keeps_anonymous_volume(service) {
+            return format!(
+                "it writes to its host path on node {name}, and waits for that node: to start elsewhere without those \
+                 files, run `orca node update --availability drain {name}`"
+            );
+        }
+
+        let activate = match home.spec.availability {
+            crate::Availability::Active => String::new(),
+            _ => format!("to start it there, run `orca node update --availability active {name}`; "),
+        };
+        let demote = match home.spec.role {
+            crate::NodeRole::Manager => format!("`orca node demote {name}` and "),
+            crate::NodeRole::Worker => String::new(),
+        };
+        format!(
+            "it writes to its anonymous volume on node {name}, and waits for that node: {activate}to start elsewhere \
+             without those files, run {demote}`orca node rm --force {name}`"
+        )
     }
 
     /// Returns whether the task is serving, is meant to stay, and is on a `node` that is not down.

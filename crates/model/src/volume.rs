@@ -147,12 +147,11 @@ impl<'a> SlotVolume<'a> {
         mounts: impl Iterator<Item = &'a Mount>,
         slot: u32,
     ) -> impl Iterator<Item = Self> {
-        let is_cache =
-            |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
         mounts.filter_map(move |mount| {
             let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
             let can_move = !service.spec.mode.is_global() && revision.placement.node.is_none();
-            let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&revision.labels);
+            let is_cache = crate::has_cache_label(&spec.labels) || crate::has_cache_label(&revision.labels);
+            let is_disposable = is_per_task(template) || is_cache;
             let is_exclusive = mount.exclusive_volume().is_some() && !has_shared_label(&revision.labels);
             (can_move && spec.is_local() && !is_disposable).then_some(Self {
                 service,

@@ -28,8 +28,13 @@ pub fn has_shared_label(labels: &BTreeMap<String, String>) -> bool {
     labels.get(SHARED_VOLUME_LABEL).is_some_and(|value| value == "true")
 }
 
+/// Returns whether the labels of a volume or service set [`CACHE_VOLUME_LABEL`].
+pub fn has_cache_label(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(CACHE_VOLUME_LABEL).is_some_and(|value| value == "true")
+}
+
 /// Returns whether each task expands this volume name differently.
-pub(crate) fn is_per_task(template: &str) -> bool {
+pub fn is_per_task(template: &str) -> bool {
     template.contains(".Task.ID") || template.contains(".Task.ShortID") || template.contains(".Task.Name")
 }
 
@@ -125,7 +130,7 @@ impl ServiceSpec {
 impl Service {
     /// Returns whether the replicas keep data in anonymous volumes, such as an image's `VOLUME`.
     pub fn has_anonymous_volume(&self) -> bool {
-        self.anonymous_volume_since.is_some()
+        self.anonymous_volume_since.is_some() && !has_cache_label(&self.spec.labels)
     }
 
     /// Returns whether a task must stop before its replacement starts on its anonymous volumes.
@@ -167,10 +172,10 @@ pub fn volume_name(service: &Service, revision: &ServiceSpec, template: &str, sl
 
 /// Returns the unexpanded names of the local volumes of `service` that are not caches.
 pub fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
     service.mounts().filter_map(move |mount| {
         let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
-        (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
+        (spec.is_local() && !has_cache_label(&spec.labels) && !has_cache_label(&service.labels))
+            .then_some(name.as_str())
     })
 }
 

@@ -245,7 +245,7 @@ pub fn new_task(
         intent: stopped(service.create_only && !service.spec.is_swarm()),
         predecessor: None,
         volumes_since: service.spec.placement.node.map(|_| volumes_since),
-        is_replica: slot <= model::CANARY_SLOT_BASE && state.is_long_running(service),
+        is_replica: slot <= model::CANARY_SLOT_BASE && state.passes_volumes_on(service),
         failed_attempts: 0,
         pinned_node,
         fencing_token: None,
@@ -265,8 +265,11 @@ pub fn shows_home(task: &Task) -> bool {
 /// Returns the node on which the slot has last had the exclusive host path or the anonymous volume of the service.
 fn home(state: &State, service: &Service, slot_key: SlotKey) -> Option<model::NodeId> {
     let tasks = state.tasks_in_slot(service.id, slot_key).filter(|task| shows_home(task));
-    let last = tasks.max_by_key(|task| task.meta.created_at)?;
-    last.home.filter(|_| service.spec.has_exclusive_path() || service.has_anonymous_volume())
+    match (tasks.max_by_key(|task| task.meta.created_at), slot_key) {
+        (Some(last), _) => last.home.filter(|_| service.spec.has_exclusive_path() || service.has_anonymous_volume()),
+        (None, SlotKey::Slot(slot)) if service.has_anonymous_volume() => state.home_before_removal(service.id, slot),
+        (None, _) => None,
+    }
 }
 
 /// Returns the service's `container_name` if its next task can use it. Swarm ignores the setting, so it must not keep a

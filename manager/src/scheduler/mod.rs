@@ -380,20 +380,9 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     /// Explains why a task waits for the node `home`, which rejects it for `reason`.
     fn waiting_for_home(&self, task: &Task, home: NodeId, reason: &str) -> String {
-        let node = self.nodes.state.nodes.get(&home);
-        let name = node.map(model::Node::name).unwrap_or_default();
-        let (storage, remedy) = if !self.nodes.state.keeps_anonymous_volume(task) {
-            (task.home_storage(), "drain or remove the node".to_owned())
-        } else if node.is_some_and(|node| node.spec.role == model::NodeRole::Manager) {
-            ("anonymous volume", format!("run `orca node demote {name}` and `orca node rm --force {name}`"))
-        } else {
-            ("anonymous volume", format!("run `orca node rm --force {name}`"))
-        };
-
-        format!(
-            "its {storage} is on node {name}, which is not suitable: {reason} (to start elsewhere without that data, \
-             {remedy})"
-        )
+        let state = self.nodes.state;
+        let wait = state.nodes.get(&home).map(|node| task.describe_wait(state.services.get(&task.service), node));
+        format!("its node is not suitable ({reason}); {}", wait.unwrap_or_default())
     }
 
     /// Finds the best node for a task, or returns the reason why no node is suitable.

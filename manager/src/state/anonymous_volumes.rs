@@ -1,7 +1,7 @@
 //! Learns from the nodes' reports which replicas keep data in anonymous volumes. Managers do not read images, so a spec
 //! does not show an image's `VOLUME`.
 
-use model::{Service, Task};
+use model::{NodeId, Service, ServiceId, ServiceSpec, Task};
 
 use super::State;
 
@@ -11,9 +11,25 @@ impl State {
         service.spec.is_swarm() && !service.is_scheduled() && !self.is_one_off(service)
     }
 
-    /// Returns whether the slot of `task` keeps data in an anonymous volume.
-    pub(crate) fn keeps_anonymous_volume(&self, task: &Task) -> bool {
-        task.is_replica && self.services.get(&task.service).is_some_and(Service::has_anonymous_volume)
+    /// Returns whether the service's tasks pass their anonymous volumes on to the next task of their slot.
+    pub(crate) fn passes_volumes_on(&self, service: &Service) -> bool {
+        self.is_long_running(service) && !model::has_cache_label(&service.spec.labels)
+    }
+
+    /// Returns the ID of a removed service that `spec` brings back, if a node still has its anonymous volumes.
+    pub(crate) fn removed_with_volumes(&self, spec: &ServiceSpec) -> Option<ServiceId> {
+        let stack = spec.owning_stack().filter(|_| spec.is_swarm())?;
+        let mut removed = self.nodes.values().flat_map(|node| &node.removed_replicas);
+        let found = removed.find(|replica| replica.stack == stack && replica.name == spec.name)?;
+        (!self.services.contains_key(&found.service)).then_some(found.service)
+    }
+
+    /// Returns the node on which a slot had its anonymous volumes when its service was removed.
+    pub(crate) fn home_before_removal(&self, service: ServiceId, slot: u32) -> Option<NodeId> {
+        let mut nodes = self.nodes.values();
+        nodes
+            .find(|node| node.removed_replicas.iter().any(|it| it.service == service && it.slot == slot))
+            .map(|it| it.id)
     }
 
     /// Ties `task` to its node if it is a replica that reports an anonymous volume. Returns the new
@@ -22,7 +38,7 @@ impl State {
         if !task.status.has_anonymous_volume || !task.is_live() || task.is_canary() {
             return None;
         }
-        let service = self.services.get(&task.service).filter(|service| self.is_long_running(service))?;
+        let service = self.services.get(&task.service).filter(|service| self.passes_volumes_on(service))?;
 
         // A task from format 1 does not have the mark yet.
         task.is_replica = true;

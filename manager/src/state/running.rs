@@ -25,7 +25,8 @@ impl State {
         let placement = service.placement_for(task.spec_version);
 
         let is_excluded = placement.unmet(node).is_some() || service.unmet_grant(node).is_some();
-        let is_released = placement.availability(node) == Availability::Drain && !self.keeps_anonymous_volume(task);
+        let is_released =
+            placement.availability(node) == Availability::Drain && !task.keeps_anonymous_volume(Some(service));
         (!is_released && !is_excluded).then_some(node.id)
     }
 

@@ -38,7 +38,7 @@ impl State {
         view.copy_volumes(&self);
         for node in self.nodes.values() {
             let description = view.visible_description(node);
-            view.nodes.insert(node.id, Node { description, ..node.clone() });
+            view.nodes.insert(node.id, Node { description, removed_replicas: BTreeSet::new(), ..node.clone() });
         }
 
         view.whole = Some(self);

@@ -127,6 +127,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes,
         project_backups,
         volume_ids,
+        anonymous_volume_owners,
         handovers,
         replaced_volumes,
         port_conflicts,
@@ -148,6 +149,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         _ => 64 + claim.container.len(),
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
+    let owners = anonymous_volume_owners.into_iter();
     let handovers = handovers.into_iter().filter(|(name, _)| is_name(name));
     let replaced_volumes = replaced_volumes.into_iter().filter(|(name, _)| is_name(name));
     let project_backups = project_backups.into_iter().filter(|it| {
@@ -182,6 +184,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         project_backups: take_bytes(project_backups, PROJECT_BACKUPS_MAX / divisor, project_backup_size).collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
+        anonymous_volume_owners: take_bytes(owners, VOLUME_IDS_MAX / divisor, |_| model::OBJECT_ID_LEN).collect(),
         handovers: take_bytes(handovers, HANDOVERS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
         replaced_volumes: take_bytes(replaced_volumes, HANDOVERS_MAX / divisor, |(name, _)| name.len() + 16).collect(),

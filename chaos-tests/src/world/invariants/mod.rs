@@ -5,6 +5,7 @@
 mod access;
 mod addresses;
 mod all_or_nothing;
+mod anonymous_volumes;
 mod anti_affinity;
 mod budget;
 mod canary;
@@ -78,6 +79,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(own_routes::OwnRoutes),
         Box::new(canary::Canary),
         Box::new(placement::Placement),
+        Box::new(anonymous_volumes::AnonymousVolumes::default()),
         Box::new(anti_affinity::AntiAffinity),
         Box::new(ordered::Ordered),
         Box::new(conditions::Conditions),

@@ -92,12 +92,51 @@ fn volume_of_an_image_stays_with_its_replica_and_has_one_writer() {
     deploy(&node, &release(2, 1), 0);
     wait_for_output(&node, "db", "xargs </data/log", "start-1 stop-1 start-2 stop-2 start-2");
 
+    node.ok(&["stack", "rm", "--detach=false", "shop"]);
+    deploy(&node, &release(2, 1), 0);
+    let log = "start-1 stop-1 start-2 stop-2 start-2 stop-2 start-2";
+    wait_for_output(&node, "db", "xargs </data/log", log);
+
+    // A volume with other files would hide the data, and the running task stays.
+    node.ok(&["run", "--rm", "-v", "shop_used:/data", "database", "touch", "/data/other"]);
+    let mut used = release(3, 1);
+    used["services"]["db"]["volumes"] = json!(["used:/data"]);
+    used["volumes"] = json!({"used": {}});
+    assert_contains(&deploy(&node, &used, 123), "volume shop_used would hide the files");
+    wait_for_output(&node, "db", "xargs </data/log", log);
+
     // A named volume at the path gets the files, including the last line of the old writer.
     let mut named = release(3, 1);
     named["services"]["db"]["volumes"] = json!(["data:/data"]);
     named["volumes"] = json!({"data": {}});
     deploy(&node, &named, 0);
-    wait_for_output(&node, "db", "xargs </data/log", "start-1 stop-1 start-2 stop-2 start-2 stop-2 start-3");
+    wait_for_output(&node, "db", "xargs </data/log", &format!("{log} stop-2 start-3"));
+
+    assert_contains(&deploy(&node, &release(3, 1), 1), "no longer mounts the volume shop_data");
+}
+
+#[test]
+fn release_fails_if_a_volume_of_its_image_would_hide_its_code() {
+    let node = Node::start().with_busybox();
+    node.file("app/Dockerfile", "FROM busybox\nCOPY code /app/\nVOLUME /app\n");
+    let release = |version: u32| {
+        node.file("app/code", &version.to_string());
+        let image = format!("app:{version}");
+        node.ok(&["build", "-q", "-t", &image, "app"]);
+
+        let mut web = service(version, "sleep 999");
+        web["image"] = image.into();
+        json!({"services": {"web": web}})
+    };
+
+    deploy(&node, &release(1), 0);
+    let mut second = release(2);
+    assert_contains(&deploy(&node, &second, 123), "the image has new files in /app");
+    wait_for_output(&node, "web", "cat /app/code", "1");
+
+    second["services"]["web"]["deploy"]["labels"] = json!({"io.orca.volume.cache": "true"});
+    deploy(&node, &second, 0);
+    wait_for_output(&node, "web", "cat /app/code", "2");
 }
 
 #[test]
@@ -112,4 +151,21 @@ fn second_file_of_a_project_adds_a_worker_on_the_same_directory() {
         node.ok(&["compose", "-p", "shop", "-f", &file, "up", "-d"]);
     }
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2);
+}
+
+#[test]
+fn down_keeps_a_volume_of_its_project_that_a_stack_has_written_to() {
+    let node = Node::start().with_busybox();
+    let mut db = service(1, "touch /data/rows; sleep 999");
+    db["volumes"] = json!(["data:/data"]);
+    db["deploy"]["mode"] = "global".into();
+    let file = json!({"services": {"db": db}, "volumes": {"data": {}}});
+
+    node.ok(&["volume", "create", "--label=com.docker.compose.project=shop", "shop_data"]);
+    deploy(&node, &file, 0);
+    node.ok(&["stack", "rm", "--detach=false", "shop"]);
+    node.ok(&["container", "prune", "-f"]);
+
+    node.ok(&["compose", "-p", "shop", "down", "-v"]);
+    assert_eq!(node.ok(&["volume", "ls", "-q"]).trim(), "shop_data");
 }

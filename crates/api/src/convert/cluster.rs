@@ -66,7 +66,10 @@ messages! {
         agent_key,
         stale_since,
         lost_in_outage,
+        removed_replicas: List<Message>,
     }
+
+    RemovedReplica as "removed_replica" { service: Text, stack, name, slot }
 
     NodeSpec as "node_spec" { role: Enum, availability: Enum, labels, name }
 
@@ -93,6 +96,7 @@ messages! {
         volumes: List<Same>,
         project_backups: List<Message>,
         volume_ids: Map<Same, Text>,
+        anonymous_volume_owners: List<Text>,
         handovers: Map<Same, Text>,
         replaced_volumes: Map<Same, Time>,
         proxy: OmitDefault,

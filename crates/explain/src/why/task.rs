@@ -1,8 +1,6 @@
 //! Explains the state of a task, and why it moved to its node.
 
-use std::fmt::Write;
-
-use model::{Availability, ContainerPhase, Health, Node, NodeRole, NodeState, Service, Task, TaskState, Timestamp};
+use model::{Availability, ContainerPhase, Health, Node, NodeState, Service, Task, TaskState, Timestamp};
 
 use super::Explainer;
 
@@ -49,29 +47,11 @@ impl Explainer<'_> {
         Some(format!("moved from node {} because {reason}", node.description.hostname))
     }
 
-    /// Explains why a task that cannot run does not move to another node.
+    /// Explains why a task whose node is down does not move. The scheduler explains that for one without a node.
     fn explain_home(&self, task: &Task) -> Option<String> {
         let home = self.state.node(task.home?)?;
-        let is_waiting = task.is_live() && (task.node.is_none() || home.state == NodeState::Down);
-        if !is_waiting {
-            return None;
-        }
-
-        let name = home.name();
-        let has_volume = task.is_replica && self.state.service(task.service).is_some_and(Service::has_anonymous_volume);
-        let storage = if has_volume { "anonymous volume" } else { task.home_storage() };
-        let remedy = match (has_volume, home.spec.role == NodeRole::Manager) {
-            (false, _) => format!("`orca node update --availability drain {name}`"),
-            (true, false) => format!("`orca node rm --force {name}`"),
-            (true, true) => format!("`orca node demote {name}` and `orca node rm --force {name}`"),
-        };
-
-        let mut text = format!("it writes to its {storage} on node {name}, and waits for that node: ");
-        if has_volume && home.spec.availability != Availability::Active {
-            let _ = write!(text, "to start it there, run `orca node update --availability active {name}`; ");
-        }
-        let _ = write!(text, "to start elsewhere without those files, run {remedy}");
-        Some(text)
+        let is_waiting = task.is_live() && task.node.is_some() && home.state == NodeState::Down;
+        is_waiting.then(|| task.describe_wait(self.state.service(task.service), home))
     }
 
     /// Describes the state of a task in one sentence.
@@ -239,17 +219,17 @@ mod tests {
     #[test]
     fn task_with_local_data_waits_for_its_node() {
         let home = Node { state: NodeState::Down, ..node(1, "host1") };
-        let waiting = Task { home: Some(home.id), ..task(1, 1, None) };
+        let waiting = Task { home: Some(home.id), ..task(1, 1, Some(home.id)) };
 
         let text = Objects { nodes: vec![home], ..Objects::default() }.explain(&waiting);
-        assert!(text.contains("anonymous volume on node host1, and waits for that node"), "{text}");
+        assert!(text.contains("host path on node host1, and waits for that node"), "{text}");
     }
 
     #[test]
     fn replica_with_an_anonymous_volume_waits_for_its_drained_node() {
-        let mut home = node(1, "host1");
+        let mut home = Node { state: NodeState::Down, ..node(1, "host1") };
         home.spec.availability = Availability::Drain;
-        let waiting = Task { home: Some(home.id), is_replica: true, ..task(1, 1, None) };
+        let waiting = Task { home: Some(home.id), is_replica: true, ..task(1, 1, Some(home.id)) };
         let mut service = Service::new(waiting.service, Meta::default(), ServiceSpec::default(), false);
         service.anonymous_volume_since = Some(1);
 

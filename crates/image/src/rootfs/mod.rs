@@ -5,6 +5,7 @@
 
 mod copy;
 mod create;
+mod digest;
 mod merged;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use model::{
 use super::placement::{running, set_availability};
 use super::revisions::serving;
 use crate::state::{Command, NodeVolumes};
-use crate::test_fixture::{TestCluster, node, replicas, rolling};
+use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
 
 fn web() -> ServiceSpec {
     rolling("web", |update| update.order = UpdateOrder::StartFirst)
@@ -152,4 +152,63 @@ fn replica_that_was_scaled_away_returns_to_its_node() {
     world.update("web", |spec| spec.mode = replicas(1));
     world.finish();
     assert_eq!(nodes(&world), []);
+}
+
+/// Removes the stack of a service whose replica has its volume on node 1, and returns the service's ID.
+fn remove(world: &mut TestCluster) -> model::ServiceId {
+    let id = world.service("web").id;
+    world.apply([Command::RemoveStack { stack: "shop".into(), services: Vec::new() }]);
+    world.finish();
+
+    assert!(world.state.services.is_empty());
+    id
+}
+
+fn report_owners(world: &mut TestCluster, owners: &[model::ServiceId]) {
+    let mut description = world.state.nodes[&node(1)].description.clone();
+    description.anonymous_volume_owners = owners.iter().copied().collect();
+    world.apply([Command::RegisterNode { node: node(1), description }]);
+}
+
+#[test]
+fn removed_service_returns_to_its_volumes() {
+    let mut world = with_volume(web());
+    let id = remove(&mut world);
+
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.up(stack([web()])).unwrap();
+    world.converge();
+    assert_eq!(world.service("web").id, id);
+    assert_eq!(nodes(&world), []);
+
+    set_availability(&mut world, node(1), Availability::Active);
+    world.converge();
+    assert_eq!(nodes(&world), [node(1)]);
+}
+
+#[test]
+fn removed_service_is_forgotten_with_its_volumes() {
+    let mut world = with_volume(web());
+    let id = remove(&mut world);
+    report_owners(&mut world, &[id]);
+    assert_eq!(world.state.nodes[&node(1)].removed_replicas.len(), 1);
+
+    report_owners(&mut world, &[]);
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.up(stack([web()])).unwrap();
+    world.finish();
+    assert_ne!(world.service("web").id, id);
+    assert_eq!(nodes(&world), [node(2)]);
+}
+
+#[test]
+fn cache_label_gives_each_task_its_own_volumes_on_any_node() {
+    let labels = [(model::CACHE_VOLUME_LABEL.into(), "true".into())].into();
+    let mut world = with_volume(ServiceSpec { labels, ..web() });
+    assert!(!world.task("web").is_replica);
+    assert_eq!(order(&world), UpdateOrder::StartFirst);
+
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.finish();
+    assert_eq!(nodes(&world), [node(2)]);
 }

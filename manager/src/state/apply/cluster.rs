@@ -69,7 +69,12 @@ impl Draft<'_> {
         let had_conditions = self.state.nodes.get(&id).is_some_and(|node| node.description.conditions.is_impaired());
         let has_booted = self.state.nodes.get(&id).is_some_and(|node| node.description.boot_id != description.boot_id);
         let node = match self.state.nodes.get(&id) {
-            Some(node) => Node { description: description.clone(), state: NodeState::Ready, ..node.clone() },
+            Some(node) => Node {
+                description: description.clone(),
+                state: NodeState::Ready,
+                removed_replicas: super::removed_replicas::still_stored(node, description),
+                ..node.clone()
+            },
             None if is_swarm => return Err(ApplyError::NotFound { kind: "node", name: id.to_string() }),
             None => Node::new(id, self.new_meta(), description.clone(), NodeState::Ready),
         };

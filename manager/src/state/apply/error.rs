@@ -299,7 +299,7 @@ pub enum ApplyError {
         target: String,
         reason: String,
     },
-    /// A replica would get an empty volume at `target`, where it has data.
+    /// A replica would lose the data that it has at `target`.
     #[error("service {service}: at {target}, {reason}")]
     VolumeReplaced { service: String, target: String, reason: String },
     /// A singleton service has a spec that would run more than one container at a time.

@@ -26,6 +26,8 @@ mod public_paths;
 mod pull_credentials;
 mod rebuild;
 mod releases;
+mod removed_replicas;
+mod replaced_data;
 mod replica_volumes;
 mod replicas;
 mod restore;

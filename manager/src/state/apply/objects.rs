@@ -201,6 +201,10 @@ impl Draft<'_> {
         service.rebalances &= service.quarantine.is_none();
         service.scaling.is_stopped &= service.spec.autoscale.is_some() && service.spec.mode.slots() == Some(0);
 
+        if service.removing && self.state.services.get(&service.id).is_some_and(|before| !before.removing) {
+            self.remember_replicas(&service);
+        }
+
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));

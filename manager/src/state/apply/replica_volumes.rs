@@ -1,14 +1,13 @@
 //! Refuses several replicas on one writable volume, unless the spec says whether they share a copy (ADR 80).
 //!
 //! Compose gives replicas the same files, and Swarm gives each node its own. A directory of uploads needs the first,
-//! and the members of a database need the second. Also refuses a template that would take a replica's data away.
+//! and the members of a database need the second.
 
-use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use model::{
-    CACHE_VOLUME_LABEL, ClusterVolume, Mount, MountSource, SHARED_VOLUME_LABEL, SINGLE_COPY_LABEL, Service,
-    ServiceMode, SlotVolume, has_shared_label,
+    ClusterVolume, Mount, MountSource, SHARED_VOLUME_LABEL, SINGLE_COPY_LABEL, Service, ServiceMode, has_cache_label,
+    has_shared_label,
 };
 
 use super::ApplyError;
@@ -25,10 +24,9 @@ enum Problem {
 }
 
 /// Rejects a deployment with a service that breaks the rule, even if the service runs that way already.
-pub(super) fn check_deployment(before: &State, after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
+pub(super) fn check_deployment(after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
     let services = apply.stack.services.iter().filter_map(|spec| after.service_named(&spec.name));
     for service in services.filter(|it| it.spec.is_swarm() || it.spec.autoscale.is_some()) {
-        check_keeps_data(before, service)?;
         if let Some((volume, mount, problem)) = problems(after, service).next() {
             return Err(refusal(after, service, volume, mount, &problem));
         }
@@ -45,7 +43,7 @@ pub(super) fn check_service(before: &State, after: &State, name: &str) -> Result
         service.spec.autoscale.is_some() || release.is_some_and(|release| release.service(name).is_some())
     };
     let Some(service) = after.service_named(name).filter(is_covered) else { return Ok(()) };
-    check_keeps_data(before, service)?;
+    super::replaced_data::check_service(before, service)?;
 
     let old = before.service_named(name).filter(is_covered);
     let old = old.filter(|old| old.spec.max_slots() >= service.spec.max_slots());
@@ -61,61 +59,6 @@ pub(super) fn check_service(before: &State, after: &State, name: &str) -> Result
     Ok(())
 }
 
-/// Rejects a templated name that replaces a volume with data, until that data has a copy under the new name.
-fn check_keeps_data(before: &State, service: &Service) -> Result<(), ApplyError> {
-    let Some(old) = before.service_named(&service.spec.name) else { return Ok(()) };
-    let mounts = || service.spec.mounts().filter_map(named_volume);
-
-    for (target, template) in mounts().filter(|(_, name)| model::is_per_replica(name)) {
-        let earlier = old.spec.mounts().chain(old.stable_spec().mounts()).filter_map(named_volume);
-        for (_, replaced) in earlier.filter(|it| it.0 == target && !mounts().any(|kept| kept == *it)) {
-            let mut copies = before.volumes.of_service(&service.spec.name).filter(|copy| copy.may_have_data);
-            let missing =
-                copies.find_map(|copy| Some((copy, missing_successor(before, service, copy, replaced, template)?)));
-            let Some((copy, successor)) = missing else { continue };
-
-            let name = &service.spec.name;
-            let ClusterVolume { name: volume, hostname, .. } = copy;
-            let reason = format!(
-                "the empty volume {successor} would replace {volume}, which has its data. For a copy on each node, \
-                 keep the old name and set `max_replicas_per_node`. To use the template, first copy the data with \
-                 `orca service scale {name}=0`, `orca volume export --node {hostname} -o data.tar {volume}` and \
-                 `orca volume import --node {hostname} {successor} data.tar`"
-            );
-            return Err(ApplyError::VolumeReplaced { service: name.clone(), target: target.to_owned(), reason });
-        }
-    }
-    Ok(())
-}
-
-/// Returns the path and the unexpanded name of a mount of a named volume.
-fn named_volume(mount: &Mount) -> Option<(&str, &str)> {
-    let MountSource::Volume { name, .. } = &mount.source else { return None };
-    Some((mount.target.as_str(), name.as_deref()?))
-}
-
-/// Returns the volume that `template` names for the first replica on `copy`, if `copy` is a copy of `replaced` and no
-/// node has that volume.
-fn missing_successor(
-    state: &State,
-    service: &Service,
-    copy: &ClusterVolume,
-    replaced: &str,
-    template: &str,
-) -> Option<String> {
-    let users = copy.users.iter().filter(|user| user.service == service.spec.name);
-    let slot = users.map(|user| user.slot.max(1)).min().filter(|slot| *slot == 1 || may_run(service, *slot))?;
-    // The node of a copy may have been removed. Most names are the same on any other.
-    let node = state.nodes.get(&copy.node).or_else(|| state.nodes.values().next())?;
-    let expand = |name: &str| model::volume_name(service, &service.spec, name, slot, node);
-
-    let successor = expand(template);
-    let keeps_data = SlotVolume::of_slot(service, slot).any(|volume| volume.name_on(node) == successor);
-    let exists = state.volumes.named(&successor).next().is_some()
-        || state.nodes.values().any(|node| node.description.volumes.contains(&successor));
-    (expand(replaced) == copy.name && keeps_data && !exists).then_some(successor)
-}
-
 /// Returns the volumes of `service` that break the rule, each with its mount.
 fn problems<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = (&'a str, &'a Mount, Problem)> {
     // The tasks of a job always use one copy.
@@ -129,8 +72,8 @@ fn problems<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = 
 
 fn problem_of(state: &State, service: &Service, volume: &str, mount: &Mount) -> Option<Problem> {
     let MountSource::Volume { spec, .. } = &mount.source else { return None };
-    let is_cache = is_set(&spec.labels, CACHE_VOLUME_LABEL) || is_set(&service.spec.labels, CACHE_VOLUME_LABEL);
-    if is_cache || is_set(&spec.labels, SINGLE_COPY_LABEL) {
+    let is_cache = has_cache_label(&spec.labels) || has_cache_label(&service.spec.labels);
+    if is_cache || spec.labels.get(SINGLE_COPY_LABEL).is_some_and(|value| value == "true") {
         return None;
     }
 
@@ -155,16 +98,12 @@ fn problem_of(state: &State, service: &Service, volume: &str, mount: &Mount) -> 
     }
 }
 
-fn is_set(labels: &BTreeMap<String, String>, label: &str) -> bool {
-    labels.get(label).is_some_and(|value| value == "true")
-}
-
 fn most_replicas(service: &Service) -> u32 {
     service.spec.max_slots().unwrap_or(0)
 }
 
 /// Returns whether the service has the slot, or can get it by autoscaling.
-fn may_run(service: &Service, slot: u32) -> bool {
+pub(super) fn may_run(service: &Service, slot: u32) -> bool {
     service.has_slot(slot) || service.spec.autoscale.is_some_and(|autoscale| slot <= autoscale.max)
 }
 

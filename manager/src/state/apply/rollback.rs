@@ -127,9 +127,7 @@ impl Draft<'_> {
         self.check_service(&spec)?;
 
         let Some(before) = before else {
-            let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-            let id = ServiceId::from_random(ids.next_unused(is_taken));
-            self.put_service(Service::new(id, self.new_meta(), spec, false));
+            self.put_service(self.new_service(self.unused_service_id(ids), spec, false));
             return Ok(None);
         };
 

@@ -23,8 +23,7 @@ impl Draft<'_> {
             return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
 
-        let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-        let id = ServiceId::from_random(ids.next_unused(is_taken));
+        let id = self.unused_service_id(&mut ids);
 
         let mut spec = spec.clone();
         keep_autoscaled_count(&mut spec, None);
@@ -40,7 +39,7 @@ impl Draft<'_> {
         let create_only = spec.container.needs_client();
         let earlier = self.state.clone();
         let name = spec.name.clone();
-        self.submit_service(Service::new(id, self.new_meta(), spec, create_only))?;
+        self.submit_service(self.new_service(id, spec, create_only))?;
         super::replica_volumes::check_service(&earlier, &self.state, &name)
     }
 

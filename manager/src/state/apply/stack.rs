@@ -112,7 +112,8 @@ impl Draft<'_> {
         self.record_passed_hooks(&before, apply);
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::second_copies::check_moved_storage(&before, &self.state, &apply.stack.name)?;
-        super::replica_volumes::check_deployment(&before, &self.state, apply)?;
+        super::replaced_data::check_deployment(&before, &self.state, apply)?;
+        super::replica_volumes::check_deployment(&self.state, apply)?;
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name).map_err(|error| with_prune_hint(&self.state, apply, error))?;
@@ -250,9 +251,7 @@ impl Draft<'_> {
 
         self.check_service(&spec)?;
         let Some(before) = before else {
-            let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-            let id = ServiceId::from_random(ids.next_unused(is_taken));
-            self.put_service(Service::new(id, self.new_meta(), spec, apply.no_start));
+            self.put_service(self.new_service(self.unused_service_id(ids), spec, apply.no_start));
             return Ok(None);
         };
 

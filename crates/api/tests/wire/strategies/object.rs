@@ -214,6 +214,7 @@ prop_compose! {
             standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
             handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
             replaced_volumes: volumes.iter().map(|name| (name.clone(), model::Timestamp(1))).collect(),
+            anonymous_volume_owners: port_conflicts.keys().copied().collect(),
             proxy: model::proxy::ProxyStatus { project_hosts: [error.clone()].into(), error, warnings: port_conflicts.clone() },
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
@@ -243,7 +244,12 @@ prop_compose! {
     ) -> Node {
         let manager = manager.map(|(raft, address)| RaftMember { raft, address });
         let spec = NodeSpec { name: address.clone(), role, availability, labels };
-        Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since, lost_in_outage }
+        let removed = |&service| model::RemovedReplica { service, stack: "shop".into(), name: address.clone(), slot: 2 };
+        let removed_replicas = description.anonymous_volume_owners.iter().map(removed).collect();
+        Node {
+            id, meta, description, state, spec, key, manager, address, agent_key, stale_since, lost_in_outage,
+            removed_replicas,
+        }
     }
 }
 

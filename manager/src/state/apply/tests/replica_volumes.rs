@@ -169,3 +169,63 @@ fn template_replaces_a_volume_only_once_its_data_is_copied() {
     world.apply([Command::RegisterNode { node: node(2), description }]);
     world.up(stack([web(2, use_template)])).unwrap();
 }
+
+fn rename(spec: &mut ServiceSpec) {
+    spec.container.mounts = mount("renamed", VolumeSpec::default());
+}
+
+fn use_host_path(spec: &mut ServiceSpec) {
+    spec.container.mounts[0].source = MountSource::Bind {
+        path: "/srv/data".into(),
+        create: true,
+        propagation: model::Propagation::Rprivate,
+        recursive: model::Recursive::default(),
+        relabel: None,
+    };
+}
+
+fn running(edit: Edit) -> TestCluster {
+    let mut world = TestCluster::new(2);
+    world.up(stack([web(1, edit)])).unwrap();
+    world.finish();
+    world
+}
+
+#[test]
+fn empty_volume_replaces_no_storage_with_data_even_with_prune() {
+    let global: Edit = |spec| spec.mode = ServiceMode::Global;
+
+    for edit in [|_| (), share, use_nfs, use_host_path, global] as [Edit; 5] {
+        let mut world = running(edit);
+        let mut renamed = web(1, edit);
+        rename(&mut renamed);
+
+        let error = world.up_with(stack([renamed.clone()]), |apply| apply.remove_orphans = true).unwrap_err();
+        assert!(error.to_string().contains("`orca volume create renamed`"), "{error}");
+
+        let mut description = world.state.nodes[&node(1)].description.clone();
+        description.volumes.insert("renamed".into());
+        world.apply([Command::RegisterNode { node: node(1), description }]);
+        world.up(stack([renamed])).unwrap();
+    }
+}
+
+#[test]
+fn volume_with_data_leaves_a_service_only_with_prune() {
+    let mut world = with_data();
+    let without = || stack([web(1, |spec| spec.container.mounts.clear())]);
+
+    let error = world.up_with(without(), |apply| apply.remove_orphans = false).unwrap_err();
+    assert!(error.to_string().contains("no longer mounts the volume data"), "{error}");
+    world.up_with(without(), |apply| apply.remove_orphans = true).unwrap();
+}
+
+#[test]
+fn cache_unused_volume_and_moved_target_change_freely() {
+    running(|spec| label(spec, model::CACHE_VOLUME_LABEL)).up(stack([web(1, rename)])).unwrap();
+    with_data().up(stack([web(1, |spec| spec.container.mounts[0].target = "/other".into())])).unwrap();
+
+    let mut unused = TestCluster::new(2);
+    unused.up(stack([web(1, |_| ())])).unwrap();
+    unused.up(stack([web(1, rename)])).unwrap();
+}
