@@ -9,6 +9,7 @@ use api::control::{ApplyStackRequest, PlanRequest};
 use crate::error::Result;
 use crate::plan::{DryRunStep, Plan};
 use crate::session::Session;
+use crate::warnings;
 
 /// Asks the managers which steps a change would cause.
 pub async fn steps(session: &Session, change: Change) -> Result<Vec<DryRunStep>> {
@@ -21,7 +22,7 @@ pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> 
     let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
     let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
     let reply = session.control().plan(request).await?.into_inner();
-    reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
+    warnings::report(session.reporter(), &reply.warnings);
     let nodes = session.control().cluster_with_all_nodes().await?.nodes;
     Ok(Plan { name, reply, nodes })
 }

@@ -31,7 +31,7 @@ pub enum Error {
     #[error("cannot share {what} with service {owner}: container missing")]
     MissingOwner { what: &'static str, owner: String },
     /// The Compose files are invalid. The message lists each error with its location.
-    #[error("{}", crate::sops::redact(.0.to_string()))]
+    #[error("{}", crate::warnings::describe_errors(.0))]
     InvalidFiles(#[from] compose_spec::Errors),
     /// Kubernetes manifests cannot be converted. The message lists each error with its object.
     #[error(transparent)]

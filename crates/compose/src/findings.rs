@@ -8,11 +8,13 @@ use model::Setting;
 
 use crate::error::{Error, Result};
 use crate::reporter::Reporter;
+use crate::warnings;
 
 /// Warns about each setting that has no effect, and fails with the messages for the invalid ones. Text that several
 /// services share through an anchor is reported once.
 pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingFinding>) -> Result<()> {
     let mut problems = Vec::new();
+    let mut ignored = Vec::new();
     let mut seen = BTreeSet::new();
     for SettingFinding { service, setting, value, reason, is_error } in findings {
         let setting = Setting::from_name(&setting);
@@ -23,11 +25,13 @@ pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingF
             (false, _) => {}
             (true, true) => problems.push(format!("{at}{path}: {reason}")),
             (true, false) if setting == Some(Setting::Relabel) => {
-                reporter.warn(&format!("{at}{path}.bind.selinux has no effect: {reason}"))
+                ignored.push(format!("{at}{path}.bind.selinux has no effect: {reason}"))
             }
-            (true, false) => reporter.warn(&format!("{at}{path} has no effect: {reason}")),
+            (true, false) => ignored.push(format!("{at}{path} has no effect: {reason}")),
         }
     }
+
+    warnings::report(reporter, ignored);
     if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
 }
 

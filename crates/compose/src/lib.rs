@@ -24,6 +24,7 @@
 //! - [`stack`]: apply Swarm's defaults to a stack
 //! - [`stack_build`]: build the images of a stack on its cluster
 //! - [`withheld`]: keep the stored values of the secrets that a stack file omits
+//! - [`warnings`]: report each kind of problem once
 //! - [`teardown`]: plan and run `down`
 //! - [`rm`]: stop and select the containers that `rm` removes
 #![forbid(unsafe_code)]
@@ -80,6 +81,7 @@ mod startup;
 pub mod teardown;
 pub mod up;
 mod volumes;
+pub mod warnings;
 pub mod watch;
 pub mod withheld;
 

@@ -7,6 +7,7 @@ use model::{NodeId, ServiceSpec, Stack};
 use crate::error::{Error, Result};
 use crate::findings;
 use crate::session::Session;
+use crate::warnings;
 
 /// Returns the ID under which the manager of the projects knows the node. A swarm may have given it another one.
 async fn id(session: &Session) -> Result<NodeId> {
@@ -26,7 +27,7 @@ pub async fn pin(session: &Session, stack: &mut Stack) -> Result<()> {
 pub async fn preflight(session: &Session, project: &Project, stack: &Stack) -> Result<()> {
     let services = stack.services.iter().cloned().map(Into::into).collect();
     let reply = session.node().preflight(PreflightRequest { services }).await?.into_inner();
-    reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
+    warnings::report(session.reporter(), &reply.warnings);
     findings::report(session.reporter(), project, reply.findings)
 }
 

@@ -116,15 +116,17 @@ fn discard_unreachable_ports(
     stack: &mut Stack,
     bypasses_host: impl Fn(&str) -> bool,
 ) {
+    let mut discarded = Vec::new();
     for spec in stack.services.iter_mut().filter(|spec| !spec.ports.is_empty()) {
         let attachments = spec.network.attachments();
         if !attachments.is_empty() && attachments.iter().all(|on| bypasses_host(&on.network)) {
             let reason =
                 "has no effect: on macvlan and ipvlan networks, clients connect to the container's own address";
-            session.reporter().warn(&at_attribute(project, spec.owner(), "ports", "", reason));
+            discarded.push(at_attribute(project, spec.owner(), "ports", "", reason));
             spec.ports.clear();
         }
     }
+    crate::warnings::report(session.reporter(), discarded);
 }
 
 fn check_addresses(project: &Project, stack: &Stack, network: &LocalNetwork) -> Result<()> {

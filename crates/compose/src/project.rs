@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use compose_spec::dotenv::EnvFile;
 use compose_spec::{FileError, Files, LoadOptions, PackError, Packed, Project, TranslateOptions, UninterpolatedModel};
 use model::Stack;
-use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
 use crate::plan::DryRunStep;
 use crate::provider::{self, SelectedProviders};
-use crate::{consent, models, pack, remote, sops};
+use crate::{consent, models, pack, remote, sops, warnings};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
 pub const FILE_MAX: u64 = 16 << 20;
@@ -134,7 +133,7 @@ pub struct LoadedProject {
 /// Loads a project without interpolating variables, and reports its warnings.
 pub fn load_uninterpolated(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<UninterpolatedModel> {
     let model = compose_spec::load_uninterpolated(options, &LocalFiles(frontend))?;
-    warn_once(frontend, model.warnings.iter());
+    warnings::report(frontend, model.warnings.iter());
     Ok(model)
 }
 
@@ -145,7 +144,7 @@ impl LoadedProject {
     /// Fails if a file cannot be read or fetched, or is invalid.
     pub fn load(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<Self> {
         let loaded = compose_spec::load(options, &LocalFiles(frontend))?;
-        warn_once(frontend, loaded.warnings.iter());
+        warnings::report(frontend, loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
         Ok(Self::new(frontend, options, loaded))
     }
@@ -158,7 +157,7 @@ impl LoadedProject {
     ) -> Result<Self> {
         let options = kube::Conversion::load_options(name);
         let loaded = compose_spec::load(&options, conversion)?;
-        warn_once(frontend, loaded.warnings.iter().map(|warning| conversion.relocate(&warning.to_string())));
+        warnings::report(frontend, loaded.warnings.iter().map(|warning| conversion.relocate(&warning.to_string())));
         Ok(Self { conversion: Some(conversion.clone()), ..Self::new(frontend, &options, loaded) })
     }
 
@@ -226,7 +225,7 @@ impl LoadedProject {
     pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
         let Some(service) = self.project.any_service(service) else { return Ok(None) };
         let build = compose_spec::build(&self.project, service, &LocalFiles(self.frontend))?;
-        warn_once(self.frontend, build.iter().flat_map(|build| &build.warnings));
+        warnings::report(self.frontend, build.iter().flat_map(|build| &build.warnings));
         Ok(build)
     }
 
@@ -348,12 +347,12 @@ impl LoadedProject {
 
         if let Some(conversion) = &self.conversion {
             let translation = compose_spec::translate(&self.project, &options, conversion)?;
-            warn_once(self.frontend, translation.warnings.iter().map(|it| conversion.relocate(&it.to_string())));
+            warnings::report(self.frontend, translation.warnings.iter().map(|it| conversion.relocate(&it.to_string())));
             return Ok(translation.stack);
         }
 
         let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend))?;
-        warn_once(self.frontend, translation.warnings.iter());
+        warnings::report(self.frontend, translation.warnings.iter());
         let mut stack = translation.stack;
         for container in stack.services.iter_mut().flat_map(model::ServiceSpec::containers_mut) {
             for (name, value) in self.proxies.iter().filter(|(name, _)| !container.unset_env.contains(name)) {
@@ -361,16 +360,5 @@ impl LoadedProject {
             }
         }
         Ok(stack)
-    }
-}
-
-/// Reports each distinct warning only once, even if a command loads the files several times.
-fn warn_once(frontend: &dyn Frontend, warnings: impl Iterator<Item = impl ToString>) {
-    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut reported = REPORTED.lock();
-    for warning in warnings.map(|warning| warning.to_string()) {
-        if reported.insert(warning.clone()) {
-            frontend.warn(&sops::redact(warning));
-        }
     }
 }

@@ -11,6 +11,7 @@ use tonic::Code;
 use crate::error::{Error, Result};
 use crate::findings::at_attribute;
 use crate::session::Session;
+use crate::warnings;
 
 /// Checks that the proxy can listen on the connected node, if any of the swarm services has a route. Only an admin may
 /// run a node's checks, so this passes for other users.
@@ -53,19 +54,33 @@ pub async fn wait_for_proxies(session: &Session, services: Vec<String>) {
 /// Reports the URLs of the services with these full names, and warns about known problems. A failed request is only a
 /// warning, because the deployment has already succeeded.
 pub async fn report_urls(session: &Session, services: Vec<String>) {
-    if services.is_empty() {
-        return;
-    }
-
-    let table = match RouteTable::fetch(session.connection(), services).await {
-        Ok(table) => table,
-        Err(error) => return session.reporter().warn(&format!("cannot list the routes: {error}")),
-    };
+    let table = fetch_table(session, services).await;
     for route in &table.routes {
         let is_pending = route.certificate.as_ref().is_some_and(|status| !status.expires_at.is_set());
-        session.reporter().done("Route", &route.url, if is_pending { "Certificate pending" } else { "Published" });
+        let status = if is_pending { "Certificate pending" } else { "Published" };
+        session.reporter().done("Route", &route.url, status);
     }
-    table.problems().iter().for_each(|problem| session.reporter().warn(&format!("the {problem}")));
+    warn_about_problems(session, &table);
+}
+
+/// Like [`report_urls`], but reports only the problems.
+pub async fn report_problems(session: &Session, services: Vec<String>) {
+    warn_about_problems(session, &fetch_table(session, services).await);
+}
+
+async fn fetch_table(session: &Session, services: Vec<String>) -> RouteTable {
+    if services.is_empty() {
+        return RouteTable::default();
+    }
+
+    RouteTable::fetch(session.connection(), services).await.unwrap_or_else(|error| {
+        session.reporter().warn(&format!("cannot list the routes: {error}"));
+        RouteTable::default()
+    })
+}
+
+fn warn_about_problems(session: &Session, table: &RouteTable) {
+    warnings::report(session.reporter(), table.problems().iter().map(|problem| format!("the {problem}")));
 }
 
 /// Adds the file and line to an error with which the managers rejected a part of `project`.

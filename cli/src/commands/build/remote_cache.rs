@@ -18,6 +18,7 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
 use crate::output::options::warn;
+use crate::output::reporter::StderrReporter;
 use crate::registry::push_image;
 
 /// The location of an external build cache.
@@ -63,7 +64,7 @@ pub fn parse_caches(from: &[String], to: &[String]) -> Result<(Vec<CacheLocation
 
     let from = parse(from, "source", "src")?.into_iter().map(|source| source.cache).collect();
     let to = parse(to, "destination", "dest")?;
-    warnings.iter().for_each(|warning| warn(warning));
+    compose::warnings::report(&StderrReporter, warnings);
     Ok((from, to))
 }
 

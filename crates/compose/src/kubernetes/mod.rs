@@ -11,6 +11,7 @@ use kube::{Conversion, Input, Options};
 use crate::error::Result;
 use crate::frontend::Frontend;
 use crate::project::LoadedProject;
+use crate::warnings;
 
 pub use hooks::hooks_request;
 pub use inputs::read;
@@ -20,13 +21,14 @@ pub use upgrade::check_upgrade;
 /// Converts manifests and reports their warnings.
 pub fn convert(frontend: &dyn Frontend, inputs: &[Input], options: &Options) -> Result<Conversion> {
     let conversion = kube::convert(inputs, options)?;
-    conversion.warnings.iter().for_each(|warning| frontend.warn(&frontend.sanitize(&warning.to_string())));
+    warnings::report(frontend, conversion.warnings.iter().map(|warning| frontend.sanitize(&warning.to_string())));
     Ok(conversion)
 }
 
 /// Loads a conversion as the stack `name`, and warns about everything that it uses outside that stack.
 pub fn load(frontend: &'static dyn Frontend, conversion: &Conversion, name: &str) -> Result<LoadedProject> {
     let loaded = LoadedProject::converted(frontend, conversion, name)?;
+    let mut requests = Vec::new();
     for privilege in compose_spec::privileges(&loaded.project) {
         let (kind, key) = privilege.owner.split_once(' ').unwrap_or_default();
         if stays_in_stack(&loaded.project, kind, key, &privilege) {
@@ -37,8 +39,10 @@ pub fn load(frontend: &'static dyn Frontend, conversion: &Conversion, name: &str
         let owner = origin.map_or_else(|| privilege.owner.clone(), ToString::to_string);
         let path = privilege.read_path.map(|path| format!(": {}", path.display())).unwrap_or_default();
         let message = format!("{owner}: requests access beyond the stack: {}{path}", privilege.description);
-        frontend.warn(&frontend.sanitize(&message));
+        requests.push(frontend.sanitize(&message));
     }
+
+    warnings::report(frontend, requests);
     Ok(loaded)
 }
 
