@@ -90,6 +90,18 @@ pub fn ordered_builds(
     Ok(order)
 }
 
+/// Returns whether two builds run the same steps, so that the second finds them all in the cache.
+pub fn has_same_steps(one: &BuildConfig, other: &BuildConfig) -> bool {
+    let steps = |build: &BuildConfig| BuildConfig {
+        image: String::new(),
+        tags: Vec::new(),
+        labels: BTreeMap::new(),
+        warnings: Vec::new(),
+        ..build.clone()
+    };
+    steps(one) == steps(other)
+}
+
 /// Options that apply to every build in one invocation.
 #[derive(Debug, Default)]
 pub struct BuildOptions {

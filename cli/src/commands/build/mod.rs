@@ -32,3 +32,4 @@ pub use progress::{BuildProgress, ProgressMode, report_check};
 pub use remote_cache::parse_caches;
 pub use session::{BuildJob, execute};
 pub use ssh_agent::SshAgent;
+pub use step_rows::ShownSteps;

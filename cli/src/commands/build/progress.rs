@@ -10,7 +10,7 @@ use build_client::layer_status;
 
 use super::layer_progress::format_transferred;
 use super::rawjson::RawJson;
-use super::step_rows::StepRows;
+use super::step_rows::{ShownSteps, StepRows};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::log_mux::write_raw;
@@ -104,6 +104,7 @@ pub struct BuildProgress {
     raw: RawJson,
     /// Whether plain progress goes to standard output.
     pub plain_to_stdout: bool,
+    pub shown: ShownSteps,
 }
 
 impl BuildProgress {
@@ -112,7 +113,7 @@ impl BuildProgress {
         let steps = BTreeMap::new();
         let raw = RawJson::default();
         let name = name.map(str::to_owned);
-        BuildProgress { mode, name, steps, live: None, raw, plain_to_stdout: false }
+        BuildProgress { mode, name, steps, live: None, raw, plain_to_stdout: false, shown: ShownSteps::All }
     }
 
     /// Returns the prefix for step names: `[name] `, or an empty string.
@@ -131,13 +132,17 @@ impl BuildProgress {
             return;
         }
 
+        let is_repeated = self.shown == ShownSteps::Repeated;
         match event {
+            BuildEvent::Warning(_) if is_repeated => {}
             BuildEvent::Warning(text) => self.print_line(&printable(text)),
             _ if self.mode == ProgressMode::Terminal => {
                 let prefix = self.prefix();
-                let live = self.live.get_or_insert_with(|| Live::open(Stream::Stderr, StepRows::new(prefix)));
+                let shown = self.shown;
+                let live = self.live.get_or_insert_with(|| Live::open(Stream::Stderr, StepRows::new(prefix, shown)));
                 live.update(|rows| rows.apply(event));
             }
+            _ if is_repeated => {}
             BuildEvent::Step(step) => {
                 let name = step.name.clone();
                 let started_at = Instant::now();

@@ -15,12 +15,24 @@ const OUTPUT_LINES: usize = 6;
 /// How much of a step's latest output is kept.
 const OUTPUT_BYTES: usize = 16 << 10;
 
+/// How much of a successful build stays in the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShownSteps {
+    All,
+    /// A terminal shows the steps only while they run.
+    WhileRunning,
+    /// Like `WhileRunning`, and without plain output or warnings, because another build has shown the same.
+    Repeated,
+}
+
 /// The steps of one build.
 #[derive(Debug)]
 pub struct StepRows {
     prefix: String,
     started_at: Instant,
     steps: BTreeMap<u32, Step>,
+    /// Whether the rows stay on the screen after the build.
+    is_kept: bool,
 }
 
 #[derive(Debug)]
@@ -36,8 +48,8 @@ struct Step {
 
 impl StepRows {
     /// Creates a view that shows `prefix` before each step's name.
-    pub fn new(prefix: String) -> Self {
-        Self { prefix, started_at: Instant::now(), steps: BTreeMap::new() }
+    pub fn new(prefix: String, shown: ShownSteps) -> Self {
+        Self { prefix, started_at: Instant::now(), steps: BTreeMap::new(), is_kept: shown == ShownSteps::All }
     }
 
     /// Applies a build event from the daemon.
@@ -61,6 +73,7 @@ impl StepRows {
                 }
             }
             BuildEvent::Ended(end) => {
+                self.is_kept |= end.error.is_some();
                 let Some(step) = self.steps.get_mut(&end.step) else { return };
                 step.outcome = Some(match end.error {
                     Some(_) => format!("ERROR {}", elapsed(step.started_at)),
@@ -78,6 +91,10 @@ impl View for StepRows {
         let finished = self.steps.values().filter(|step| step.outcome.is_some()).count();
         let title = format!("[+] Building {} ({finished}/{})", elapsed(self.started_at), self.steps.len());
         std::iter::once(Row::new(Priority::Pinned, title)).chain(self.steps.values().flat_map(Step::rows)).collect()
+    }
+
+    fn is_kept(&self) -> bool {
+        self.is_kept
     }
 }
 
@@ -117,7 +134,7 @@ mod tests {
     #[test]
     fn running_step_shows_its_last_lines() {
         let texts = |view: &StepRows| view.rows(80).into_iter().skip(2).map(|row| row.text).collect::<Vec<_>>();
-        let mut view = StepRows::new(String::new());
+        let mut view = StepRows::new(String::new(), ShownSteps::All);
         view.apply(&BuildEvent::Step(BuildStep::default()));
         view.apply(&BuildEvent::Log(BuildLog { text: "1\n2\n3\n4\n5\n6\n7\n0\r8".into(), ..BuildLog::default() }));
         assert_eq!(texts(&view), [3, 4, 5, 6, 7, 8].map(|line| format!(" => => # {line}")));

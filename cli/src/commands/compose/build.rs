@@ -6,16 +6,18 @@ use api::image::{BuildDone, BuildStart};
 use build_client::{BuildSources, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
-use compose::build::{BuildOptions, ordered_builds};
+use compose::build::{BuildOptions, has_same_steps, ordered_builds};
 use compose::project::LoadedProject;
 use compose::stack_build::{BuiltImages, Target};
 use compose_spec::BuildConfig;
+use oci::manifest::Platform;
 
+use super::image_report::{ImageReport, Outcome};
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::build::{
-    BuildJob, BuildProgress, Export, NamedContexts, ProgressMode, SshAgent, execute, parse_caches, report_check,
-    resolve_sources, source_date_epoch,
+    BuildJob, BuildProgress, Export, NamedContexts, ProgressMode, ShownSteps, SshAgent, execute, parse_caches,
+    report_check, resolve_sources, source_date_epoch,
 };
 use crate::error::{Error, Result};
 use crate::opts::flags;
@@ -115,8 +117,8 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
 
     let mut client = Client::connect_or_start(host).await?;
     let mut checked = Ok(());
-    for (service, build) in &builds {
-        let done = build_service(&mut client, &loaded, service, build, &overrides).await?;
+    for (index, (service, build)) in builds.iter().enumerate() {
+        let done = build_service(&mut client, &loaded, service, build, &builds[..index], &overrides).await?;
         if overrides.request.check {
             checked = checked.and(report_check(&format!("[{service}] "), &done, overrides.mode()));
         }
@@ -132,8 +134,9 @@ pub async fn build_services(
     quiet: bool,
 ) -> Result<()> {
     let overrides = BuildOverrides { quiet, ..BuildOverrides::default() };
-    for (service, build) in ordered_builds(loaded, |service| to_build.contains(service.name))? {
-        build_service(client, loaded, &service, &build, &overrides).await?;
+    let builds = ordered_builds(loaded, |service| to_build.contains(service.name))?;
+    for (index, (service, build)) in builds.iter().enumerate() {
+        build_service(client, loaded, service, build, &builds[..index], &overrides).await?;
     }
     Ok(())
 }
@@ -148,7 +151,9 @@ pub async fn build_stack(
 ) -> Result<BuiltImages> {
     let request = BuildOptions { no_cache, ..BuildOptions::default() };
     let overrides = BuildOverrides { request, quiet, ..BuildOverrides::default() };
+    let mut report = ImageReport::new(&targets, quiet);
     let mut built = BuiltImages::default();
+    let mut earlier = Vec::<(BuildConfig, Platform)>::new();
     for target in targets {
         let mut digests = Vec::new();
         for (platform, node) in &target.platforms {
@@ -161,35 +166,45 @@ pub async fn build_stack(
                 job.cache_to.clear();
             }
 
+            let is_repeated = earlier.iter().any(|(build, on)| on == platform && has_same_steps(build, &target.config));
+            earlier.push((target.config.clone(), platform.clone()));
+
             let service = format!("{} ({platform})", target.service);
             let mut display = BuildProgress::new(overrides.mode(), Some(service.as_str()));
+            // With the cache, the managers would keep the deployed image, so `--no-cache` runs the steps for each.
+            display.shown =
+                if is_repeated && !job.start.no_cache { ShownSteps::Repeated } else { ShownSteps::WhileRunning };
             let done = execute(&mut manager, job, &mut display).await;
             digests.extend(done.map_err(|error| Error::Build { service, error: Box::new(error) })?.digest);
         }
 
         let name = target.config.image.clone();
-        if !quiet {
-            progress::working("Image", &name, "Distributing");
-        }
+        report.distributing(&name);
         let is_deployed = built.add(&reporter::session(client), target, digests).await?;
-        if !quiet {
-            progress::done("Image", &name, if is_deployed { "Unchanged" } else { "Built" });
-        }
+        report.done(&name, if is_deployed { Outcome::Unchanged } else { Outcome::Built });
     }
     Ok(built)
 }
 
+/// Builds the image of `service`. Steps that one of the `earlier` builds has run are neither run nor shown again.
 async fn build_service(
     client: &mut Client,
     loaded: &LoadedProject,
     service: &str,
     build: &BuildConfig,
+    earlier: &[(String, BuildConfig)],
     overrides: &BuildOverrides,
 ) -> Result<BuildDone> {
-    let job = build_job(loaded, service, build, overrides)?;
-    let failed = |error: Error| Error::Build { service: service.to_owned(), error: Box::new(error) };
+    let mut job = build_job(loaded, service, build, overrides)?;
     let mut display = BuildProgress::new(overrides.mode(), Some(service));
     display.plain_to_stdout = overrides.plain_to_stdout;
+    if earlier.iter().any(|(_, other)| has_same_steps(other, build)) {
+        display.shown = ShownSteps::Repeated;
+        job.start.no_cache = false;
+        job.start.no_cache_filter.clear();
+    }
+
+    let failed = |error: Error| Error::Build { service: service.to_owned(), error: Box::new(error) };
     let done = execute(client, job, &mut display).await.map_err(failed)?;
     if !overrides.quiet && !overrides.request.check {
         progress::done("Image", &build.image, "Built");

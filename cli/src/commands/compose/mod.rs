@@ -12,6 +12,7 @@ mod down;
 mod events;
 mod exec;
 mod export;
+mod image_report;
 mod images;
 mod interrupt;
 mod kill;
