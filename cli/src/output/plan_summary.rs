@@ -30,6 +30,12 @@ pub fn print(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
+/// Prints only the lines of the services that the plan removes.
+pub fn print_removals(plan: &Plan) -> Result<()> {
+    let mut removed = plan.reply.services.iter().filter(|service| service.action() == PlanAction::Removed);
+    removed.try_for_each(|service| format::write(&progress_line(plan, service)))
+}
+
 /// Returns the word for a kind of object.
 pub fn kind_name(kind: PlanKind) -> &'static str {
     match kind {

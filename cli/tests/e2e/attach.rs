@@ -18,6 +18,8 @@ pub struct PtySession {
     master: OwnedFd,
     child: Child,
     output: Arc<Mutex<Vec<u8>>>,
+    /// The initial rows and columns.
+    size: (u16, u16),
 }
 
 impl PtySession {
@@ -25,12 +27,16 @@ impl PtySession {
         Self::spawn(node.orca_command(args))
     }
 
-    pub fn spawn(mut command: Command) -> Self {
+    pub fn spawn(command: Command) -> Self {
+        Self::spawn_with_size(command, 30, 90)
+    }
+
+    pub fn spawn_with_size(mut command: Command, rows: u16, columns: u16) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
         let name = ptsname(&master, Vec::new()).unwrap().into_string().unwrap();
-        set_window_size(&master, 30, 90);
+        set_window_size(&master, rows, columns);
 
         let slave = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
         let child = command.env("TERM", "xterm").stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
@@ -46,7 +52,7 @@ impl PtySession {
                 sink.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
-        Self { master, child, output }
+        Self { master, child, output, size: (rows, columns) }
     }
 
     pub fn send_keys(&self, keys: &str) {
@@ -59,7 +65,8 @@ impl PtySession {
 
     /// Returns the lines that a terminal of the initial size shows, with single spaces between words.
     pub fn screen(&self) -> String {
-        let mut parser = vt100::Parser::new(30_u16.try_into().unwrap(), 90_u16.try_into().unwrap(), 0);
+        let (rows, columns) = self.size;
+        let mut parser = vt100::Parser::new(rows.try_into().unwrap(), columns.try_into().unwrap(), 0);
         parser.process(self.text().as_bytes());
         let contents = parser.screen().contents();
         contents.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()

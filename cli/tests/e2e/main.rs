@@ -40,6 +40,7 @@ mod containers;
 mod crash_points;
 mod daemon_config;
 mod damaged_files;
+mod deploy_output;
 mod docs;
 mod doctor;
 mod dry_run;

@@ -156,14 +156,19 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     }
 
     let Prepared { mut client, baseline, is_installed, conversion, loaded, request } = release.prepare(host).await?;
-    let planned = stack::preflight(&mut client, &loaded, &request, Some(baseline), release.with_registry_auth, &wait)
-        .await
-        .map_err(|error| relocate(&conversion, error))?;
+    let mut planned =
+        stack::preflight(&mut client, &loaded, &request, Some(baseline), release.with_registry_auth, &wait)
+            .await
+            .map_err(|error| relocate(&conversion, error))?;
 
     if is_installed && !conversion.pre_hooks.is_empty() {
         run_hooks(&mut client, &release.stack, &conversion.pre_hooks, &request, &wait).await.inspect_err(|_| {
             options::warn("the upgrade stopped at its hooks, so the workloads are unchanged; deploy again to continue");
         })?;
+
+        // Their results have been shown.
+        let hooks = Vec::from_iter(conversion.pre_hooks.iter().map(|key| format!("{}_{key}", release.stack)));
+        planned.reply.services.retain(|service| !hooks.contains(&service.name));
     }
     stack::submit(&mut client, request, planned, BuiltImages::default(), &wait).await
 }
@@ -184,7 +189,7 @@ async fn run_hooks(
     let is_hook = |it: &model::Service| hooks.iter().any(|key| key == it.spec.key());
     // A partial release never succeeds, so the hooks themselves give the verdict.
     let change = service::StackChange { stack: name, release: 0, since, operation: Operation::Update };
-    service::wait_for_stack(client, change, is_hook, &wait.attached()).await?;
+    service::wait_for_stack(client, change, &[], is_hook, &wait.attached()).await?;
     Ok(baseline.check(client).await?)
 }
 

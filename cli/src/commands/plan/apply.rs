@@ -10,7 +10,7 @@ use super::{file, images};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::service;
 use crate::error::Result;
-use crate::output::{plan_summary, reporter};
+use crate::output::reporter;
 
 /// Arguments of `orca apply`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +45,7 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
         nodes,
     };
 
-    plan_summary::print(&plan)?;
+    service::print_plan(&plan, &args.wait)?;
     let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
     let change = service::StackChange {
         stack: &reply.stack,
@@ -53,5 +53,5 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
         since: reply.version,
         operation: service::Operation::Update,
     };
-    service::wait_for_stack(&mut client, change, is_declared, &args.wait).await
+    service::wait_for_stack(&mut client, change, &plan.reply.services, is_declared, &args.wait).await
 }

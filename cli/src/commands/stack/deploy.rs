@@ -15,7 +15,7 @@ use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
 use crate::error::Result;
-use crate::output::{plan_summary, reporter};
+use crate::output::reporter;
 use crate::registry::{ResolveImage, credentials_to_store, pull_private};
 
 /// Arguments of `orca stack deploy`.
@@ -150,7 +150,7 @@ pub async fn submit(
 
     let reply = client::services::apply_stack(client, request).await.map_err(service::change_failed)?;
     let tagged = built.tag(&reporter::session(client)).await;
-    plan_summary::print(&plan)?;
+    service::print_plan(&plan, wait)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let change = service::StackChange {
         stack: &plan.name,
@@ -158,9 +158,9 @@ pub async fn submit(
         since: reply.version,
         operation: service::Operation::Update,
     };
-    service::wait_for_stack(client, change, is_declared, wait).await?;
+    service::wait_for_stack(client, change, &plan.reply.services, is_declared, wait).await?;
 
-    if wait.shows_progress() {
+    if wait.shows_progress() && !service::has_stack_display(wait) {
         routes::report_urls(&reporter::session(client), routed).await;
     }
     Ok(tagged?)

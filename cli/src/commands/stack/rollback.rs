@@ -7,7 +7,8 @@ use model::Service;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::service;
 use crate::error::Result;
-use crate::output::{format, options};
+use crate::output::format;
+use crate::output::reporter::StderrReporter;
 
 /// Arguments of `orca stack rollback`.
 #[derive(Debug, clap::Args)]
@@ -48,7 +49,7 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
 
     // A lookup that fails must not prevent a rollback.
     let plan = client::releases::plan_rollback(&client, &request).await.unwrap_or_default();
-    plan.warnings.iter().for_each(|warning| options::warn(warning));
+    compose::warnings::report(&StderrReporter, &plan.warnings);
 
     let reply = client::services::rollback_stack(&client, request).await.map_err(service::change_failed)?;
     if reply.was_undone {
@@ -70,5 +71,5 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
         since: reply.version,
         operation: service::Operation::Rollback,
     };
-    service::wait_for_stack(&mut client, change, is_present, &args.wait).await
+    service::wait_for_stack(&mut client, change, &plan.services, is_present, &args.wait).await
 }

@@ -20,7 +20,7 @@ use rustix::fs::{FileType, fstat};
 use super::safe::SafeText;
 use super::{options, terminal};
 use region::{Region, Window};
-pub use row::{Mark, Priority, Row, fill, visible_text, width, wrap};
+pub use row::{MARK_WIDTH, Mark, Priority, Row, fill, visible_text, width, wrap, wrap_words};
 
 /// The time between two frames.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);

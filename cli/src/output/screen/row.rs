@@ -12,7 +12,7 @@ use crate::output::table::printable;
 const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
 
 /// The cells of a mark and of the spaces around it.
-const MARK_WIDTH: usize = 3;
+pub const MARK_WIDTH: usize = 3;
 
 /// Decides which rows stay when not all fit. Later variants stay longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +30,8 @@ pub enum Mark {
     Working(Duration),
     Done,
     Failed,
+    /// Neither a success nor a failure, and no longer followed.
+    Halted,
 }
 
 /// One line of a view. Its text may be untrusted.
@@ -56,6 +58,7 @@ impl Row {
                 Mark::Working(time) => (33, SPINNER[time.subsec_millis() as usize / 100]),
                 Mark::Done => (32, "✔"),
                 Mark::Failed => (31, "✘"),
+                Mark::Halted => (33, "-"),
             };
             match is_coloured {
                 true => line.push(" ").coloured(colour, symbol).push(" "),
@@ -116,6 +119,18 @@ pub fn wrap(mut text: &str, columns: usize) -> Vec<String> {
         let (line, rest) = split(text, columns.max(cells(first)));
         lines.push(line.to_owned());
         text = rest;
+    }
+    lines
+}
+
+/// Like [`wrap`], but breaks between words where it can.
+pub fn wrap_words(text: &str, columns: usize) -> Vec<String> {
+    let mut lines = Vec::<String>::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut().filter(|line| width(line) + 1 + width(word) <= columns) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.extend(wrap(word, columns)),
+        }
     }
     lines
 }

@@ -73,10 +73,17 @@ impl Explainer<'_> {
             _ => status.state.to_string(),
         };
 
-        let mut text = format!("{} is {state}{place} (last change {})", task.name, self.ago(status.at));
-        let mut add = |detail: &str| {
-            let _ = write!(text, "; {detail}");
-        };
+        let mut parts = vec![format!("{} is {state}{place} (last change {})", task.name, self.ago(status.at))];
+        parts.extend(self.task_details(task));
+        parts.join("; ")
+    }
+
+    /// Returns what the task waits for and what has happened to it, as clauses without its name.
+    pub fn task_details(&self, task: &Task) -> Vec<String> {
+        let node = self.state.node_of(task);
+        let status = &task.status;
+        let mut details = Vec::new();
+        let mut add = |detail: &str| details.push(detail.to_owned());
         if let Some(reason) = self.state.waiting(task.id) {
             add(reason);
         }
@@ -177,7 +184,7 @@ impl Explainer<'_> {
             let why = self.predecessor(task).and_then(|before| before.status.error.as_ref());
             add(&format!("{tries} failed{}", why.map(|error| format!(": {error}")).unwrap_or_default()));
         }
-        text
+        details
     }
 }
 

@@ -3,12 +3,14 @@
 mod canary;
 mod convergence;
 mod release;
+mod stack;
 mod task;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::client::retry::RETRY_TIMEOUT;
+use api::control::ServicePlan;
 use api::types::AuditEvent;
 use client::projects::ProjectState;
 use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
@@ -21,6 +23,8 @@ use crate::output::progress::{self, Progress};
 use crate::output::reporter;
 use convergence::{Convergence, ConvergenceTracker};
 use release::ReleaseWait;
+use stack::StackDisplay;
+pub use stack::{has_stack_display, print_plan};
 
 /// How often the wait for a global service checks which nodes are down.
 const NODE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -75,13 +79,15 @@ pub async fn wait_for_services(
     flags: &WaitFlags,
 ) -> Result<()> {
     let change = StackChange { stack: "", release: 0, since, operation };
-    wait_for_change(client, ids, change, flags).await
+    wait_for_change(client, ids, change, None, flags).await
 }
 
+/// Without a `display`, the progress is that of Swarm.
 async fn wait_for_change(
     client: &mut Client,
     ids: &[ServiceId],
     change: StackChange<'_>,
+    display: Option<StackDisplay<'_>>,
     flags: &WaitFlags,
 ) -> Result<()> {
     let since = change.since;
@@ -90,9 +96,23 @@ async fn wait_for_change(
     }
 
     let mut view = ProjectState::default();
-    let converging = converge(client, ids, change, flags.shows_progress(), &mut view);
-    let Some(error) = flags.wait_for(converging).await else {
-        if flags.shows_progress() {
+    let shows_tasks = flags.shows_progress() && display.is_none();
+    let converging = flags.wait_for(converge(client, ids, change, shows_tasks, &mut view));
+    let ended = match display {
+        Some(mut display) => {
+            let ended = display.show_during(converging).await;
+            if ended.is_none() {
+                display.succeed(&view).await
+            } else {
+                display.halt(&view).await
+            }
+            ended
+        }
+        None => converging.await,
+    };
+
+    let Some(error) = ended else {
+        if shows_tasks {
             view.services.iter().for_each(|service| report_outcome(&view, service, since));
         }
         return Ok(());
@@ -112,10 +132,12 @@ async fn wait_for_change(
     Err(error.into_error(&status_command, view.services.iter().find_map(|service| pending_reason(&view, service))))
 }
 
-/// Like [`wait`], for the release of a stack and those of its services that `is_selected` accepts.
+/// Like [`wait`], for the release of a stack and those of its services that `is_selected` accepts. `planned`
+/// holds the changes to them, as far as they are known.
 pub async fn wait_for_stack(
     client: &mut Client,
     change: StackChange<'_>,
+    planned: &[ServicePlan],
     is_selected: impl Fn(&Service) -> bool,
     flags: &WaitFlags,
 ) -> Result<()> {
@@ -136,7 +158,8 @@ pub async fn wait_for_stack(
     let is_job = |it: &Service| (it.spec.mode.is_job() || view.is_awaited_to_complete(it)) && it.spec.step_of.is_none();
     let is_affected = |it: &Service| change.operation != Operation::Rollback || it.is_scheduled() || !is_job(it);
     let ids = Vec::from_iter(view.services.iter().filter(|it| is_selected(it) && is_affected(it)).map(|it| it.id));
-    wait_for_change(client, &ids, change, flags).await
+    let display = has_stack_display(flags).then(|| StackDisplay::new(client, &ids, change, planned));
+    wait_for_change(client, &ids, change, display, flags).await
 }
 
 /// Watches the services until they converge or fail. Returns `None` if they converged, and the failure otherwise. On
