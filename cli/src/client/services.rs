@@ -10,7 +10,11 @@ use crate::output::format::natural_key;
 /// Connects to the manager of the node's projects if `name` is one of their services, containers or routed hosts, and
 /// otherwise to the swarm's managers.
 pub async fn connect_to_owner(host: &DaemonTarget, name: &str) -> Result<Client> {
-    let client = Client::connect(host).await?;
+    owner_of(Client::connect(host).await?, name).await
+}
+
+/// Like [`connect_to_owner`], on an existing connection.
+pub async fn owner_of(client: Client, name: &str) -> Result<Client> {
     let Some(mut projects) = client.project_manager().await? else { return Ok(client) };
 
     let slot = name.rsplit(['-', '_']).next().and_then(|number| number.parse().ok()).unwrap_or(1);

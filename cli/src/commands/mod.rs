@@ -17,6 +17,7 @@ mod help;
 mod image;
 mod inspect;
 mod kube;
+mod logs;
 mod manifest;
 #[cfg(feature = "daemon")]
 mod migrate;
@@ -103,7 +104,7 @@ enum Command {
     Create(Box<container::request::CreateArgs>),
     /// List containers
     Ps(container::ps::PsArgs),
-    /// Fetch the logs of a container
+    /// Fetch the logs of a container or service
     Logs(container::logs::LogsArgs),
     /// Execute a command in a running container
     Exec(container::exec::ExecArgs),

@@ -20,7 +20,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("log_mux.rs", "a container's own output"),
     ("commands/compose/logs.rs", "a container's own output"),
     ("commands/compose/watch.rs", "a container's own output"),
-    ("commands/service/logs.rs", "a container's own output"),
+    ("commands/logs/tasks.rs", "a container's own output"),
     ("commands/build/progress.rs", "the output of RUN"),
     ("commands/build/output.rs", "an archive"),
     ("commands/container/copy/mod.rs", "an archive"),

@@ -12,7 +12,7 @@ use model::{ContainerPhase, ContainerStatus, Task, Timestamp};
 use super::project::ProjectArgs;
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
-use crate::commands::container::logs::{LogsFlags, wait_until};
+use crate::commands::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::output::safe::SafeText;

@@ -31,7 +31,7 @@ pub struct ExecArgs {
     /// Read environment variables from a file
     #[arg(long, value_name = "FILE")]
     env_file: Vec<std::path::PathBuf>,
-    /// Container name or ID
+    /// Name or ID of a container, or the name of a service for its first healthy replica
     container: String,
     /// Command and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_parser = flags::any_text())]
@@ -82,7 +82,7 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
 
     let mut process = args.process;
     process.env.splice(0..0, flags::env_files(&args.env_file)?);
-    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
+    let (mut client, container) = locate::container_or_replica(&Client::connect(host).await?, &args.container).await?;
     let exec = Exec {
         container,
         command: args.command,

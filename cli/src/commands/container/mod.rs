@@ -51,7 +51,7 @@ pub enum ContainerCommand {
     /// List containers
     #[command(alias = "ps", alias = "list")]
     Ls(ps::PsArgs),
-    /// Fetch the logs of a container
+    /// Fetch the logs of a container or service
     Logs(logs::LogsArgs),
     /// Execute a command in a running container
     Exec(exec::ExecArgs),

@@ -9,8 +9,8 @@ use client::services::{fetch, run_job};
 use explain::schedule;
 use model::{RunState, RunStatus, Service, Task, TaskState};
 
-use super::logs::LogPrinter;
 use crate::client::{Client, DaemonTarget, services};
+use crate::commands::logs::tasks::LogPrinter;
 use crate::error::{Error, Result};
 use crate::output::table::printable;
 use crate::output::{format, reporter};

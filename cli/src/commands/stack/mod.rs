@@ -6,6 +6,7 @@ mod grant;
 mod history;
 mod images;
 mod list;
+mod logs;
 mod ps;
 mod remove;
 mod rollback;
@@ -36,6 +37,8 @@ pub enum Command {
     Grant(Box<grant::GrantArgs>),
     /// List the releases of a stack, newest first
     History(history::HistoryArgs),
+    /// Fetch the logs of a stack's services
+    Logs(logs::LogsArgs),
     /// List stacks
     #[command(alias = "list")]
     Ls(ListArgs),
@@ -68,6 +71,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Deploy(args) => deploy::deploy(host, args).await,
         Command::Grant(args) => grant::grant(host, *args).await,
         Command::History(args) => history::history(host, args).await,
+        Command::Logs(args) => logs::logs(host, args).await,
         Command::Ls(args) => list(host, args).await,
         Command::Rollback(args) => rollback::rollback(host, args).await,
         Command::Ps(args) => list_tasks(host, args).await,
