@@ -28,6 +28,15 @@ pub fn command(args: &[String], no_trunc: bool) -> String {
     format!("{:?}", short + "…")
 }
 
+/// Formats the address of a published port, with `*` for all addresses.
+pub fn host_address(address: Option<std::net::IpAddr>) -> String {
+    match address.filter(|address| !address.is_unspecified()) {
+        None => "*".into(),
+        Some(address) if address.is_ipv6() => format!("[{address}]"),
+        Some(address) => address.to_string(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

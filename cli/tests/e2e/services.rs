@@ -267,7 +267,10 @@ fn stack_deploy_reports_outcome_and_is_idempotent() {
     assert_eq!(host.ok(&["stack", "ls", "--format", "{{.Name}} {{.Services}}"]), "shop 2\n");
 
     let rows = host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}"]);
-    assert_eq!(sorted_lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
+    assert_eq!(
+        sorted_lines(&rows),
+        ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/0 (1/1 completed)"]
+    );
     assert_eq!(host.ok(&["service", "logs", "--raw", "shop_web-pre_start-0"]), "prepared\n");
 
     // Deploying the same file again changes nothing.

@@ -11,7 +11,7 @@ pub struct TaskCounts {
     pub running: usize,
     /// Tasks that should be running now.
     pub desired: usize,
-    /// Tasks that have succeeded in the latest run of a job.
+    /// Tasks that have succeeded in the latest run of a job, or replicas that have succeeded and are not restarted.
     pub completed: usize,
     /// Canaries that are serving.
     pub ready_canaries: usize,
@@ -39,9 +39,9 @@ fn desired_and_completed(service: &Service, tasks: &[&Task]) -> (usize, usize) {
     let current = || live().filter(|task| task.spec_version == service.spec_version);
     let done = current().filter(|task| task.status.state == TaskState::Complete).count();
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } => (replicas as usize, 0),
+        ServiceMode::Replicated { replicas } => (replicas as usize, done),
         // During an update, a node has an outdated task, a current one, or both.
-        ServiceMode::Global => (live().map(|task| task.slot_key()).collect::<BTreeSet<_>>().len(), 0),
+        ServiceMode::Global => (live().map(|task| task.slot_key()).collect::<BTreeSet<_>>().len(), done),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             ((total_completions as usize).saturating_sub(done).min(max_concurrent as usize), done)
         }

@@ -154,7 +154,10 @@ fn name(task: &Task, service: &Service, no_resolve: bool) -> String {
 fn ports(task: &Task, service: &Service) -> String {
     let is_running = task.status.state == TaskState::Running;
     let ports = service.endpoint.ports.iter().filter(|port| is_running && port.mode == PublishMode::Host);
-    let texts = ports.map(|port| format!("*:{}->{}/{}", port.published.unwrap_or(0), port.target, port.protocol));
+    let texts = ports.map(|port| {
+        let address = human::host_address(port.host_ip);
+        format!("{address}:{}->{}/{}", port.published.unwrap_or(0), port.target, port.protocol)
+    });
     texts.collect::<Vec<_>>().join(",")
 }
 

@@ -11,7 +11,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
-use crate::output::human::display_name;
+use crate::output::human::{display_name, host_address};
 
 /// Flags shared by `orca service ls` and `orca stack services`.
 #[derive(Debug, Clone, clap::Args)]
@@ -97,13 +97,17 @@ fn row(service: &Service, counts: TaskCounts) -> Json {
     })
 }
 
-/// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
+/// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job. Replicas that
+/// have completed for good, such as a migration, look like those of a job.
 fn replicas(service: &Service, counts: TaskCounts) -> String {
     let TaskCounts { running, desired, completed: done, ready_canaries: ready } = counts;
     let max = service.spec.placement.max_replicas;
     match service.spec.mode {
         ServiceMode::Replicated { .. } if service.unfinished_canary().is_some() => {
             format!("{running}/{desired} (canary {ready}/{})", service.wanted_canaries())
+        }
+        ServiceMode::Replicated { .. } | ServiceMode::Global if done > 0 => {
+            format!("{running}/{} ({done}/{desired} completed)", desired.saturating_sub(done))
         }
         ServiceMode::Replicated { .. } if max > 0 => format!("{running}/{desired} (max {max} per node)"),
         ServiceMode::Replicated { .. } | ServiceMode::Global => format!("{running}/{desired}"),
@@ -118,7 +122,7 @@ fn replicas(service: &Service, counts: TaskCounts) -> String {
 fn ports(service: &Service) -> String {
     let given = if service.endpoint.ports.is_empty() { &service.spec.ports } else { &service.endpoint.ports };
     let mut shown = Vec::from_iter(given.iter().filter(|port| port.mode == PublishMode::Ingress));
-    shown.sort_by_cached_key(|port| (port.protocol.to_string(), port.published));
+    shown.sort_by_cached_key(|port| (port.protocol.to_string(), port.host_ip, port.published));
 
     let mut ranges: Vec<(&PortSpec, &PortSpec)> = Vec::new();
     for port in shown {
@@ -137,6 +141,7 @@ fn continues_range(first: &PortSpec, last: &PortSpec, next: &PortSpec) -> bool {
     let has_same_offset = |port: &PortSpec| port.target.checked_sub(first.target) == offset(port);
 
     next.protocol == last.protocol
+        && next.host_ip == last.host_ip
         && next.published.unwrap_or(0).checked_sub(last.published.unwrap_or(0)) == Some(1)
         && ([last, next].into_iter().all(has_same_target) || [last, next].into_iter().all(has_same_offset))
 }
@@ -144,5 +149,5 @@ fn continues_range(first: &PortSpec, last: &PortSpec, next: &PortSpec) -> bool {
 fn port_range(first: &PortSpec, last: &PortSpec) -> String {
     let range = |from: u16, to: u16| if from == to { from.to_string() } else { format!("{from}-{to}") };
     let published = range(first.published.unwrap_or(0), last.published.unwrap_or(0));
-    format!("*:{published}->{}/{}", range(first.target, last.target), first.protocol)
+    format!("{}:{published}->{}/{}", host_address(first.host_ip), range(first.target, last.target), first.protocol)
 }

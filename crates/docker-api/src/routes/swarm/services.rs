@@ -49,12 +49,12 @@ async fn with_statuses(engine: &mut Engine) -> Result<Vec<(model::Service, Optio
     state::require_manager(engine).await?;
     let mut services = engine.control.counted_services(None).await?;
     services.retain(|(service, _)| state::is_visible(service));
-    let status = |model::TaskCounts { running, desired, completed, .. }| ServiceStatus {
-        running_tasks: running,
-        desired_tasks: desired,
-        completed_tasks: completed,
+    let with_status = |(service, counts): (model::Service, model::TaskCounts)| {
+        // Swarm counts the completed tasks only of jobs.
+        let completed_tasks = if service.spec.mode.is_job() { counts.completed } else { 0 };
+        (service, Some(ServiceStatus { running_tasks: counts.running, desired_tasks: counts.desired, completed_tasks }))
     };
-    Ok(services.into_iter().map(|(service, counts)| (service, Some(status(counts)))).collect())
+    Ok(services.into_iter().map(with_status).collect())
 }
 
 pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Value>> {
