@@ -6,15 +6,16 @@ mod images;
 mod render;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use api::control::{PlanAction, PlanKind, PlanStep};
+use api::control::{ListServicesRequest, PlanAction, PlanKind, PlanStep};
 use client::volume_sources::CheckedVolumes;
 use compose::create::PreparedRequest;
 use compose::project::LoadedProject;
 use compose::withheld::Purpose;
 use compose::{DryRunStep, Plan, dry_run};
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::stack;
 use crate::error::{Error, Result};
@@ -25,6 +26,9 @@ pub use apply::{ApplyArgs, apply};
 
 /// Exit code of `orca plan` when the plan contains changes.
 pub const EXIT_CHANGES: u8 = 2;
+
+/// How long to wait for the list of the swarm's services. Projects must also work without a leader.
+const SWARM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `orca plan`.
 #[derive(Debug, clap::Args)]
@@ -109,7 +113,10 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                     .await?;
             PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }
         }
-        None => compose::up::prepare(&reporter::session(&client), &loaded).await?,
+        None => {
+            check_stack_is_not_meant(&mut client, loaded.name()).await?;
+            compose::up::prepare(&reporter::session(&client), &loaded).await?
+        }
     };
 
     if let (true, Some(step)) = (saves, pre_steps.first()) {
@@ -145,6 +152,24 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     }
 
     print(&planned, &images, &pre_steps, &args.format)
+}
+
+/// Fails if a stack has the project's name, unless this node also runs such a project.
+async fn check_stack_is_not_meant(client: &mut Client, name: &str) -> Result<()> {
+    let mut found = services::list_all(client, Some(name.into())).await?;
+    if found.is_empty() {
+        let mut swarm = client.for_swarm().control;
+        let listed = swarm.services(ListServicesRequest { stack: Some(name.into()), ..Default::default() });
+        found = tokio::time::timeout(SWARM_TIMEOUT, listed).await.ok().and_then(|it| it.ok()).unwrap_or_default();
+    }
+
+    if found.iter().all(|service| service.spec.belongs_to_node()) {
+        return Ok(());
+    }
+    Err(Error::Precondition(format!(
+        "{name} is a deployed stack: to preview its next deployment, add `--stack {name}`. To preview a separate \
+         project on this node, choose another name with -p"
+    )))
 }
 
 /// Prints the plan of a stack, and saves it to `output`. Exits with code 2 if it has changes.
