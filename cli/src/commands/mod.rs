@@ -26,6 +26,7 @@ mod node;
 mod plan;
 mod port_forward;
 mod registry;
+mod remote_notice;
 mod route;
 mod secret;
 mod service;
@@ -49,6 +50,7 @@ use crate::logging::LogArgs;
 use crate::{compat, docker_config};
 use container::ContainerCommand;
 use image::ImageCommand;
+use remote_notice::RemoteNotice;
 use system::SystemCommand;
 use volume::VolumeCommand;
 
@@ -344,7 +346,7 @@ fn command_for(args: &[OsString]) -> clap::Command {
 }
 
 /// Parses the command line. On failure, prints the error and returns the exit code.
-fn parse_args() -> Result<(GlobalArgs, Command), u8> {
+fn parse_args() -> Result<(GlobalArgs, Command, RemoteNotice), u8> {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     let mut matches = compat::parse_args(command_for(&args), &args).map_err(|usage_error| {
         usage_error.print(help_command());
@@ -366,14 +368,15 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
 
     #[cfg(feature = "daemon")]
     let daemon_flags = daemon::given_flags(&matches);
+    let notice = RemoteNotice::of(&matches);
     let global = GlobalArgs::from_arg_matches_mut(&mut matches);
     match global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?))) {
         #[cfg(feature = "daemon")]
         Ok((global, Command::Daemon(mut args))) => {
             args.set_given(daemon_flags);
-            Ok((global, Command::Daemon(args)))
+            Ok((global, Command::Daemon(args), notice))
         }
-        Ok(parsed) => Ok(parsed),
+        Ok((global, command)) => Ok((global, command, notice)),
         Err(error) => {
             let _ = error.print();
             Err(compat::BAD_FLAG)
@@ -383,7 +386,7 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
 
 /// Parses the command line, runs the command and reports any error.
 pub fn main() -> ExitCode {
-    let (global, command) = match parse_args() {
+    let (global, command, notice) = match parse_args() {
         Ok(parsed) => parsed,
         Err(code) => return ExitCode::from(code),
     };
@@ -442,6 +445,9 @@ pub fn main() -> ExitCode {
             }
             command => {
                 let mut host = crate::context::resolve(&choice)?;
+                if let Some(project) = project_args(&command) {
+                    project.configure()?;
+                }
                 if changes_project(&command) {
                     crate::context::resolve::check_project_target(&choice, &host)?;
                 }
@@ -449,6 +455,7 @@ pub fn main() -> ExitCode {
                     host.cluster = None;
                 }
                 tracing::debug!(address = host.address, context = host.context, "selected daemon");
+                notice.print(&host);
                 let result = run(&choice, &host, command).await;
                 #[cfg(feature = "daemon")]
                 if let Some(own) = crate::rootless::UserDaemon::at(&host.address) {
@@ -476,6 +483,17 @@ fn run_daemon(args: daemon::DaemonArgs, choice: &ConnectionOptions, log: &LogArg
         return Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead });
     }
     daemon::run(args)
+}
+
+/// Returns the arguments of a Compose command that select its files and its output.
+fn project_args(command: &Command) -> Option<&compose::ProjectArgs> {
+    match command {
+        Command::Up(args) => Some(&args.project),
+        Command::Down(args) => Some(&args.project),
+        Command::Compose(args) => Some(&args.project),
+        Command::Plan(args) => Some(&args.project),
+        _ => None,
+    }
 }
 
 /// Returns whether a command creates, starts, stops or removes the containers of a Compose project.

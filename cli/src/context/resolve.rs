@@ -186,28 +186,23 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
     })
 }
 
-/// Checks the daemon for a command that starts, stops or removes a project's containers. Prints the daemon's address if
-/// it is remote and only the current context selects it.
+/// Checks the daemon for a command that starts, stops or removes a project's containers.
 ///
 /// # Errors
 /// Fails if the command does not name a context that `orca node add` has set up, because that context was selected for
 /// the cluster's stacks.
 pub fn check_project_target(options: &ConnectionOptions, host: &DaemonTarget) -> Result<()> {
     let is_named = options.context.is_some() || options.environment_context.is_some();
-    if is_named || host.context == DEFAULT || host.address.starts_with("unix://") {
+    if is_named || host.cluster.is_none() || !host.is_remote() {
         return Ok(());
     }
 
     let DaemonTarget { context, address, .. } = host;
-    if host.cluster.is_some() {
-        return Err(Error::Precondition(format!(
-            "the current context {context} is a cluster, so this command would act on the server {address}. Name the \
-             target: `orca -c {DEFAULT} ...` for this machine, or `orca -c {context} ...` for that server. To deploy \
-             to the cluster, use `orca stack deploy`"
-        )));
-    }
-    eprintln!("orca: using the context {context} ({address})");
-    Ok(())
+    Err(Error::Precondition(format!(
+        "the current context {context} is a cluster, so this command would act on the server {address}. Name the \
+         target before the command: `-c {DEFAULT}` for this machine, or `-c {context}` for that server. To deploy to \
+         the cluster, use `orca stack deploy -c FILE STACK`"
+    )))
 }
 
 #[cfg(test)]
@@ -272,7 +267,7 @@ mod tests {
 
         store.set_current("prod").unwrap();
         let error = check(&current).unwrap_err().to_string();
-        assert!(error.contains("`orca -c prod ...`"), "{error}");
+        assert!(error.contains("`-c prod`"), "{error}");
         check(&ConnectionOptions { context: Some("prod".into()), ..current.clone() }).unwrap();
         check(&ConnectionOptions { environment_context: Some("prod".into()), ..current.clone() }).unwrap();
         check(&ConnectionOptions { host: Some("ssh://one".into()), ..current.clone() }).unwrap();

@@ -90,7 +90,8 @@ fn tcp_listener_requires_mutual_tls() {
         let certs = format!("{name}_CERT_PATH");
         let env = [(host.as_str(), "tcp://127.0.0.1:2376"), (&verify, "1"), (&certs, path)];
         let (code, text) = orca(&node, &env, &["run", "--rm", "busybox", "echo", "over-tls"]);
-        assert_eq!((code, text.as_str()), (Some(0), "over-tls\n"), "{name}");
+        assert_eq!(code, Some(0), "{name}: {text}");
+        assert_eq!(text, "over-tls\norca: using the daemon at tcp://127.0.0.1:2376\n", "{name}");
     }
     // The audit log records the common name of the client certificate.
     let env = [("ORCA_HOST", "tcp://127.0.0.1:2376"), ("ORCA_TLS_VERIFY", "1"), ("ORCA_CERT_PATH", path)];
@@ -125,7 +126,8 @@ fn tcp_listener_requires_mutual_tls() {
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     assert_eq!(listed, "meta.json\ntls/docker/ca.pem\ntls/docker/cert.pem\ntls/docker/key.pem\n");
     assert!(ok(&["context", "inspect", "again"]).contains("key.pem"));
-    assert_eq!(ok(&["--context", "again", "run", "--rm", "-i", "busybox", "echo", "by-context"]), "by-context\n");
+    let printed = ok(&["--context", "again", "run", "--rm", "-i", "busybox", "echo", "by-context"]);
+    assert_eq!(printed, "by-context\norca: using the context again (tcp://127.0.0.1:2376)\n");
     for path in [&file, &node.files().join("config/contexts/again.json")] {
         let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(path).unwrap().permissions());
         assert_eq!(mode & 0o077, 0, "{path:?} contains a key, so it must be private");

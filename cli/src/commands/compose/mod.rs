@@ -59,7 +59,7 @@ pub use up::UpArgs;
 #[derive(Debug, Args)]
 pub struct ComposeArgs {
     #[command(flatten)]
-    project: ProjectArgs,
+    pub project: ProjectArgs,
     #[command(subcommand)]
     verb: Command,
 }
@@ -187,7 +187,6 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
     let mut project = args.project.for_daemon(host);
     let command = args.verb;
     project.read_only = command.is_read_only();
-    project.configure()?;
     let host = &project.host(host);
 
     match command {
@@ -230,12 +229,10 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
 
 /// Runs `orca up`.
 pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
-    project.configure()?;
     up::up(&project.host(host), &project.for_daemon(host), args).await
 }
 
 /// Runs `orca down`.
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
-    project.configure()?;
     down::down(&project.host(host), project, args).await
 }

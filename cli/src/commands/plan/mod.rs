@@ -34,7 +34,7 @@ const SWARM_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, clap::Args)]
 pub struct PlanArgs {
     #[command(flatten)]
-    project: ProjectArgs,
+    pub project: ProjectArgs,
     /// Plan a `stack deploy` of the stack with this name, instead of an `up` of the project on this node
     #[arg(long, value_name = "NAME", conflicts_with = "project_name")]
     stack: Option<String>,
@@ -93,7 +93,6 @@ impl PlanArgs {
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     assume_yes(args.yes);
-    args.project.configure()?;
     let (loaded, stack_name) = args.load(host)?;
     let host = DaemonTarget { for_projects: stack_name.is_none(), ..args.project.host(host) };
     let mut client = Client::connect_or_start(&host).await?;
