@@ -21,7 +21,7 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     run(&node, "web", "8080:80", "exec httpd -f -h /etc");
     let responds = || node.get("http://127.0.0.1:8080/passwd").is_some();
     node.wait_for("the server responds", responds);
-    let found = node.ok(&["net", "doctor"]);
+    let found = node.ok(&["net", "doctor", "--verbose"]);
     assert!(found.contains("listening on 80/tcp"), "{found}");
     assert!(!found.contains("BROKEN"), "{found}");
 
@@ -40,7 +40,7 @@ fn doctor_reports_problems_and_node_repairs_drift() {
 
     run(&node, "deaf", "8081:80", "exec httpd -f -p 8000 -h /etc");
     run(&node, "shy", "8082:80", "exec httpd -f -p 127.0.0.1:80 -h /etc");
-    let broken = || node.orca(&["network", "doctor", "--quiet"]);
+    let broken = || node.orca(&["network", "doctor"]);
     node.wait_for("the doctor reports both misconfigured servers", || {
         let found = String::from_utf8_lossy(&broken().stdout).into_owned();
         found.contains("publish a port that the container listens on: 8000")
@@ -48,6 +48,7 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     });
     let output = broken();
     assert_eq!(output.status.code(), Some(1));
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("\nok "), "{output:?}");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(stderr.contains("2 of "), "{stderr}");
     let error = node.fails(1, &["net", "doctor", "nobody"]);

@@ -170,7 +170,7 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
     // The server on port 80 is PID 1, which ignores the signal.
     third.ok(&["exec", &inspect("dnsrr", "{{.Id}}"), "killall", "httpd"]);
     cluster.wait_for("the doctor reports the closed target on every node", || {
-        let found = String::from_utf8(first.orca(&["network", "doctor", "dnsrr"]).stdout).unwrap();
+        let found = String::from_utf8(first.orca(&["network", "doctor", "-v", "dnsrr"]).stdout).unwrap();
         ["responds on port 80", "1 of 1 tasks on port 80", "port 81: Connection refused"]
             .iter()
             .all(|finding| found.matches(finding).count() >= 3)

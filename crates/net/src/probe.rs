@@ -139,7 +139,8 @@ fn echo_family(family: Family, packets: &[Echo], timeout: Duration) -> io::Resul
 /// # Errors
 /// Fails if the server does not respond before the timeout, or the response does not match the query.
 pub fn resolve(server: SocketAddr, name: &str, family: Family, timeout: Duration) -> io::Result<Vec<IpAddr>> {
-    let name = Name::from_utf8(name).map_err(io::Error::other)?;
+    // `from_utf8` rejects the underscore in a name such as `shop_db`.
+    let name = Name::from_ascii(name).map_err(io::Error::other)?;
     let mut query = Message::query();
     let id = query.metadata.id;
     query.metadata.op_code = OpCode::Query;

@@ -130,14 +130,15 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
                 "container",
                 name,
                 reason,
-                format!("restart the container: `orca restart {name}`"),
+                "run this command again: the container may have just stopped",
             )];
         }
     };
 
     let mut all = Vec::new();
     let restart = format!(
-        "restart the container (`orca restart {name}`), or find the process in it that changes its network configuration"
+        "restart the container (`orca restart {name}` on its node), or find the process in it that changes its \
+         network configuration"
     );
     let mut has = Vec::new();
     for (on, has_egress) in attachments {
@@ -253,7 +254,10 @@ pub fn check_probe(trial: &ProbeResult) -> Vec<Finding> {
             )
         }
         Err(reason) => {
-            let advice = format!("a process or firewall rule in {client} may be blocking 127.0.0.11: restart {client}");
+            let advice = format!(
+                "look for errors of netd in the daemon's log, and for a firewall rule in {client} that blocks \
+                 127.0.0.11"
+            );
             Finding::broken("names", service, format!("{client} gets no response from its DNS server: {reason}"), advice)
         }
     });

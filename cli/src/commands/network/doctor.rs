@@ -22,6 +22,9 @@ pub struct Args {
     /// Only show failed checks
     #[arg(short, long)]
     quiet: bool,
+    /// Also show the checks that passed, as --format does
+    #[arg(short, long, conflicts_with = "quiet")]
+    verbose: bool,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
@@ -219,12 +222,22 @@ async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Ve
     requests.await.unwrap_or_else(|error| unreachable(error.to_string()))
 }
 
+/// Prints the failed checks, or one line if there are none. Other formats than the default have all checks.
 fn print(args: &Args, found: Vec<(String, Finding)>) -> Result<()> {
+    let is_brief = args.format == Format::Table && !args.verbose;
+    if is_brief && !args.quiet && found.iter().all(|(_, finding)| finding.advice.is_empty()) {
+        let nodes = match BTreeSet::from_iter(found.iter().map(|(node, _)| node)).len() {
+            1 => "1 node".to_owned(),
+            count => format!("{count} nodes"),
+        };
+        return format::write(&format!("All checks passed on {nodes}. Add --verbose to list them.\n"));
+    }
+
     let rows = found.into_iter().map(|(node, finding)| Row {
         state: if finding.advice.is_empty() { "ok" } else { "BROKEN" },
         has_failed: !finding.advice.is_empty(),
         node: Some(node),
         finding,
     });
-    findings::report(&LISTING, &args.format, args.quiet, &rows.collect::<Vec<_>>())
+    findings::report(&LISTING, &args.format, args.quiet || is_brief, &rows.collect::<Vec<_>>())
 }

@@ -71,7 +71,7 @@ for address in 10.9.0.1 10.9.0.2; do
 done
 # The doctor connects from each node to both tasks in the same way as the proxy.
 section routed
-routed() { orca net doctor shop_web | grep -c 'proxy reaches 2 of 2' | grep 2; }
+routed() { orca net doctor -v shop_web | grep -c 'proxy reaches 2 of 2' | grep 2; }
 for n in 1 2 3 4 5; do routed && break; done
 # Runs an SCTP server in both containers, and connects from one of them to each node's published port and to the VIP.
 cat >"$vm/sctp.py" <<'P'
