@@ -14,7 +14,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use crate::audit::Recorder;
+use crate::audit::{Recorder, name_containers};
 use crate::clients::ApiServer;
 use crate::config::Config;
 use crate::error::{Error, Result, failed};
@@ -215,7 +215,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let images = ImagesService::new(Arc::clone(agent.node()));
     let builder = BuilderService::new(images.clone()).into_server();
     let proxied_routes = proxied_routes.add_service(images.clone().into_server()).add_service(builder.clone());
-    agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
+    let proxied_routes = proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server());
+    agent.set_tunnel_services(name_containers(proxied_routes, &agent.node().containers));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
         .add_service(daemon_api.server())
         .add_service(node.files_server())
@@ -223,6 +224,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         .add_service(node.into_server())
         .add_service(builder)
         .add_service(images.into_server());
+    let services = name_containers(services, &agent.node().containers);
     let registries = agent.node().image_sources.registries().clone();
     let clients =
         ApiServer::start(cluster.client_router(services, audit.clone()), registries, &data_dir, &mut servers)?;

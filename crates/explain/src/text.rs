@@ -52,6 +52,10 @@ pub fn audit_changes(event: &AuditEvent) -> String {
     let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
     let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
     parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
+    if let Some((from, to)) = event.attributes.get("from").zip(event.attributes.get("to")) {
+        parts.push(format!("from {from} to {to}"));
+    }
+
     let prefixes = [
         ("detail", ""),
         ("operation", "during "),
@@ -81,5 +85,12 @@ mod tests {
         let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let event = AuditEvent { attributes, ..AuditEvent::default() };
         assert_eq!(audit_changes(&event), "image a:1 -> a:2, replicas 1 -> 2, environment");
+    }
+
+    #[test]
+    fn move_shows_its_source_and_target() {
+        let attributes = [("from", "host1"), ("to", "host2")].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let event = AuditEvent { attributes: attributes.into(), ..AuditEvent::default() };
+        assert_eq!(audit_changes(&event), "from host1 to host2");
     }
 }

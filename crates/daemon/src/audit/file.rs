@@ -21,9 +21,9 @@ pub struct Record {
     pub actor: String,
     pub kind: String,
     pub action: String,
-    /// The object, as the client named it.
+    /// The object, as the client named it. A container has its name, even if the client gave its ID.
     pub name: String,
-    /// The ID of a container that was created.
+    /// The ID of a container that was created, or the ID that the client gave.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
     /// The most important argument, or the reason for a denial. Never a secret.
@@ -42,6 +42,25 @@ impl Record {
     pub fn new(actor: &str, kind: &str, action: &str) -> Self {
         let at = agent::clock::wall().0;
         Self { at, actor: actor.into(), kind: kind.into(), action: action.into(), ..Self::default() }
+    }
+
+    /// Returns the field that refers to an existing container, if the action has one.
+    pub fn container(&mut self) -> Option<&mut String> {
+        match (self.kind.as_str(), self.action.as_str()) {
+            ("container", "create" | "unlink") => None,
+            ("container", _) => Some(&mut self.name),
+            ("network", "connect" | "disconnect") => Some(&mut self.detail),
+            _ => None,
+        }
+    }
+
+    /// Replaces the ID of the container with its name. The ID stays on record, because the name may be a worker's word.
+    pub fn name_container(&mut self, name: &str) {
+        let Some(field) = self.container() else { return };
+        let id = std::mem::replace(field, name.into());
+        if self.kind == "container" {
+            self.id = id;
+        }
     }
 }
 
@@ -73,7 +92,7 @@ impl LogFile {
     /// Appends a record without waiting for the disk, so it survives a crash of the daemon but not always of the host.
     /// On failure the record goes to the daemon's log, because an operator must still be able to free a full disk.
     pub fn append(&self, mut record: Record) {
-        for text in [&mut record.actor, &mut record.name, &mut record.detail, &mut record.target] {
+        for text in [&mut record.actor, &mut record.name, &mut record.id, &mut record.detail, &mut record.target] {
             // Replace control characters, so that a client cannot forge rows in the output.
             *text = text[..text.floor_char_boundary(TEXT_MAX)].replace(char::is_control, " ");
         }

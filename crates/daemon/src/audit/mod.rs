@@ -3,10 +3,12 @@
 //!
 //! - `describe`: finds the action and the object of a request
 //! - `file`: the bounded files
+//! - `naming`: finds the name of a container that a request has by its ID
 //! - `tap`: observes the first message of a gRPC body
 
 mod describe;
 mod file;
+mod naming;
 mod tap;
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use self::file::{LogFile, Record};
+pub use self::naming::name_containers;
 
 /// The sizes at which the files are rotated, in bytes.
 const CHANGES_BYTES: u64 = 2 << 20;
@@ -89,8 +92,14 @@ pub struct Change(Option<Arc<Pending>>);
 
 impl Change {
     /// Notes whether the request was accepted. A streaming call may still fail later.
-    pub fn finish(self, response: Response<Body>) -> Response<Body> {
+    pub fn finish(self, mut response: Response<Body>) -> Response<Body> {
+        // The client may not be allowed to know the container.
+        let name = response.headers_mut().remove(naming::NAME_HEADER);
         let Some(pending) = self.0 else { return response };
+        if let Some(name) = name.as_ref().and_then(|name| name.to_str().ok()) {
+            pending.record.lock().name_container(name);
+        }
+
         // Keep only the code, because an error message may quote a secret.
         let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
         pending.record.lock().result = if code == Code::Ok { String::new() } else { format!("failed ({code:?})") };
