@@ -123,7 +123,13 @@ impl Claims<'_> {
     fn address(&self, port: &PortSpec) -> Option<Missing> {
         let granted = &self.after.grants_of(self.stack).addresses;
         let address = port.host_ip.filter(|address| !address.is_unspecified() && !granted.contains(address))?;
-        Some((Grant::Address(address), "by default ports are published only on the wildcard address"))
+        let reason = if address.is_loopback() {
+            "an admin assigns the nodes' addresses, loopback included. Removing only the address would open the port \
+             to all clients: to keep it private, remove the port and use `orca port-forward SERVICE PORT`"
+        } else {
+            "an admin assigns the nodes' addresses. Removing only the address would open the port on all of them"
+        };
+        Some((Grant::Address(address), reason))
     }
 
     fn has_ports(&self, ports: PortRange) -> bool {
