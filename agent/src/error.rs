@@ -70,7 +70,7 @@ pub enum Error {
     NodeStopping,
     #[error(
         "quarantined, because this node's daemon crashed twice on this container or its service; change or remove it, \
-         upgrade Orca, or try again with `orca service update --force` or `orca up --force-recreate`"
+         upgrade Orca, or try again with `orca service update --force SERVICE` or `orca up --force-recreate`"
     )]
     Quarantined,
     #[error("{}", model::NodeConditions::SAFE_MODE)]
@@ -170,7 +170,8 @@ pub enum Error {
     #[error("network {name} has active endpoints: {}; disconnect or stop them first", .containers.join(", "))]
     NetworkInUse { name: String, containers: Vec<String> },
     #[error(
-        "network {network} needs configuration network {config}, which does not exist on this node; create it there with `orca network create --config-only`"
+        "network {network} needs configuration network {config}, which does not exist on this node; create it there \
+         with `orca network create --config-only {config}`"
     )]
     NoConfigNetwork { network: String, config: String },
     #[error("configuration network {config:?} is in use by network {network}; remove that network first")]
@@ -194,7 +195,7 @@ pub enum Error {
     #[error("cannot publish ports in network mode {0}: published ports need a network")]
     PortsWithoutNetwork(&'static str),
 
-    #[error("{} is in use by another orca daemon; stop that daemon, or use a different --data-dir", path.display())]
+    #[error("{} is in use by another Orca daemon; stop that daemon, or use a different --data-dir", path.display())]
     DataDirInUse { path: PathBuf },
     #[error("{} was written by an unsupported version of orca (format {found}, newest supported {known})", path.display())]
     Format { path: PathBuf, found: u32, known: u32 },

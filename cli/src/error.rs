@@ -37,7 +37,7 @@ pub enum Error {
     )]
     NoContext,
     /// The client-only build lacks this command.
-    #[error("`orca {0}` runs on a Linux server, and this build of Orca is only a client: run it there, over SSH")]
+    #[error("`{0}` runs on a Linux server, and this build of Orca is only a client: run it there, over SSH")]
     HostOnly(String),
     /// A daemon could not be started in the background.
     #[error("the daemon failed to start: {reason}; see its log at {}", log.display())]
@@ -102,7 +102,8 @@ pub enum Error {
     Precondition(String),
     /// The command requires a cluster.
     #[error(
-        "this node is not a swarm manager, and not part of a cluster: use `orca swarm init` or `orca swarm join` first"
+        "this node is not a swarm manager, and not part of a cluster: use `orca swarm init` or \
+         `orca swarm join --token TOKEN HOST` first"
     )]
     NotInCluster,
     /// The daemon's response is malformed or ended early.

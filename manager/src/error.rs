@@ -90,7 +90,9 @@ pub enum Error {
     },
     /// The files of a manager are intact, but this release cannot read them.
     #[error(
-        "this release cannot read the raft log in {}: {reason}. Nothing was changed, so start the release that wrote it again. To move from an older one, run `orca swarm backup` with it and `orca swarm restore` with this one",
+        "this release cannot read the raft log in {}: {reason}. Nothing was changed, so start the release that wrote \
+         it again. To move from an older one, run `orca swarm backup FILE` with it and `orca swarm restore FILE` with \
+         this one",
         path.display()
     )]
     Unreadable { path: PathBuf, reason: CodecError },
@@ -128,12 +130,14 @@ pub enum Error {
     },
     /// A node that is to become a manager could not read the log.
     #[error(
-        "the node cannot become a manager, because it runs an earlier release than the cluster: run `orca daemon upgrade` on it first"
+        "the node cannot become a manager, because it runs an earlier release than the cluster: run \
+         `orca daemon upgrade` on it first"
     )]
     OutdatedNode,
     /// Removing this manager would leave the others without a quorum.
     #[error(
-        "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring the unreachable managers back, or demote them first (`orca node demote`)",
+        "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring \
+         the unreachable managers back, or demote them first (`orca node demote NODE`)",
         join_with_verb(silent)
     )]
     WouldLoseQuorum {
@@ -178,7 +182,7 @@ pub enum Error {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not in the backup format.
-    #[error("the file is not a cluster backup: create one with `orca swarm backup`")]
+    #[error("the file is not a cluster backup: create one with `orca swarm backup FILE`")]
     InvalidFormat,
     /// The file ends prematurely.
     #[error("the file is truncated: it may not have been copied completely")]
@@ -271,7 +275,7 @@ fn upgrade_advice(managers: &[String]) -> String {
         return ": wait for the upgrade that is running, or upgrade the remaining managers".into();
     }
     format!(
-        ": {} not run this release yet. Upgrade each, or run `orca node demote` for one that is lost",
+        ": {} not run this release yet. Upgrade each, or run `orca node demote NODE` for one that is lost",
         join_with_verb(managers)
     )
 }

@@ -146,7 +146,7 @@ fn state_metrics(state: &State) -> Vec<Metric> {
             .with_labeled_values("state", NODE_STATES.map(|(wanted, name)| (name.to_owned(), nodes(wanted)))),
         conditions(state),
         tasks(state),
-        Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.")
+        Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why SERVICE` shows the reason.")
             .with_value(state.tasks.values().filter(|task| is_pending(task)).count()),
         Metric::gauge("orca_quarantined_services", "Services that the leader skips because it crashed on them.")
             .with_value(state.services.values().filter(|service| service.quarantine.is_some()).count()),

@@ -31,7 +31,7 @@ pub(super) fn resolve_links(state: &State, mut network: NetworkMode) -> Result<N
     let NetworkMode::Networks(specs) = &mut network else { return Ok(network) };
     for spec in specs.iter_mut().filter(|spec| spec.network == BRIDGE) {
         if !spec.aliases.is_empty() {
-            let reason = "aliases are supported only on user-defined networks: use `orca network create`".into();
+            let reason = "aliases are supported only on user-defined networks: use `orca network create NAME`".into();
             return Err(Error::Network { name: BRIDGE.into(), reason });
         }
         for name in spec.links.values_mut() {

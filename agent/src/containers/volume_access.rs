@@ -191,7 +191,7 @@ impl ContainerManager {
 
     /// Saves the record of `aside`, which is a copy of the volume `name`. Only a user removes it.
     pub(crate) async fn save_aside_volume(&self, name: &str, aside: &str) -> Result<()> {
-        tracing::warn!(volume = name, aside, "set a copy of a volume aside; remove it with `orca volume rm`");
+        tracing::warn!(volume = name, aside, "set a copy of a volume aside; remove it with `orca volume rm {aside}`");
         self.save_new_volume(aside).await
     }
 

@@ -60,7 +60,7 @@ impl VolumeCodec {
         if let Some(options) = self.decrypt(&record.name, &encrypted) {
             record.spec.driver_opts = options;
         } else {
-            tracing::warn!(volume = record.name, "cannot decrypt a volume's options; repeat its `orca volume create`");
+            tracing::warn!(volume = record.name, "cannot decrypt a volume's options; repeat its `volume create`");
             record.spec.external = true;
         }
         Ok(record)

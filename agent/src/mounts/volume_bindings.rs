@@ -101,7 +101,8 @@ impl Volumes {
 
         let reason = format!(
             "services use it on {host}, and a container on this node would not see their data; run it on {host}, \
-             use `orca service run` or `orca volume export` on a manager, or choose another volume name"
+             use `orca service run SERVICE COMMAND` or `orca volume export -o FILE {name}` on a manager, or choose \
+             another volume name"
         );
         Err(Error::Volume { name: name.clone(), reason })
     }

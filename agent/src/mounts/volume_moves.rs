@@ -207,13 +207,15 @@ impl Volumes {
     pub fn incoming_dir(&self, id: MoveId, name: &str) -> Result<PathBuf> {
         Self::check(name, &VolumeSpec::default())?;
         if self.get(name).is_some() {
-            let reason = "the target already has a volume with this name; remove it with `orca volume rm`".into();
+            let reason = format!("the target already has a volume with this name; run `orca volume rm {name}` there");
             return Err(Error::Volume { name: name.into(), reason });
         }
         if self.has_own_disk(name)? {
-            let reason = "a move cannot fill the disk that is mounted for it; unmount the disk, or use `orca volume \
-                          export` and `orca volume import`";
-            return Err(Error::Volume { name: name.into(), reason: reason.into() });
+            let reason = format!(
+                "a move cannot fill the disk that is mounted for it; unmount the disk, or use \
+                 `orca volume export -o FILE {name}` and `orca volume import {name} FILE`"
+            );
+            return Err(Error::Volume { name: name.into(), reason });
         }
 
         let dir = self.incoming_root(id).join(name);

@@ -133,7 +133,7 @@ impl Volumes {
             let finished = self.finish_set(&journal, &mut created, &mut staged);
             match finished.and(remove_marker(&journal)) {
                 Ok(()) => tracing::info!("finished an interrupted restore"),
-                Err(error) => tracing::error!(%error, "failed to finish a restore; repeat `orca backup restore`"),
+                Err(error) => tracing::error!(%error, "failed to finish a restore; repeat `backup restore`"),
             }
         }
         created
@@ -224,7 +224,7 @@ impl Volumes {
         }
 
         let reason = format!(
-            "a restore of it together with other volumes has not finished; repeat `orca backup restore`, or delete {} \
+            "a restore of it together with other volumes has not finished; repeat `backup restore`, or delete {} \
              to use the files as they are",
             marker.display()
         );

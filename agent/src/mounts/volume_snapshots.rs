@@ -310,7 +310,8 @@ impl Volumes {
         Self::check(&record.name, &record.spec)?;
         let (mut records, home) = (self.records.lock(), self.root.join(&record.name));
         if records.contains_key(&record.name) {
-            let reason = "another volume with this name was created meanwhile; remove it with `orca volume rm`".into();
+            let reason =
+                format!("another volume with this name was created meanwhile; run `orca volume rm {}`", record.name);
             return Err(Error::Volume { name: record.name, reason });
         }
 

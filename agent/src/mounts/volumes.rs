@@ -242,9 +242,11 @@ impl Volumes {
         }
 
         if spec.external && spec.driver.is_none() {
-            let reason =
-                "the volume is declared external but does not exist on this node; create it with `orca volume create`";
-            return Err(Error::Volume { name: name.into(), reason: reason.into() });
+            let reason = format!(
+                "the volume is declared external but does not exist on this node; create it with \
+                 `orca volume create {name}`"
+            );
+            return Err(Error::Volume { name: name.into(), reason });
         }
 
         records.insert(name.clone(), wanted);

@@ -480,7 +480,9 @@ impl ApplyLoop {
         let before = std::mem::replace(&mut self.duplicate_addr_node, duplicate);
         if let Some((node, at)) = duplicate.zip(at).filter(|_| before != duplicate) {
             self.controller.drift.report_problem("conflict", format!(
-                "node {node} advertises the same address as this node, {at}, so other nodes can reach at most one of the two. If that node no longer exists, remove it (`orca node rm`). Otherwise give each machine a unique address, or set `--data-path-addr` when joining"
+                "node {node} advertises the same address as this node, {at}, so other nodes can reach at most one of \
+                 the two. If that node no longer exists, remove it (`orca node rm {node}`). Otherwise give each \
+                 machine a unique address, or set `--data-path-addr` when joining"
             ));
         }
     }

@@ -154,7 +154,7 @@ fn route_problems(
             None => listeners::listen_error(port, &bind_with_retry(bind).err()?),
         };
 
-        let reason = format!("the HTTP proxy {reason}; free the port, or run `orca swarm update {flag} PORT`");
+        let reason = format!("the HTTP proxy {reason}; free the port, or choose another with {flag} of `swarm update`");
         Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))
     };
 

@@ -108,7 +108,8 @@ async fn next_output(session: &mut SessionOutput, sender: &OutputSender) -> Cont
             Ok(Some(Event::Exit { code, .. })) => break OutputEnd::Exited(code),
             Ok(Some(Event::Dropped { reason })) => {
                 let message = format!(
-                    "the client read too slowly and was disconnected: {reason}; use `orca logs` to see the full output"
+                    "the client read too slowly and was disconnected: {reason}; use `orca logs CONTAINER` to see the \
+                     full output"
                 );
                 break OutputEnd::Failed(Status::data_loss(message));
             }

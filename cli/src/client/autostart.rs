@@ -138,7 +138,7 @@ pub fn adapt_advice(own: &UserDaemon, error: Error) -> Error {
         let remedy = if own.unit_file().exists() {
             "start it with `systemctl --user start orca`"
         } else {
-            "`orca up`, `orca run` and `orca daemon` start it, and `orca daemon install --user` keeps it running"
+            "`up`, `run` and `orca daemon` start it, and `orca daemon install --user` keeps it running"
         };
         return Error::Precondition(format!("your rootless daemon is not running; {remedy}"));
     }

@@ -91,7 +91,7 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
         |reason: &str| Error::Flag { flag: "the file", value: file.display().to_string(), reason: reason.into() };
     let ArchiveContents { meta, tls } = unpack(&bytes).map_err(error)?;
     let meta =
-        meta.ok_or_else(|| invalid("the archive has no meta.json: expected a file created by `orca context export`"))?;
+        meta.ok_or_else(|| invalid("the archive has no meta.json: expected a file created by `context export`"))?;
     let text = |path: &str| meta.pointer(path).and_then(Json::as_str).unwrap_or_default().to_owned();
     let host = text("/Endpoints/docker/Host");
     let is_tcp = matches!(api::client::Endpoint::parse(&host)?, api::client::Endpoint::Tcp { .. });

@@ -136,8 +136,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
     if options.tls.has_flags() && !address.is_some_and(|address| address.starts_with("tcp://")) {
         return Err(Error::Unsupported {
             what: "using TLS flags without a tcp:// address".into(),
-            instead: "add -H tcp://HOST, or store the certificates in a context with `orca context create --docker`"
-                .into(),
+            instead: "add -H tcp://HOST, or store the certificates in a context with `context create --docker`".into(),
         });
     }
 

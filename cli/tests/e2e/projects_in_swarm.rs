@@ -71,7 +71,7 @@ fn service_commands_do_not_change_a_project() {
     let assert_refused = |host: &Host| {
         for command in ["scale app-db=0", "update --force app-db", "rollback app-db", "rm app-db"] {
             let error = pipe(host, &format!("service {command}"), "").unwrap_err();
-            assert!(error.contains("`orca compose scale` or `orca up`"), "{command}: {error}");
+            assert!(error.contains("`orca compose scale SERVICE=NUMBER` or `orca up`"), "{command}: {error}");
         }
         assert_eq!(process(host), before);
     };

@@ -37,7 +37,7 @@ impl Remote {
             if fetcher.confined.is_some() {
                 return Some(Err(Error::Unsupported {
                     what: format!("the git source {} in a deployer's Docker build", redact_url(text)),
-                    instead: "clone it first, or use `orca build`, which fetches it on the client".into(),
+                    instead: "clone it first, or use `orca build URL`, which fetches it on the client".into(),
                 }));
             }
 

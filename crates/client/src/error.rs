@@ -24,7 +24,9 @@ pub enum Error {
     #[error(transparent)]
     Filter(#[from] InvalidFilter),
     /// A command for swarm services was given a service of a Compose project.
-    #[error("service {0} not found: it belongs to a Compose project; use `orca compose scale` or `orca up`")]
+    #[error(
+        "service {0} not found: it belongs to a Compose project; use `orca compose scale SERVICE=NUMBER` or `orca up`"
+    )]
     ProjectService(String),
     /// A command for services was given a sidecar or an init step.
     #[error(

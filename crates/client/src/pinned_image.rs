@@ -90,7 +90,8 @@ pub async fn check_kept_image(
 ) -> Result<(), Status> {
     if !service.group.is_empty() && !may_inherit(service, deployed, false) {
         return Err(Status::invalid_argument(format!(
-            "service {} would keep sidecars or init steps that a deployer chose; deploy it with `orca stack deploy`",
+            "service {} would keep sidecars or init steps that a deployer chose; deploy it with \
+             `orca stack deploy -c FILE STACK`",
             service.name
         )));
     }

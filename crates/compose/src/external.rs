@@ -25,7 +25,8 @@ pub async fn check(session: &Session, project: &Project, stack: &Stack, start: b
 /// Describes the external networks that the node does not have, or to which containers may not attach.
 fn missing_networks(project: &Project, stack: &Stack) -> Vec<String> {
     let describe = |name: &String| {
-        let hint = "create it with `orca network create`, and with --attachable if it is an overlay network";
+        let hint =
+            format!("create it with `orca network create {name}`, and with --attachable if it is an overlay network");
         if let Some(service) = project.services().find(|service| service.text("network_mode") == Some(name.as_str())) {
             return at_attribute(
                 project,
@@ -63,12 +64,12 @@ async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> R
     }
 
     let describe = |kind, noun: &str, name: &str| {
-        at_resource(
-            project,
-            kind,
-            name,
-            &format!("no such {noun}: {name}; create it with `orca {noun} create` (on a swarm worker, use a file)"),
-        )
+        let command = match kind {
+            ResourceKind::Config => format!("orca config create {name} FILE"),
+            _ => format!("orca secret create {name} FILE"),
+        };
+        let reason = format!("no such {noun}: {name}; create it with `{command}` (on a swarm worker, use a file)");
+        at_resource(project, kind, name, &reason)
     };
     let secrets = secrets.into_iter().map(|name| describe(ResourceKind::Secret, "secret", name));
     Ok(secrets.chain(configs.into_iter().map(|name| describe(ResourceKind::Config, "config", name))).collect())

@@ -240,7 +240,7 @@ impl LoadedProject {
             None => Ok(unused),
             Some(network) => Err(Error::Unsupported {
                 what: format!("creating overlay network {}, which no service uses,", network.name),
-                instead: "create it with `orca network create -d overlay`".into(),
+                instead: format!("create it with `orca network create -d overlay {}`", network.name),
             }),
         }
     }

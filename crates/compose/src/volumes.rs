@@ -44,7 +44,8 @@ impl VolumeChanges {
         for (name, spec) in declared {
             match existing.iter().find(|volume| volume.name == name) {
                 None if spec.external => {
-                    let reason = format!("external volume {name:?} not found; create it with `orca volume create`");
+                    let reason =
+                        format!("external volume {name:?} not found; create it with `orca volume create {name}`");
                     return Err(Error::Preflight(vec![at_resource(project, ResourceKind::Volume, name, &reason)]));
                 }
                 None => changes.missing.push((name.to_owned(), spec.clone())),

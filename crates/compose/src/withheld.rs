@@ -40,7 +40,7 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack, pu
 
     let message = format!(
         "a deployment needs values for the withheld secrets {}: give each a file, or use \
-         `orca kube convert --show-secrets`",
+         --show-secrets in `kube convert`",
         Vec::from_iter(missing.iter().copied()).join(", ")
     );
     if purpose == Purpose::Apply {

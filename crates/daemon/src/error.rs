@@ -36,7 +36,8 @@ pub enum Error {
     KeyDamaged { path: PathBuf, source: api::Error },
     /// A state file is intact, but another release has written it.
     #[error(
-        "this release cannot read {}: {reason}. Nothing was changed, so start the release that wrote it again. To move from an older one, run `orca swarm backup` with it and `orca swarm restore` with this one",
+        "this release cannot read {}: {reason}. Nothing was changed, so start the release that wrote it again. To \
+         move from an older one, run `orca swarm backup FILE` with it and `orca swarm restore FILE` with this one",
         path.display()
     )]
     Unreadable { path: PathBuf, reason: String },

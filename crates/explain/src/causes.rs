@@ -40,7 +40,7 @@ const CAUSES: &[Cause] = &[
     own("a container without a cgroup cannot be paused for the copy", &["writes to it has no cgroup"]),
     own("the new backup is incomplete; check the target's storage", &["is incomplete: ", "has not written"]),
     own("backups are damaged; check the target's storage", &["are damaged: "]),
-    own("there are too many backups; remove some with `orca backup rm`", &["a volume can have "]),
+    own("there are too many backups; remove some with `orca backup rm BACKUP`", &["a volume can have "]),
     own(OLD_VERSIONS, &["keeps old versions of deleted files"]),
     own(NODE_LIMIT, &["has reached its size limit"]),
     own("the volume is no longer available on its node", &["is no longer available on", "node's access to"]),

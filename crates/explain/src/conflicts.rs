@@ -29,7 +29,8 @@ pub fn find_duplicate_address<'a>(
 }
 
 /// The hint shown when two nodes advertise the same address.
-pub const DUPLICATE_ADDRESS_HINT: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
+pub const DUPLICATE_ADDRESS_HINT: &str = "if one of the nodes no longer exists, remove it with `orca node rm NODE`; \
+    otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
 
 /// Describes each of the `nodes` that is up and cannot publish a port of `service`.
 pub fn port_conflicts<'a>(service: &Service, nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {

@@ -62,7 +62,7 @@ pub fn explain(job: &Service, now: Timestamp) -> Option<Vec<String>> {
     let mut lines = vec![format!("Service {} is a job with the schedule {schedule}", job.spec.name)];
     lines.push(match schedule.validate() {
         Err(error) => format!("The schedule is invalid: {error}"),
-        Ok(()) if runs.paused => "The schedule is stopped; resume it with `orca start` or `orca up`".into(),
+        Ok(()) if runs.paused => "The schedule is stopped; resume it with `orca compose start` or `orca up`".into(),
         Ok(()) => format!("Next run: {}", next_run(job, now)),
     });
     if let Some(run) = runs.last_finished() {

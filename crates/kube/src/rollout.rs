@@ -101,7 +101,7 @@ fn update_config(workload: &Workload, can_overlap: bool) -> Value {
     let strategy = workload.spec.get(if is_deployment { "strategy" } else { "updateStrategy" });
     let name = strategy.get("type").choice(&["RollingUpdate", if is_deployment { "Recreate" } else { "OnDelete" }]);
     if let Some(field) = hold(workload) {
-        field.warn("Orca cannot hold back replicas, so `orca kube deploy` refuses an update that replaces them");
+        field.warn("Orca cannot hold back replicas, so `kube deploy` refuses an update that replaces them");
     }
 
     let replicas = workload.replicas();

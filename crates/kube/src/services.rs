@@ -189,7 +189,7 @@ fn publish<'a>(port: &Field, backends: &[&'a Workload<'a>], taken: &mut Ports, d
     if let Some(restriction) = restriction(port.object) {
         return restriction.error(
             "Orca would publish the ports to all clients: use the type ClusterIP, or restrict them with \
-             `orca firewall` and remove this field",
+             `orca firewall allow SUBNET --port PORT` and remove this field",
         );
     }
 

@@ -36,13 +36,15 @@ pub enum Error {
     NotRecovered { cause: Box<Error>, left: u32 },
     /// Both daemons may have written since the final pass.
     #[error(
-        "both Docker and Orca may have new data:\n  {}\nTo keep Docker's, run `orca migrate docker --undo`. To keep Orca's, stop the containers in Docker and start them with `orca start`.",
+        "both Docker and Orca may have new data:\n  {}\nTo keep Docker's, run `orca migrate docker --undo`. To keep \
+         Orca's, stop the containers in Docker and start them with `orca start CONTAINER`.",
         .0.join("\n  ")
     )]
     Diverged(Vec<String>),
     /// Containers were started in Orca, and then failed.
     #[error(
-        "these containers have moved, but failed after their start: {}; see `orca logs`, or switch back with `orca migrate docker --undo`",
+        "these containers have moved, but failed after their start: {}; see `orca logs CONTAINER`, or switch back \
+         with `orca migrate docker --undo`",
         .0.join(", ")
     )]
     Exited(Vec<String>),

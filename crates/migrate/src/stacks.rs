@@ -120,7 +120,7 @@ fn network_advice(title: &str, stacks: &BTreeMap<&str, Value>, swarm: &Swarm) ->
         flags.extend((network["Internal"] == true).then(|| "--internal".to_owned()));
         flags.extend((network["Attachable"] == true).then(|| "--attachable".to_owned()));
     }
-    format!("create it first: orca network create {} {title}", flags.join(" "))
+    format!("create it first: orca network create {options} {title}", options = flags.join(" "))
 }
 
 /// Returns the address pools that do not look like Swarm's own choices, which count up from 10.0.0.0/24.

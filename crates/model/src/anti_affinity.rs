@@ -136,7 +136,7 @@ impl ServiceSpec {
         if rules > RULES_MAX {
             Err(format!("{rules} anti-affinity rules are too many: use at most {RULES_MAX}"))
         } else if !self.is_swarm() && (rules > 0 || self.ordered) {
-            Err("anti-affinity and ordered replicas need a swarm service: use `orca stack deploy`".into())
+            Err("anti-affinity and ordered replicas need a swarm service: use `orca stack deploy -c FILE STACK`".into())
         } else if self.ordered && !matches!(self.mode, ServiceMode::Replicated { .. }) {
             Err("only a replicated service can be ordered: remove x-orca-ordered (--ordered)".into())
         } else {

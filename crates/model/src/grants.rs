@@ -88,7 +88,8 @@ pub enum Grant {
 
 /// Returns the command that sets `flag` for `stack`. An admin may paste it into a shell, so the value is quoted.
 pub fn command(stack: &str, flag: &str, value: &str) -> String {
-    format!("orca stack grant {stack} --{flag} {}", crate::shell::quote(value))
+    let options = format!("--{flag} {}", crate::shell::quote(value));
+    format!("orca stack grant {stack} {options}")
 }
 
 /// The error returned for an invalid grant.

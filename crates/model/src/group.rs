@@ -228,7 +228,7 @@ impl ServiceSpec {
                 return Err(format!("{}: give each container of the task its own name", member.describe()));
             }
             if member.container.origin().is_some() {
-                return Err(format!("{}: remove the label that is reserved for `orca service run`", member.describe()));
+                return Err(format!("{}: remove the label that is reserved for `service run`", member.describe()));
             }
         }
 

@@ -253,7 +253,7 @@ impl ServiceSpec {
             if endpoint.maps_ports() && self.endpoint_mode == EndpointMode::Container {
                 return Err(format!(
                     "endpoint {} needs a virtual IP to map a port, and `orca up` has none: use the container's port, \
-                     or `orca stack deploy`",
+                     or `stack deploy`",
                     endpoint.name()
                 ));
             }

@@ -16,13 +16,16 @@ impl Service {
     pub fn describe_quarantine(&self) -> Option<String> {
         let traffic = if self.quarantine?.is_unpublished { ", and its names, ports and routes are off" } else { "" };
         let name = &self.spec.name;
-        let retry =
-            if self.spec.is_swarm() { format!("service update --force {name}") } else { "up --force-recreate".into() };
+        let retry = if self.spec.is_swarm() {
+            format!("orca service update --force {name}")
+        } else {
+            "orca up --force-recreate".into()
+        };
 
         Some(format!(
             "service {name} is quarantined, because a manager crashed twice while processing it. Its running tasks \
              stay, but none is started, replaced or moved{traffic}. Change or remove the service, upgrade Orca, or try \
-             again with `orca {retry}`"
+             again with `{retry}`"
         ))
     }
 }

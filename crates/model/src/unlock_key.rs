@@ -22,9 +22,7 @@ pub struct UnlockKey([u8; UNLOCK_KEY_LEN]);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnlockKeyError {
     /// The string does not have the format of a key.
-    #[error(
-        "expected a key that starts with ORCAKEY-1-, as printed by `orca swarm unlock-key` and `orca swarm backup`"
-    )]
+    #[error("expected a key that starts with ORCAKEY-1-, as printed by `orca swarm unlock-key` and `swarm backup`")]
     Malformed,
     /// The string is a Docker Swarm unlock key.
     #[error("this is a Docker Swarm key; run `orca swarm unlock-key` on an unlocked manager to get the Orca key")]

@@ -99,9 +99,9 @@ impl VolumeMove {
 
     /// Describes what the target's copy lacks and where it is, unless the copy is complete.
     pub fn warning(&self) -> Option<String> {
-        let kept = Vec::from_iter(self.volumes.keys().filter_map(|name| self.kept_name(name))).join(", ");
+        let kept = Vec::from_iter(self.volumes.keys().filter_map(|name| self.kept_name(name))).join(" ");
         (!kept.is_empty()).then(|| {
-            format!("{}. The old node keeps all files in {kept} until you run `orca volume rm` there", self.error)
+            format!("{}. The old node keeps all files until you run `orca volume rm {kept}` there", self.error)
         })
     }
 

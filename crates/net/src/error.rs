@@ -54,7 +54,8 @@ pub enum Error {
     NoDevice { name: String },
     /// The name chosen for a bridge belongs to an interface that Orca did not create.
     #[error(
-        "interface {name} already exists and is not managed by Orca: choose a different bridge name, or attach containers to it with `orca network create -d macvlan -o parent={name}`"
+        "interface {name} already exists and is not managed by Orca: choose a different bridge name, or attach \
+         containers to it with `orca network create -d macvlan -o parent={name} NETWORK`"
     )]
     BridgeNameInUse { name: String },
     /// The kernel cannot filter the frames between the ports of a bridge.
@@ -221,7 +222,8 @@ pub enum Error {
     },
     /// The UDP port of the WireGuard mesh could not be bound.
     #[error(
-        "cannot listen on UDP port {port} for the WireGuard mesh ({source}): stop the process that uses the port, or choose another port for the cluster with `orca swarm init --data-path-port`"
+        "cannot listen on UDP port {port} for the WireGuard mesh ({source}): stop the process that uses the port, or \
+         choose another port for the cluster with `orca swarm init --data-path-port PORT`"
     )]
     MeshPort { port: u16, source: io::Error },
     /// A helper thread could not be started, or panicked.

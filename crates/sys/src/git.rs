@@ -139,8 +139,9 @@ impl GitRef {
     /// Fails for an SSH URL if `access` does not include SSH.
     pub fn with_access(self, access: Access) -> Result<Self> {
         if self.scheme == "ssh" && !access.ssh {
-            return Err(self
-                .fetch_error("a Dockerfile may use your SSH keys only in `orca build` with --ssh: add --ssh default"));
+            return Err(
+                self.fetch_error("a Dockerfile may use your SSH keys only in `build` with --ssh: add --ssh default")
+            );
         }
         Ok(Self { access, ..self })
     }

@@ -57,7 +57,7 @@ impl Guard {
 
         let state = self.session.state();
         if state.backups.all().any(|it| state.backups.is_read_only(it) && name.starts_with(&it.path)) {
-            return Err(denied("the original cluster's backups are read-only until `orca backup target confirm`"));
+            return Err(denied("the original cluster's backups are read-only until `orca backup target confirm NAME`"));
         }
 
         if self.session.still_leads().await { Ok(()) } else { Err(denied("this manager is no longer the leader")) }

@@ -89,7 +89,8 @@ pub fn check_new_repository(backups: &Backups, new: &BackupRepository) -> Result
     }
     Err(format!(
         "cannot back up volume {}: a stack or node can have backups of {TENANT_REPOSITORIES_MAX} volumes, and the \
-         cluster of {REPOSITORIES_MAX}; remove those of former volumes with `orca backup rm`",
+         cluster of {REPOSITORIES_MAX}; remove those of former volumes with \
+         `orca backup rm --all --force --volume NAME`",
         new.volume
     ))
 }
@@ -105,7 +106,7 @@ pub fn check_new_backup(backups: &Backups, repository: &BackupRepository) -> Res
     }
     Err(format!(
         "a volume can have {BACKUPS_MAX} backups, and a stack or node {TENANT_BACKUPS_MAX}; remove some with \
-         `orca backup rm`, and check that pruning of target {} is not on hold",
+         `orca backup rm BACKUP`, and check that pruning of target {} is not on hold",
         repository.target
     ))
 }

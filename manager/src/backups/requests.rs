@@ -16,7 +16,9 @@ use crate::state::{Command, State};
 pub fn target<'a>(state: &'a State, name: &str) -> Result<&'a StoredTarget, Status> {
     let found = state.backups.targets.get(name).map(|it| &**it);
     found.ok_or_else(|| {
-        Status::not_found(format!("no such backup target: {name:.255}; create it with `orca backup target create`"))
+        Status::not_found(format!(
+            "no such backup target: {name:.255}; create it with `orca backup target create {name:.255} URL`"
+        ))
     })
 }
 

@@ -94,7 +94,7 @@ fn chosen_set(
     let found = requests::select_own(state, scope, &selector)?;
     if found.iter().any(|it| it.owner == BackupOwner::Cluster) {
         return Err(Status::invalid_argument(
-            "this is a backup of the cluster, not of a volume: see `orca backup rebuild`",
+            "this is a backup of the cluster, not of a volume: see `orca backup rebuild --help`",
         ));
     }
     let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, &it.owner)));
@@ -248,7 +248,8 @@ impl Restore {
                 if is_confirmed {
                     return Err(Status::failed_precondition(format!(
                         "volume {name} is available now on {hostname}, so it is not given up: if that node has just \
-                         failed, wait until `orca node ls` shows it as down; otherwise use `orca volume move`"
+                         failed, wait until `orca node ls` shows it as down; otherwise use \
+                         `orca volume move --to NODE {name}`"
                     )));
                 }
                 self.notes.push(format!("Services keep using volume {name} on {hostname}, not the copy on {host}."));

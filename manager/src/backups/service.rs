@@ -181,7 +181,9 @@ impl Backups for BackupsApi {
         let chosen = cluster::plan::repositories(&state).filter(|it| target.is_empty() || it.target == target);
         let ids = Vec::from_iter(chosen.map(|it| it.id));
         if ids.is_empty() {
-            return Err(Status::not_found("no such backup target: create one with `orca backup target create`"));
+            return Err(Status::not_found(
+                "no such backup target: create one with `orca backup target create NAME URL`",
+            ));
         }
 
         let claim = call.claim(ids.iter().copied().collect())?;

@@ -30,8 +30,8 @@ const LOOKUP_PAUSES_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 const URL_MAX: usize = 2048;
 /// The number of DNS records that are remembered for a host whose provider fails to remove them.
 const DNS_RECORDS_MAX: usize = 8;
-const NO_ZONE: &str = "the DNS-01 challenge needs a zone (`orca route zone set`) and, for a deployer's route, a grant \
-                       (`orca stack grant STACK --route HOST`)";
+const NO_ZONE: &str = "the DNS-01 challenge needs a zone (see `orca route zone set --help`) and, for a deployer's \
+    route, a grant (`orca stack grant STACK --route HOST`)";
 
 /// What an attempt does.
 #[derive(Clone, Copy)]

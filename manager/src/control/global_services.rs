@@ -29,7 +29,9 @@ fn check_spec(state: &State, spec: &ServiceSpec) -> Result<(), ApplyError> {
     let mut allowed = state.nodes.values().filter(|node| placement.unmet(node).is_none()).peekable();
     let problem = if allowed.peek().is_none() {
         let constraints = Vec::from_iter(placement.constraints.iter().map(ToString::to_string)).join(" and ");
-        format!("no node meets {constraints}. Correct the constraints, or use `orca node update --label-add`")
+        format!(
+            "no node meets {constraints}. Correct the constraints, or use `orca node update --label-add KEY=VALUE NODE`"
+        )
     } else if !allowed.any(|node| placement.supports_platform(node)) {
         format!("its image is only for {}. Build it for your nodes", placement.platforms.join(", "))
     } else {

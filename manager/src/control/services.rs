@@ -139,7 +139,7 @@ fn ignored_count(state: &State, command: &Command) -> Option<String> {
     let Command::UpdateService { service, spec, .. } = command else { return None };
     let is_ignored = spec.autoscale.is_some() && state.services.get(service)?.spec.mode != spec.mode;
 
-    let advice = "change its min and max, or use `orca service scale`";
+    let advice = format!("change its min and max, or use `orca service scale {}=REPLICAS`", spec.name);
     is_ignored.then(|| format!("service {} is autoscaled, so the replica count was ignored: {advice}", spec.name))
 }
 

@@ -186,7 +186,7 @@ fn prerelease_log_is_refused_and_unchanged() {
 
     let error = store::check_readable(dir.path(), None).unwrap_err();
     assert!(matches!(error, Error::Unreadable { .. }), "{error}");
-    assert!(error.to_string().contains("`orca swarm backup`"), "{error}");
+    assert!(error.to_string().contains("`orca swarm backup FILE`"), "{error}");
     assert!(raft_files(dir.path()) == before, "a file has changed");
 }
 

@@ -145,9 +145,11 @@ pub fn promotable<'a>(state: &State, standby: &'a Standby) -> Result<&'a Standby
     let mut without = state.clone();
     if let Some(moving) = state.move_of_standby(standby) {
         if moving.phase >= MovePhase::Releasing {
-            return Err("a move has already copied all data, and ends when its source returns or is removed with \
-                        `orca node rm --keep-volumes`"
-                .into());
+            return Err(format!(
+                "a move has already copied all data, and ends when its source returns or is removed with \
+                 `orca node rm --keep-volumes {}`",
+                moving.source
+            ));
         }
         without.moves.retain(|other| other.id != moving.id);
     }

@@ -16,13 +16,6 @@ pub struct VolumeAffinity {
     pub remedy: String,
 }
 
-/// The operator's choices for a task that cannot run on the node with its data.
-const CHOICES: &str = "make that node available to the task, move the data with `orca volume move`, \
-    or start without the data: `orca volume rm --cluster --accept-data-loss VOLUME`";
-/// The choices while the data is reachable, so that nothing needs to be given up.
-const CHOICES_WITH_DATA: &str = "change the service or that node so that the task fits, or move the data with \
-    `orca volume move`";
-
 /// Returns the nodes that the task's volumes allow, or `None` if they allow all nodes. `volumes` includes the bindings
 /// of the current scheduling pass.
 pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<VolumeAffinity> {
@@ -71,7 +64,7 @@ fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &
         Some(node) if wanted.name_on(node) != volume.name => {
             let location =
                 format!("volume {} is named after {}, whose hostname has changed", volume.name, volume.hostname);
-            VolumeAffinity { nodes: BTreeSet::new(), location, remedy: CHOICES.into() }
+            VolumeAffinity { nodes: BTreeSet::new(), location, remedy: choices_without_data(&volume.name, &[volume]) }
         }
         _ => affinity(state, &volume.name, &[volume], &[]),
     }
@@ -202,6 +195,18 @@ fn undecided(name: &str, hosts: &[String]) -> VolumeAffinity {
     }
 }
 
+/// Returns the operator's choices for a task that cannot reach the `copies` of its volume.
+fn choices_without_data(name: &str, copies: &[&ClusterVolume]) -> String {
+    let host = match copies {
+        [only] => host_of(only),
+        _ => "NODE".into(),
+    };
+    format!(
+        "make that node available to the task, move the data with `orca volume move --to NODE {name}`, or start \
+         without the data: `orca volume rm --cluster --accept-data-loss --node {host} {name}`"
+    )
+}
+
 fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: &[&Node]) -> VolumeAffinity {
     let mut nodes: BTreeSet<NodeId> = unrecorded.iter().map(|node| node.id).collect();
     let mut places: Vec<String> = unrecorded.iter().map(|node| format!("on {}", node.name())).collect();
@@ -224,9 +229,12 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
         .any(|it| it.state == NodeState::Ready && !it.has_failed_disk());
     let has_standby = recorded.iter().filter_map(|it| state.standby_of(name, it.node)).any(|it| it.newest().is_some());
     let remedy = match (is_reachable, has_standby) {
-        (true, _) => CHOICES_WITH_DATA.into(),
+        (true, _) => format!(
+            "change the service or that node so that the task fits, or move the data with \
+             `orca volume move --to NODE {name}`"
+        ),
         (false, true) => format!("make that node available, or use the standby copy: `orca volume promote {name}`"),
-        (false, false) => CHOICES.into(),
+        (false, false) => choices_without_data(name, recorded),
     };
     VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy }
 }

@@ -151,7 +151,7 @@ impl State {
         let nodes = rebuild.awaited_nodes;
         if nodes > 0 {
             return Some(format!(
-                "the rebuild waits for {nodes} nodes: join them, or repeat `orca backup rebuild` with fewer"
+                "the rebuild waits for {nodes} nodes: join them, or repeat `backup rebuild` with fewer"
             ));
         }
 

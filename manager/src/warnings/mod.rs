@@ -203,7 +203,7 @@ fn unmet_anti_affinity(state: &State, service: &Service) -> Option<String> {
     tasks.any(|task| neighbours.is_too_close(task)).then(|| {
         format!(
             "service {name} does not meet its anti-affinity rules yet: replicas move when another node suits them, \
-             but those with volumes need `orca volume move`"
+             but those with volumes need `orca volume move --to NODE VOLUME`"
         )
     })
 }

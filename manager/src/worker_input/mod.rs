@@ -79,8 +79,8 @@ pub enum Rejection {
     )]
     UnsignedKey,
     #[error(
-        "the cluster already has {limit} {what}, which is the limit: remove unused nodes with `orca node rm --force`, and run \
-         `orca swarm join-token --rotate worker` if you did not add them"
+        "the cluster already has {limit} {what}, which is the limit: remove unused nodes with \
+         `orca node rm --force NODE`, and run `orca swarm join-token --rotate worker` if you did not add them"
     )]
     TooManyNodes { what: &'static str, limit: usize },
 }

@@ -108,7 +108,7 @@ impl ImageAccess {
             let stack = images.own.first().map_or("STACK", String::as_str);
             return Err(denied(&format!(
                 "{} is not a tag of your stacks; use {stack}_NAME or registry.orca/{stack}/NAME, or push to another \
-                 registry with `orca build --push` or `orca push IMAGE DESTINATION`",
+                 registry with `orca build --push -t DESTINATION PATH` or `orca push IMAGE DESTINATION`",
                 name.familiar()
             )));
         }

@@ -72,7 +72,7 @@ async fn list(host: &DaemonTarget, all: bool, format: &Format) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let alerts = client::alerts::list(&mut client).await?;
     if alerts.targets.is_empty() {
-        options::warn("alerts are off until you add a target with `orca alert target create`");
+        options::warn("alerts are off until you add a target with `orca alert target create NAME URL`");
     }
     for (name, failure) in &alerts.log.failures {
         options::warn(&format!("deliveries to alert target {name} fail: {}", failure.error));

@@ -180,7 +180,7 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
     let Some(error) = status.volumes.iter().find_map(|volume| volume.error.as_ref()) else { return Ok(()) };
     Err(Error::Incomplete(format!(
         "a restore has failed, and is retried: {error}. Fix the cause and repeat the command, or choose another backup \
-         with `orca backup restore`"
+         with `orca backup restore --backup ID`"
     )))
 }
 

@@ -43,7 +43,7 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
     let [name] = &args.containers[..] else {
         return Err(Error::Unsupported {
             what: "attaching to multiple containers".into(),
-            instead: "start them without --attach and --interactive, then `orca attach` to one".into(),
+            instead: "start them without --attach and --interactive, then run `orca attach CONTAINER`".into(),
         });
     };
 

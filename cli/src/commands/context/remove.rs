@@ -25,7 +25,7 @@ pub fn remove(store: &Store, options: &ConnectionOptions, args: RemoveArgs) -> R
         let result = match name == &in_use && !args.force {
             true => Err(Error::Unsupported {
                 what: format!("removing the current context {name:?}"),
-                instead: "switch to another context with `orca context use`, or use --force".into(),
+                instead: "switch to another context with `orca context use default`, or use --force".into(),
             }),
             false => match store.remove(name) {
                 Err(Error::NotFound { .. }) if args.force => Ok(()),

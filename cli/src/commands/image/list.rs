@@ -78,7 +78,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
         rows.retain(|row| row.repository == name.familiar_name() && name.tag().is_none_or(|tag| tag == row.tag));
     }
     if let Some(subcommand) = subcommand.filter(|_| rows.is_empty()) {
-        eprintln!("No images found matching {subcommand:?}: did you mean \"orca image {subcommand}\"?");
+        eprintln!("No images found matching {subcommand:?}: did you mean \"image {subcommand}\"?");
     }
 
     let values: Vec<Value> = rows.iter().map(|row| Value::from(&describe(row, now, args.no_trunc))).collect();

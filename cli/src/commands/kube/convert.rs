@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::output::format;
 use crate::output::reporter::StderrReporter;
 
-const HEADER: &str = "# Converted from Kubernetes manifests, for `orca plan --stack NAME` and `orca stack deploy`.\n";
+const HEADER: &str = "# Converted from Kubernetes manifests, for `plan --stack` and `stack deploy`.\n";
 
 /// Arguments of `orca kube convert`.
 #[derive(Debug, clap::Args)]

@@ -198,8 +198,8 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let Prepared { client, baseline, is_installed, conversion, loaded, request } = args.release.prepare(host).await?;
     if args.output.is_some() && is_installed && !conversion.pre_hooks.is_empty() {
         return Err(Error::Compose(
-            "cannot save this plan, because `orca apply` would change the workloads before their hooks have succeeded: \
-             use `orca kube deploy`, or add `--hooks none`"
+            "cannot save this plan, because `apply` would change the workloads before their hooks have succeeded: \
+             use `kube deploy`, or add `--hooks none`"
                 .into(),
         ));
     }

@@ -30,7 +30,9 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
     let list = load_list(&to.reference)?;
     if let Some(incomplete) = list.missing_platform() {
         let reason = format!(
-            "manifest {incomplete} has no OS or architecture: set them with `orca manifest annotate --os --arch`"
+            "manifest {incomplete} has no OS or architecture: set them with \
+             `orca manifest annotate --os OS --arch ARCH {} {incomplete}`",
+            args.list
         );
         return Err(Error::Precondition(reason));
     }

@@ -107,7 +107,9 @@ async fn connect_to_cluster(host: &DaemonTarget, is_named: bool) -> Result<Optio
     let is_ignored = address.starts_with("unix://") && !is_named;
     let reason = match connect.await {
         Ok(Some(_)) if is_ignored => {
-            format!("this machine is in a cluster. To add the servers to it, run `orca -H {address} node add`")
+            format!(
+                "this machine is in a cluster. To add the servers to it, run `orca -H {address} node add USER@HOST`"
+            )
         }
         Ok(None) if is_named => format!("{address} is not in a cluster; run `orca swarm init` there"),
         Ok(client) => return Ok(client),

@@ -79,7 +79,9 @@ fn decrypt(kind: Kind, file: &Path, data: Vec<u8>) -> Result<Vec<u8>> {
     }
 
     if sops::is_encrypted(&data) {
-        options::warn("the file stays encrypted, because nodes write configs to disk; use `orca secret create`");
+        options::warn(
+            "the file stays encrypted, because nodes write configs to disk; use `orca secret create NAME FILE`",
+        );
     }
     Ok(data)
 }

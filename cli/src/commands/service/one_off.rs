@@ -84,7 +84,8 @@ impl OneOffArgs {
 pub async fn run(mut client: Client, origin: &Service, args: OneOffArgs, detach: bool) -> Result<()> {
     if origin.spec.belongs_to_node() {
         let name = &origin.spec.name;
-        return Err(Error::Usage(format!("service {name} belongs to a Compose project; use `orca compose run`")));
+        let command = format!("orca compose run {} COMMAND", origin.spec.key());
+        return Err(Error::Usage(format!("service {name} belongs to a Compose project; use `{command}`")));
     }
     if args.tty && args.interactive && !detach {
         terminal::require_tty()?;

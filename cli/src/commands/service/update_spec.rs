@@ -353,7 +353,7 @@ impl UpdateArgs {
     fn endpoints(&self, endpoints: &mut Vec<model::NamedEndpoint>) -> Result<()> {
         for name in &self.endpoint_rm {
             let index = endpoints.iter().position(|it| it.names.contains(&name.to_ascii_lowercase()));
-            let reason = "the service has no such endpoint: see `orca service inspect --pretty`".into();
+            let reason = "the service has no such endpoint: see `orca service inspect --pretty SERVICE`".into();
             endpoints.remove(index.ok_or_else(|| Error::Flag {
                 flag: "--endpoint-rm",
                 value: name.clone(),

@@ -50,7 +50,10 @@ pub struct VolumePolicyRemovals {
 impl VolumePolicyRemovals {
     /// Removes policies from `spec`. `before` is the spec without any flag applied, and must have them.
     pub fn apply(&self, spec: &mut ServiceSpec, before: &ServiceSpec) -> Result<()> {
-        let missing = "the service has no such setting for this volume: see `orca service inspect --pretty`";
+        let missing = format!(
+            "the service has no such setting for this volume: see `orca service inspect --pretty {}`",
+            before.name
+        );
         for name in &self.volume_backup_rm {
             if before.volume_policies.get(name).is_none_or(|policy| policy.backup.is_none()) {
                 return Err(invalid("--volume-backup-rm", name)(missing.into()));

@@ -65,7 +65,7 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
 
     // Verify that the backup can be read before moving it into place.
     let summary = verify_backup(file.staged_path(), &args.file, &key)?.unwrap_or_else(|| {
-        format!("Wrote {}. To verify it, run `orca swarm backup --verify` on a server.\n", args.file.display())
+        format!("Wrote {0}. To verify it, run `orca swarm backup --verify {0}` on a server.\n", args.file.display())
     });
     // Another backup may have finished in the meantime.
     check_overwrite(&args)?;

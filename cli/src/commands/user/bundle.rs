@@ -101,13 +101,13 @@ impl Bundle {
     }
 
     /// Prints the bundle's path, and how to use it. `action` is what happened to the user, such as `Created`.
-    /// `import` is the command that saves the bundle as a context.
-    pub fn print(&self, action: &str, import: &str) -> Result<()> {
+    /// `options` are those for `context import`, each after a space.
+    pub fn print(&self, action: &str, options: &str) -> Result<()> {
         let name = &self.name;
         let dir = self.dir.display();
         let address = &self.context.host;
         eprintln!("{action} user {name}. The bundle contains a private key. Use it with one of:");
-        eprintln!("  {import} {name} {dir}");
+        eprintln!("  orca context import{options} {name} {dir}");
         eprintln!("  export DOCKER_HOST={address} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir}");
         format::write(&format!("{dir}\n"))
     }

@@ -39,5 +39,5 @@ pub async fn create(host: &DaemonTarget, store: &Store, args: CreateArgs) -> Res
         let _ = client::users::revoke(&mut client, name, false).await;
         return Err(error);
     }
-    bundle.print("Created", "orca context import")
+    bundle.print("Created", "")
 }

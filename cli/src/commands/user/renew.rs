@@ -30,5 +30,5 @@ pub async fn renew(host: &DaemonTarget, store: &Store, RenewArgs { name, overlap
     let request = RenewUserRequest { name, certificate: Some(certificate), overlap: overlap.map(nanos) };
     let reply = client::users::renew(&mut client, request).await.inspect_err(|_| bundle.discard())?;
     bundle.write(reply)?;
-    bundle.print("Renewed", "orca context import --replace")
+    bundle.print("Renewed", " --replace")
 }

@@ -113,7 +113,7 @@ fn check_separate_sidecars(project: &Project, member: Service, main: &str, diagn
         if other.text("network_mode").and_then(|mode| mode.strip_prefix("service:")) == Some(main) {
             let reason = format!(
                 "under `up`, {name} starts after {main}, so an init step cannot use it: remove the dependency, or use \
-                 `orca stack deploy`"
+                 `stack deploy`"
             );
             fields.invalid(&format!("depends_on.{name}"), reason, diagnostics);
         }

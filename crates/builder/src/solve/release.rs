@@ -190,8 +190,8 @@ impl BuildJob {
     pub(super) fn with_cluster_advice(&self, mut error: BuildError) -> BuildError {
         if self.start.release.is_some() {
             error.message.push_str(
-                ". An admin's build also uses a running manager of that platform (`orca node promote`). To keep the \
-                 service off such nodes instead, set build.platforms",
+                ". An admin's build also uses a running manager of that platform (`orca node promote NODE`). To keep \
+                 the service off such nodes instead, set build.platforms",
             );
         }
         error

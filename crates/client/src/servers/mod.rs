@@ -205,7 +205,7 @@ fn check_members(servers: &[Server], cluster: Option<&Cluster>, role: Option<Nod
                 "it was removed from the cluster; run `orca swarm leave --force` on it"
             }
             (Some(own), _) if role.is_some_and(|role| role != own.role) => {
-                "it has already joined in the other role; use `orca node promote` or `orca node demote`"
+                "it has already joined in the other role; use `orca node promote NODE` or `orca node demote NODE`"
             }
             _ => continue,
         };
@@ -323,13 +323,14 @@ fn advise(cluster: &Cluster, frontend: &impl Frontend) {
     if managers.is_multiple_of(2) {
         frontend.warn(&format!("{managers} managers survive no more failures than one fewer; add or demote one"));
     } else if managers < plan::MANAGERS && cluster.nodes.len() >= plan::MANAGERS {
-        frontend.warn("the cluster has only one manager; to survive its loss, use `orca node promote` on two workers");
+        frontend
+            .warn("the cluster has only one manager; to survive its loss, use `orca node promote NODE` on two workers");
     }
 
     let ready = cluster.nodes.iter().filter(|node| node.state == model::NodeState::Ready);
     let versions: Vec<&String> = ready.map(|node| &node.description.engine_version).collect();
     if versions.windows(2).any(|pair| pair[0] != pair[1]) {
-        frontend.warn("the nodes run different versions of Orca; see `orca node ls` and `orca swarm upgrade`");
+        frontend.warn("the nodes run different versions of Orca; see `orca node ls` and `orca swarm upgrade FILE`");
     }
 }
 

@@ -68,7 +68,8 @@ impl Facts {
                                   cluster, list only its servers and add --cluster NAME"
                 .into(),
             _ if !self.is_linux_with_systemd => {
-                "it does not run Linux with systemd; start `orca daemon` from its init, and use `orca swarm join`"
+                "it does not run Linux with systemd; start `orca daemon` from its init, and use \
+                 `orca swarm join --token TOKEN HOST`"
                     .into()
             }
             Daemon::Missing if self.is_service_active => {

@@ -214,7 +214,7 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
         formats::FILE => format!("run {}, and start the release that ran last", aside(formats::FILE)),
         agent::db::KEY_FILE => format!("run {}, and the managers send the secrets again", aside(agent::db::KEY_FILE)),
         agent::db::VOLUME_KEY_FILE => {
-            format!("run {}, and repeat `orca volume create` for each plugin volume", aside(agent::db::VOLUME_KEY_FILE))
+            format!("run {}, and repeat `volume create` for each plugin volume", aside(agent::db::VOLUME_KEY_FILE))
         }
         RAFT_DIR if !data_dir.join(SWARM_DIR).join(MEMBERSHIP).exists() => {
             format!(
@@ -224,14 +224,16 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
         }
         // With autolock, the node key is encrypted with the Raft key, so the node needs a new identity.
         RAFT_DIR if !data_dir.join(SWARM_DIR).join(ENCRYPTED_KEY).exists() => format!(
-            "run {} to copy the state from the other managers. On the only manager, also run {}, and then `orca swarm restore`",
+            "run {} to copy the state from the other managers. On the only manager, also run {}, and then \
+             `orca swarm restore FILE`",
             aside(RAFT_DIR),
             aside(SWARM_DIR)
         ),
         PROJECTS_DIR => format!("run {}, and then `orca up` for each project", aside(PROJECTS_DIR)),
         IMAGE_DIR => format!("run {}, and then pull, load or build the images again", aside(IMAGE_DIR)),
         RAFT_DIR | SWARM_DIR => format!(
-            "run {} (on a manager, also {}), and then `orca swarm join` or `orca swarm restore`",
+            "run {} (on a manager, also {}), and then `orca swarm join --token TOKEN HOST` or \
+             `orca swarm restore FILE`",
             aside(SWARM_DIR),
             aside(RAFT_DIR)
         ),
@@ -249,7 +251,7 @@ mod tests {
     #[track_caller]
     fn assert_unreadable(error: &Error) {
         let message = error.to_string();
-        for advice in ["start the release that wrote it", "`orca swarm backup`", "`orca swarm restore`"] {
+        for advice in ["start the release that wrote it", "`orca swarm backup FILE`", "`orca swarm restore FILE`"] {
             assert!(message.contains(advice), "{message}");
         }
         for word in ["damaged", "corrupt", "mv "] {

@@ -100,7 +100,9 @@ impl ClusterNode {
         let alive = if header.force { Vec::new() } else { live_managers(&backup.state).await? };
         if !alive.is_empty() {
             return Err(Status::failed_precondition(format!(
-                "managers of this cluster are still running ({}): two clusters with the same identity would compete for the nodes. Join this node with `orca swarm join`, stop those managers permanently, or use --force",
+                "managers of this cluster are still running ({}): two clusters with the same identity would compete \
+                 for the nodes. Join this node with `orca swarm join --token TOKEN HOST`, stop those managers \
+                 permanently, or use --force",
                 alive.join(", ")
             )));
         }
@@ -190,7 +192,8 @@ impl ClusterNode {
         let current = self.membership().filter(|current| current.role == NodeRole::Manager);
         let current = current.ok_or_else(|| {
             Status::failed_precondition(
-                "this node is not a cluster manager, so it has no state to recover from: run --force-new-cluster on a former manager, or run `orca swarm restore` on this node",
+                "this node is not a cluster manager, so it has no state to recover from: run --force-new-cluster on a \
+                 former manager, or run `orca swarm restore FILE` on this node",
             )
         })?;
         if *self.locked.borrow() {
@@ -208,7 +211,8 @@ impl ClusterNode {
         match if is_alone { None } else { self.working_leader(manager).await } {
             None => Ok(current),
             Some(leader) => Err(Status::failed_precondition(format!(
-                "the cluster has a leader ({leader}) and a quorum of managers: remove the lost managers with `orca node demote` and `orca node rm`"
+                "the cluster has a leader ({leader}) and a quorum of managers: remove the lost managers with \
+                 `orca node demote NODE` and `orca node rm NODE`"
             ))),
         }
     }

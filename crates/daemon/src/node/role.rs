@@ -70,7 +70,7 @@ fn check_no_project_backups(running: &Components) -> Result<(), Status> {
     Err(Status::failed_precondition(format!(
         "leaving would end the backups of these volumes of Compose projects, because their targets belong to the \
          swarm: {}. Use --force, and then create the targets on this node with \
-         `orca backup target create --password-file FILE`",
+         `orca backup target create --password-file FILE NAME URL`",
         Vec::from_iter(volumes).join(", ")
     )))
 }
@@ -86,8 +86,8 @@ fn lost_target_warnings(running: &Components) -> Vec<String> {
     }
 
     let kinds = [
-        ("backup", backup, "makes no backups until you run `orca backup target create --password-file FILE`"),
-        ("alert", alert, "sends no alerts until you run `orca alert target create`"),
+        ("backup", backup, "makes no backups until you run `orca backup target create --password-file FILE NAME URL`"),
+        ("alert", alert, "sends no alerts until you run `orca alert target create NAME URL`"),
     ];
     let lost = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());
     lost.map(|(kind, names, effect)| {
@@ -109,11 +109,15 @@ async fn finds_leader(manager: &Manager) -> bool {
 
 /// Returns a warning that lists the manual cleanup needed when a node leaves without notifying the managers.
 fn unnotified_leave_warning(membership: &MembershipState, reason: &str) -> String {
+    let node = membership.node.map_or_else(|| "NODE".to_owned(), |id| id.to_string());
     let todo = match membership.role {
         NodeRole::Manager => {
-            "it still counts toward the quorum until you run `orca node demote` and `orca node rm` on a manager, or `orca swarm init --force-new-cluster` if the quorum is lost"
+            format!(
+                "it still counts toward the quorum until you run `orca node demote {node}` and `orca node rm {node}` \
+                 on a manager, or `orca swarm init --force-new-cluster` if the quorum is lost"
+            )
         }
-        NodeRole::Worker => "it remains in the node list until you run `orca node rm` on a manager",
+        NodeRole::Worker => format!("it remains in the node list until you run `orca node rm {node}` on a manager"),
     };
     format!("failed to notify the managers that this node is leaving ({reason}): {todo}")
 }
@@ -378,7 +382,8 @@ impl ClusterNode {
             self.membership().ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))?;
         if membership.role == NodeRole::Manager && !request.force {
             return Err(Status::failed_precondition(format!(
-                "this node is a manager: leaving removes its vote from the quorum, and if it is the last manager, the cluster state is lost{}. Demote it first with `orca node demote`, or use --force",
+                "this node is a manager: leaving removes its vote from the quorum, and if it is the last manager, the \
+                 cluster state is lost{}. Demote it first with `orca node demote self`, or use --force",
                 last_manager_summary(&running)
             )));
         }

@@ -46,7 +46,7 @@ fn require_root() -> Result<(), Status> {
     }
     Err(Status::failed_precondition(
         "clusters need root, and this daemon is rootless: run `sudo orca daemon install`, and repeat the command \
-         with sudo. On one node, `orca stack deploy` works without a cluster",
+         with sudo. On one node, `stack deploy` works without a cluster",
     ))
 }
 

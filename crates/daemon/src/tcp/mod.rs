@@ -111,7 +111,9 @@ impl Authenticator {
         certificate: Option<String>,
     ) -> Result<(AuthProxyLayer, Arc<ApiUser>, String), Status> {
         let certificate = certificate.ok_or_else(|| {
-            Status::permission_denied("the certificate is not that of a user: create one with `orca user create`")
+            Status::permission_denied(
+                "the certificate is not that of a user: create one with `orca user create --role ROLE NAME`",
+            )
         })?;
         let manager = self.manager.borrow().clone().ok_or(UserRejection::Unconfirmed)?;
         let user = manager.authenticate_user(name, &certificate).await?;

@@ -110,8 +110,8 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
 
     if replicas.saturating_sub(current) > MAX_ADDED_REPLICAS {
         return Err(ApiError::bad_request(format!(
-            "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `orca {}`",
-            command.join(" ")
+            "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `{}`",
+            ["orca", &command.join(" ")].join(" ")
         )));
     }
 

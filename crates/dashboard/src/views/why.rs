@@ -54,7 +54,7 @@ impl From<Explanation> for Why {
         lines.extend(notes);
         if lines.len() > LINES_MAX {
             lines.truncate(LINES_MAX);
-            lines.push("Run `orca why` for the rest.".into());
+            lines.push("Run `orca why NAME` for the rest.".into());
         }
         // The page links to the task, so its name does not need the ID.
         let item =

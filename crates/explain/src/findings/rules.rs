@@ -30,7 +30,7 @@ pub fn quorum(snapshot: &Snapshot) -> Option<Finding<'static>> {
     let repair = format!("Start, unlock or reconnect {}.", missing.join(" and "));
     let (severity, title, advice) = match missing.len() {
         0 if total == 2 => {
-            (Info, "Two managers cannot tolerate a failure", "Add a third with `orca node promote`.".into())
+            (Info, "Two managers cannot tolerate a failure", "Add a third with `orca node promote NODE`.".into())
         }
         0 => return None,
         _ if reachable <= needed => (Critical, "The quorum is at risk", repair),

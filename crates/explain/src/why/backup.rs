@@ -47,7 +47,8 @@ impl Explainer<'_> {
         }
         if repository.failure(BackupOperation::Verify).is_none() && repository.backups.iter().any(|it| it.is_damaged) {
             lines.push(
-                "Some backups are damaged: `orca backup ls` shows them, and `orca backup rm` removes them.".into(),
+                "Some backups are damaged: `orca backup ls` shows them, and `orca backup rm BACKUP` removes them."
+                    .into(),
             );
         }
         lines

@@ -31,7 +31,7 @@ impl Explainer<'_> {
             format!(
                 "No node meets the anti-affinity rules of {}: replicas with data hold all of them, and do not make \
                  room. A writable bind mount counts as data. Add a node, relax a rule, or, if another node suits a \
-                 replica with volumes, use `orca volume move`.",
+                 replica with volumes, use `orca volume move --to NODE VOLUME`.",
                 pending.name
             )
         })
@@ -65,7 +65,11 @@ impl Explainer<'_> {
             if let Some(near) =
                 taken.get(&domain).filter(|it| other.id != service.id || it.slot_key() != task.slot_key())
             {
-                let remedy = if rule.is_required { "add a node, or use `orca volume move`" } else { "it is optional" };
+                let remedy = if rule.is_required {
+                    "add a node, or use `orca volume move --to NODE VOLUME`"
+                } else {
+                    "it is optional"
+                };
                 return format!("not met by {} and {} ({remedy})", task.name, near.name);
             }
         }

@@ -67,7 +67,7 @@ impl Explainer<'_> {
         let state = match status.container.as_ref().map(|container| container.phase) {
             Some(ContainerPhase::Restarting) => "restarting".to_owned(),
             Some(ContainerPhase::Paused) if status.state == TaskState::Running => {
-                "paused until `orca unpause`".to_owned()
+                format!("paused until `orca unpause {}`", task.name)
             }
             Some(ContainerPhase::Exited) if status.state == TaskState::Running => "stopped".to_owned(),
             _ => status.state.to_string(),
@@ -109,9 +109,11 @@ impl Explainer<'_> {
         }
 
         if status.state == TaskState::Shutdown && task.desired == TaskState::Running && !task.is_compose_container() {
-            add(
-                "its container was stopped or removed: if its restart policy does not replace it, run `orca service update --force`",
-            );
+            let service = self.state.service(task.service).map_or("SERVICE", |it| it.spec.name.as_str());
+            add(&format!(
+                "its container was stopped or removed: if its restart policy does not replace it, run \
+                 `orca service update --force {service}`"
+            ));
         }
 
         if task.intent.stopped {
@@ -134,11 +136,16 @@ impl Explainer<'_> {
                 let standby = task.node.and_then(|node| self.state.standbys().find(|it| it.covers(name, node)));
                 let has_backup = self.state.repositories().any(|it| it.volume == *name && it.last_good().is_some());
                 let choice = match standby.and_then(|it| it.newest()) {
-                    Some(_) => "use the standby copy: `orca volume promote",
-                    None if has_backup => "restore a backup: `orca backup restore --node NODE --accept-data-loss",
-                    None => "start without the data: `orca volume rm --cluster --accept-data-loss",
+                    Some(_) => format!("use the standby copy: `orca volume promote {name}`"),
+                    None if has_backup => {
+                        format!("restore a backup: `orca backup restore --node NODE --accept-data-loss {name}`")
+                    }
+                    None => format!(
+                        "start without the data: `orca volume rm --cluster --accept-data-loss --node {} {name}`",
+                        down.name()
+                    ),
                 };
-                add(&format!("volume {name} is on that node: bring the node back, or {choice} {name}`"));
+                add(&format!("volume {name} is on that node: bring the node back, or {choice}"));
             }
         }
 

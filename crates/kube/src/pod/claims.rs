@@ -107,6 +107,8 @@ fn check_spec(spec: &Field) {
     }
 
     for source in [spec.get("dataSource"), spec.get("dataSourceRef")].iter().filter(|it| it.get("name").exists()) {
-        source.error("the volume would start empty: fill it with `orca volume import`, and remove this field");
+        source.error(
+            "the volume would start empty: fill it with `orca volume import VOLUME FILE`, and remove this field",
+        );
     }
 }

@@ -318,14 +318,15 @@ impl Plan {
         let mut notes: Vec<String> = Vec::new();
         if !facts.disks.layers.contains_key(container.id()) {
             notes.push(
-                "LOSES the files that it wrote outside its mounts; copy them with `docker cp` and `orca cp`".into(),
+                "LOSES the files that it wrote outside its mounts; copy them with the `cp` commands of Docker and Orca"
+                    .into(),
             );
         }
 
         let bindings = fields(&container.host()["PortBindings"]).flat_map(|(_, bindings)| items(bindings));
         let is_random = bindings.map(|it| text(&it["HostPort"])).any(|it| matches!(it, "" | "0") || it.contains('-'));
         if is_random || container.host()["PublishAllPorts"] == true {
-            notes.push("gets new random host ports; `orca port` shows them".into());
+            notes.push("gets new random host ports; `orca port CONTAINER` shows them".into());
         }
 
         for source in container.mounts().filter(|it| it["Type"] == "bind").map(|it| text(&it["Source"])) {

@@ -77,7 +77,7 @@ impl BackupPolicy {
     /// Names the first invalid setting.
     pub fn validate(&self) -> Result<(), String> {
         if self.target.is_empty() {
-            return Err("target is required: name a target from `orca backup target create`".into());
+            return Err("target is required: name a target from `orca backup target ls`".into());
         }
 
         let mut parsed = Self::new("");

@@ -63,7 +63,9 @@ impl RuleConflict {
     pub fn remedy(&self) -> String {
         match self {
             Self::InputInterface(_) | Self::DockerBridge(_) => {
-                "remove the interface from that rule, or replace the rule with `orca firewall` or an input rule".into()
+                "remove the interface from that rule, or replace the rule with \
+                 `orca firewall allow SUBNET --port PORT` or an input rule"
+                    .into()
             }
             Self::Unreached(program) => format!("run `{program} -I FORWARD -j DOCKER-USER`, and do so at each boot"),
         }

@@ -22,8 +22,8 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
         let mut matches: Vec<Match> = port.map(at_port).into_iter().flatten().collect();
         matches.extend(source.map(|source| Match::InPrefix(Field::Source, source)));
         match access {
-            FirewallAction::Allow => rule("orca firewall allow", matches, Action::Accept),
-            FirewallAction::Deny => rule("orca firewall deny", matches, Action::Drop),
+            FirewallAction::Allow => rule("allowed by a firewall rule", matches, Action::Accept),
+            FirewallAction::Deny => rule("denied by a firewall rule", matches, Action::Drop),
         }
     });
 

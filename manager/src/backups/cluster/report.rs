@@ -118,7 +118,8 @@ pub fn add_notes(plan: &mut Rebuild, saved: &State, contents: &ClusterContents) 
         let autolock = "Autolock is off. Turn it on with `orca swarm update --autolock`, which prints a new key.";
         plan.notes.extend(identity.unlock_key().map(|_| autolock.to_owned()));
 
-        let ca = "The nodes use a built-in CA. Return to yours with `orca swarm ca --rotate --external-ca`.";
+        let ca = "The nodes use a built-in CA. Return to yours with \
+            `orca swarm ca --rotate --external-ca protocol=cfssl,url=URL`.";
         plan.notes.extend((!identity.signer.is_empty()).then(|| ca.to_owned()));
 
         let projects = saved.nodes.values().flat_map(|node| &node.description.project_backups);

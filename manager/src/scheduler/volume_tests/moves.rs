@@ -470,5 +470,6 @@ fn source_learns_that_the_verified_copy_is_incomplete() {
     assert_eq!(current(&world).kept_name("data"), None);
 
     advance_to(&mut world, MovePhase::Cleaning);
-    assert!(current(&world).warning().unwrap().starts_with("cause. The old node keeps all files in data-kept-"));
+    let warning = current(&world).warning().unwrap();
+    assert!(warning.starts_with("cause. The old node keeps all files until you run `orca volume rm data-kept-"));
 }

@@ -216,7 +216,8 @@ pub enum ApplyError {
     InvalidDesiredState { task: model::TaskId, state: model::TaskState },
     /// The command needs a swarm, but this node is standalone.
     #[error(
-        "this node is not a swarm manager, and not part of a cluster: run `orca swarm init` or `orca swarm join` first"
+        "this node is not a swarm manager, and not part of a cluster: run `orca swarm init` or \
+         `orca swarm join --token TOKEN HOST` first"
     )]
     NotInSwarm,
     /// Another machine with a different key has this node's ID.
@@ -229,7 +230,8 @@ pub enum ApplyError {
     LastManager { node: model::NodeId },
     /// The log entry contains a field that managers running an older release cannot apply.
     #[error(
-        "this change requires {what}, which not all managers support yet (the cluster's feature level is {level}): run `orca daemon upgrade` on each manager first"
+        "this change requires {what}, which not all managers support yet (the cluster's feature level is {level}): \
+         run `orca daemon upgrade` on each manager first"
     )]
     FeatureLevel {
         /// The unsupported field or feature.
@@ -279,7 +281,8 @@ pub enum ApplyError {
     Route { service: String, route: String, reason: String },
     /// A published port is one of the proxy's ports.
     #[error(
-        "service {service} and the HTTP proxy cannot both use port {port}: publish another port, use a route instead, or choose another port with `orca swarm update {flag}`"
+        "service {service} and the HTTP proxy cannot both use port {port}: publish another port, use a route instead, \
+         or choose another port with {flag} of `swarm update`"
     )]
     ProxyPort { service: String, port: u16, flag: &'static str },
     /// A published port would bypass the access rules of a route.
@@ -340,7 +343,7 @@ pub enum ApplyError {
     /// A volume in which the release to roll back to kept its data was removed.
     #[error(
         "cannot roll back: service {service} kept its data in volume {volume}, which no node has any more. Restore it \
-         with `orca volume import`, or deploy that release's file to start with an empty volume"
+         with `orca volume import {volume} FILE`, or deploy that release's file to start with an empty volume"
     )]
     ReleaseVolumeGone { service: String, volume: String },
     /// A run of a job cannot start, or cannot take the requested step.

@@ -6,7 +6,8 @@ use model::{ContainerSpec, GroupMember, SHARED_VOLUME_LABEL, Service, ServiceId,
 use super::{ApplyError, Draft};
 
 /// The reason why a one-off task is not changed or started again.
-pub(super) const RUNS_ONCE: &str = "a one-off task runs only once; start another with `orca service run`";
+pub(super) const RUNS_ONCE: &str =
+    "a one-off task runs only once; start another with `orca service run SERVICE COMMAND`";
 
 fn invalid(spec: &ServiceSpec, reason: String) -> ApplyError {
     ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason }
@@ -28,10 +29,7 @@ impl Draft<'_> {
         let runs_once = spec.mode == MODE && spec.runs_at_most_once() && spec.schedule.is_none();
         let is_valid = is_new && runs_once && spec.ports.is_empty() && spec.routes.is_empty();
         if spec.is_derived() && !is_valid {
-            return Err(invalid(
-                spec,
-                format!("the label {ORIGIN_LABEL} is reserved for `orca service run`; remove it"),
-            ));
+            return Err(invalid(spec, format!("the label {ORIGIN_LABEL} is reserved for `service run`; remove it")));
         }
         Ok(())
     }
@@ -54,10 +52,12 @@ impl Draft<'_> {
         }
 
         if service.has_anonymous_volume() {
-            let reason = "its replicas keep files in an anonymous volume or an image's VOLUME, which would be empty in \
-                          a one-off task. Run the command in a running replica with `orca exec TASK COMMAND`; \
-                          `orca service ps` lists the tasks";
-            return Err(invalid(&service.spec, reason.into()));
+            let reason = format!(
+                "its replicas keep files in an anonymous volume or an image's VOLUME, which would be empty in a \
+                 one-off task. Run the command in a running replica with `orca exec {} COMMAND`",
+                service.spec.name
+            );
+            return Err(invalid(&service.spec, reason));
         }
 
         // The node would make the task wait for as long as the service runs.

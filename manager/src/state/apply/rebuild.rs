@@ -85,7 +85,7 @@ fn note_former_members(saved: &State, plan: &mut Rebuild) {
             && saved.volumes.get(&it.volume, it.node).is_none()
     };
     plan.note(
-        "These volumes of former nodes have backups, which only `orca backup restore --node` restores",
+        "These volumes of former nodes have backups, which only `orca backup restore --node NODE VOLUME` restores",
         saved.backups.all().filter(is_orphan).map(|it| format!("{} ({})", it.volume, it.hostname)),
     );
 }

@@ -252,7 +252,8 @@ impl Draft<'_> {
             {
                 let reason = format!(
                     "volume {volume} is on {}, where it may not run. Correct its constraints, move the data with \
-                     `orca volume move`, or create an empty volume on one of its nodes with `orca volume create`",
+                     `orca volume move --to NODE {volume}`, or create an empty volume on one of its nodes with \
+                     `orca volume create {volume}`",
                     copy.hostname
                 );
                 return Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason });

@@ -155,8 +155,8 @@ impl Draft<'_> {
             spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
         spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
         if let Some(route) = spec.routes.iter().find(|route| self.state.lacks_dns_zone(route)) {
-            let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain with \
-                          `orca route zone set`, supply a certificate and key, or set tls to local or off";
+            let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain (see \
+                          `orca route zone set --help`), supply a certificate and key, or set tls to local or off";
             return Err(reject(spec, route, reason));
         }
 
@@ -165,7 +165,9 @@ impl Draft<'_> {
         for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
             let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
             let secret = self.state.secret_named(name);
-            let secret = &secret.ok_or_else(|| invalid("does not exist; create it with `orca secret create`"))?.spec;
+            let secret = &secret
+                .ok_or_else(|| invalid(&format!("does not exist; create it with `orca secret create {name} FILE`")))?
+                .spec;
             if secret.template {
                 return Err(invalid("is a template, which only a container can use"));
             }

@@ -178,7 +178,7 @@ impl Draft<'_> {
 
         if !service.spec.mode.is_job() {
             let reason = if service.spec.is_swarm() {
-                "it is not a job; add a command to run, or restart its tasks with `orca service update --force`"
+                "it is not a job; add a command to run, or restart its tasks with `orca service update --force SERVICE`"
             } else {
                 "it is not a job; to restart its containers, use `orca compose restart`"
             };

@@ -218,7 +218,8 @@ impl Draft<'_> {
                     return Err(ApplyError::TaskOfSwarmService { task: task.name });
                 }
                 IntentAction::Start | IntentAction::Restart if service.is_scheduled() => {
-                    let reason = "the containers of a scheduled job are not started again; use `orca service run`";
+                    let reason =
+                        "the containers of a scheduled job are not started again; use `orca service run SERVICE`";
                     return Err(ApplyError::CannotRun { service: service.spec.name.clone(), reason });
                 }
                 IntentAction::Start if service.spec.is_derived() && service.create_only => {

@@ -59,10 +59,12 @@ impl Draft<'_> {
         });
         let Some(spec) = clash else { return Ok(()) };
 
-        let (kind, holder, removal) =
-            if spec.is_swarm() { ("stack", "Compose project", "down -p") } else { ("project", "stack", "stack rm") };
-        let reason =
-            format!("a {holder} has the same name; remove it with `orca {removal} {name}`, or choose another name");
+        let (kind, holder, removal) = if spec.is_swarm() {
+            ("stack", "Compose project", format!("orca down -p {name}"))
+        } else {
+            ("project", "stack", format!("orca stack rm {name}"))
+        };
+        let reason = format!("a {holder} has the same name; remove it with `{removal}`, or choose another name");
         Err(ApplyError::Invalid { kind, name: name.clone(), reason })
     }
 

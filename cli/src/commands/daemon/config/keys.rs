@@ -141,7 +141,7 @@ pub const IGNORED: &[&str] = &[
 
 /// Docker's keys on which isolation or access control may depend, each with what to do instead.
 pub const REFUSED: &[(&str, &str)] = &[
-    ("authorization-plugins", "give users roles with `orca user create`"),
+    ("authorization-plugins", "give users roles with `orca user create --role ROLE NAME`"),
     ("default-runtime", "select the runtime for each container"),
     ("ip-forward", "restrict forwarding with a firewall"),
     ("ip6tables", "limit published ports with the key ip or a firewall"),

@@ -105,7 +105,7 @@ fn digest(user: &str, password: &str) -> Digest {
 
 fn unauthorized() -> HttpResponse {
     let response = response::error(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "authentication required");
-    with_header(response, header::WWW_AUTHENTICATE, "Basic realm=\"orca registry\", charset=\"UTF-8\"")
+    with_header(response, header::WWW_AUTHENTICATE, "Basic realm=\"Orca registry\", charset=\"UTF-8\"")
 }
 
 /// Parses the user name and password from an `Authorization: Basic` header.

@@ -13,7 +13,7 @@ export function Grants({ stack }: { stack: string }) {
   return (
     <>
       <p class="muted">
-        These limits apply to deployers. An admin changes them with <code>orca stack grant</code>.
+        These limits apply to deployers. An admin changes them with <code>stack grant</code>.
       </p>
       <View result={result} what="grants">
         {(rows) => (

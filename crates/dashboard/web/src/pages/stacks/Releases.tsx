@@ -32,7 +32,7 @@ export function Releases({ stack }: { stack: string }) {
   const result = useView({ view: "releases", stack });
   const empty = (
     <EmptyState icon={History} title="No releases">
-      A release is recorded whenever <code>orca stack deploy</code> changes a stack.
+      A release is recorded whenever <code>stack deploy</code> changes a stack.
     </EmptyState>
   );
   return (
