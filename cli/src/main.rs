@@ -23,6 +23,8 @@ macro_rules! eprintln {
     }};
 }
 
+#[cfg(all(test, feature = "daemon"))]
+mod advice_tests;
 mod client;
 mod clock;
 mod commands;
