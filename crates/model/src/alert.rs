@@ -5,7 +5,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::access::ReadScope;
 use crate::{NodeId, SecretData, Timestamp};
 
 /// Defines an enum whose variants have names for users and for the wire.
@@ -345,24 +344,6 @@ impl Alerts {
     /// Returns whether a silence holds back `alert`.
     pub fn is_silenced(&self, alert: &Alert, now: Timestamp) -> bool {
         self.silences.iter().any(|silence| now < silence.until && silence.filter.matches(alert))
-    }
-
-    /// Returns what a client with `scope` may read. No client reads the secrets of targets.
-    pub fn visible(&self, scope: &ReadScope, now: Timestamp) -> Self {
-        let mut visible = self.clone();
-        visible.log.projects.clear();
-        visible.silences.retain(|it| now < it.until && scope.includes(it.filter.stack.as_deref()));
-        for target in visible.targets.values_mut() {
-            *target = AlertTarget::new(target.kind, &target.origin());
-        }
-
-        if *scope != ReadScope::All {
-            visible.targets.values_mut().for_each(|target| target.url = SecretData::default());
-            visible.log.failures.values_mut().for_each(|failure| failure.error = crate::REDACTED.into());
-            // A node's project is not the stack of the same name.
-            visible.log.records.retain(|it| it.alert.node.is_empty() && scope.includes(Some(it.alert.stack.as_str())));
-        }
-        visible
     }
 }
 

@@ -368,7 +368,7 @@ impl Control for ControlApi {
 
     async fn list_alerts(&self, request: Request<ListAlertsRequest>) -> Result<Response<Alerts>, Status> {
         let scope = read_scope::of(&request);
-        self.read(request, move |state, _| Ok(state.whole().alerts.visible(&scope, crate::store::now()).into())).await
+        self.read(request, move |state, _| Ok(state.whole().visible_alerts(&scope, crate::store::now()).into())).await
     }
 
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {

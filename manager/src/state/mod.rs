@@ -3,6 +3,7 @@
 //!
 //! The leader changes the state with [`apply`]. [`codec`] turns the result into a log entry, which all managers apply.
 
+mod alert_view;
 mod anonymous_volumes;
 mod anti_affinity;
 mod apply;

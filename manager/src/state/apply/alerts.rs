@@ -172,11 +172,11 @@ mod tests {
         let alerts = &world.state.alerts;
         assert_eq!(decode_state(&encode_state(&world.state)).unwrap().alerts, *alerts);
 
-        let shown = alerts.visible(&ReadScope::All, world.now);
+        let shown = world.state.visible_alerts(&ReadScope::All, world.now);
         assert_eq!(shown.targets["ops"], AlertTarget::new(AlertTargetKind::Slack, "https://example.com:8443"));
         assert!(!format!("{:?}", world.state.audit_log).contains("hunter2"));
 
-        let own = alerts.visible(&ReadScope::Stacks(["shop".into()].into()), world.now);
+        let own = world.state.visible_alerts(&ReadScope::Stacks(["shop".into()].into()), world.now);
         assert_eq!(own.log.records[..], alerts.log.records[..1]);
     }
 
