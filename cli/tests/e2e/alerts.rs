@@ -1,7 +1,8 @@
-//! Tests that alerts reach a webhook and an SMTP server.
+//! Tests that alerts reach their targets.
 
 mod managers;
 mod receivers;
+mod targets;
 
 use self::receivers::{Inbox, Security};
 use crate::full_disk::fill_disk;

@@ -1,5 +1,6 @@
 //! A webhook and an SMTP server that record what they receive.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -10,7 +11,23 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-type Received = Mutex<Vec<String>>;
+type Received = Mutex<Vec<Message>>;
+
+/// An HTTP request, or a line of an SMTP session, which has only a body.
+#[derive(Clone, Default)]
+pub struct Message {
+    pub request_line: String,
+    /// By their names in lower case.
+    pub headers: BTreeMap<String, String>,
+    pub body: String,
+}
+
+impl Message {
+    /// Parses the body.
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap()
+    }
+}
 
 /// The encryption that an SMTP server offers.
 #[derive(Clone, Copy, PartialEq)]
@@ -20,7 +37,7 @@ pub enum Security {
     Tls,
 }
 
-/// A server, and the request bodies or SMTP lines that it has received.
+/// A server, and the messages that it has received.
 pub struct Inbox {
     pub port: u16,
     received: Arc<Received>,
@@ -73,14 +90,19 @@ impl Inbox {
         self.received.lock().unwrap().len()
     }
 
-    /// Returns everything that has arrived.
+    /// Returns everything that has arrived, oldest first.
+    pub fn messages(&self) -> Vec<Message> {
+        self.received.lock().unwrap().clone()
+    }
+
+    /// Returns the bodies of everything that has arrived.
     pub fn text(&self) -> String {
-        self.received.lock().unwrap().join("\n")
+        Vec::from_iter(self.messages().into_iter().map(|message| message.body)).join("\n")
     }
 
     /// Returns the status of each received alert of `kind`, in order.
     pub fn statuses(&self, kind: &str) -> Vec<String> {
-        let bodies: Vec<Value> = self.text().lines().map(|body| serde_json::from_str(body).unwrap()).collect();
+        let bodies = Vec::from_iter(self.messages().iter().map(Message::json));
         let alerts = bodies.iter().flat_map(|body| body["alerts"].as_array().unwrap());
         alerts.filter(|alert| alert["kind"] == kind).map(|alert| alert["status"].as_str().unwrap().to_owned()).collect()
     }
@@ -92,18 +114,15 @@ fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
 
 fn serve_http(stream: TcpStream, received: &Received) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let mut body = Vec::new();
-    loop {
-        let line = read_line(&mut stream)?.to_lowercase();
-        if let Some(length) = line.strip_prefix("content-length: ") {
-            body.resize(length.parse().unwrap(), 0u8);
-        } else if line.is_empty() {
-            break;
-        }
+    let request_line = read_line(&mut stream)?;
+    let mut headers = BTreeMap::new();
+    while let Some((name, value)) = read_line(&mut stream)?.split_once(": ") {
+        headers.insert(name.to_lowercase(), value.to_owned());
     }
 
+    let mut body = vec![0u8; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
     stream.read_exact(&mut body)?;
-    received.lock().unwrap().push(String::from_utf8(body).unwrap());
+    received.lock().unwrap().push(Message { request_line, headers, body: String::from_utf8(body).unwrap() });
     stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")
 }
 
@@ -112,7 +131,7 @@ fn serve_smtp(stream: impl Read + Write, received: &Received, offers_tls: bool) 
     let mut stream = BufReader::new(stream);
     loop {
         let line = read_line(&mut stream)?;
-        received.lock().unwrap().push(line.clone());
+        received.lock().unwrap().push(Message { body: line.clone(), ..Message::default() });
 
         let reply = match line.split(' ').next().unwrap() {
             "EHLO" if offers_tls => "250-test\r\n250 STARTTLS\r\n",
