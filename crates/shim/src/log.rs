@@ -1,10 +1,11 @@
 //! Container logging: splits output into lines, writes them to a file and sends them to a log server.
 //!
-//! - [`lines`]: line splitting and json-file encoding
+//! - [`lines`]: line splitting and json-file encoding, with times from [`clock`]
 //! - [`file`]: log rotation, with incremental compression in [`compress`]
 //! - [`remote`]: forwarding to a log server, in the formats of [`message`], [`fluentd`] and [`gelf`]
 //! - [`queue`]: the send queue, which uses a [`connection`] with or without [`tls`]
 
+mod clock;
 mod compress;
 mod connection;
 mod file;
@@ -24,6 +25,7 @@ use model::shim::{LogConfig, LogDriver};
 
 use crate::error::{Result, ShimError};
 
+use clock::RecordClock;
 use file::LogFile;
 pub use lines::Stream;
 use lines::{LineSplitter, write_line};
@@ -35,6 +37,7 @@ pub struct Log {
     attrs: Vec<u8>,
     remote: Option<RemoteSink>,
     lines: [LineSplitter; 2],
+    clock: RecordClock,
     batch: Vec<u8>,
 }
 
@@ -54,7 +57,14 @@ impl Log {
         }
         let attrs =
             encode_attrs(&config.attrs).map_err(|source| ShimError::Json { path: config.path.clone(), source })?;
-        Ok(Some(Self { file, attrs, remote, lines: Default::default(), batch: Vec::new() }))
+        Ok(Some(Self {
+            file,
+            attrs,
+            remote,
+            lines: Default::default(),
+            clock: RecordClock::default(),
+            batch: Vec::new(),
+        }))
     }
 
     /// Returns the number of lines dropped so far.
@@ -66,9 +76,9 @@ impl Log {
 
     /// Logs `bytes` read from `stream`. An incomplete last line is buffered.
     pub fn append(&mut self, stream: Stream, bytes: &[u8]) {
-        let Self { file, attrs, remote, lines, batch } = self;
+        let Self { file, attrs, remote, lines, clock, batch } = self;
         let time = crate::time::now();
-        let mut emit = line_sink(file, attrs, remote, batch, stream, time);
+        let mut emit = line_sink(file, attrs, remote, clock, batch, stream, time);
         lines[stream as usize].feed(bytes, |line| emit(line, !line.ends_with(b"\n")));
         drop(emit);
         self.flush();
@@ -76,9 +86,9 @@ impl Log {
 
     /// Logs the buffered last line of `stream`, which has no trailing newline.
     pub fn finish(&mut self, stream: Stream) {
-        let Self { file, attrs, remote, lines, batch } = self;
+        let Self { file, attrs, remote, lines, clock, batch } = self;
         let time = crate::time::now();
-        let mut emit = line_sink(file, attrs, remote, batch, stream, time);
+        let mut emit = line_sink(file, attrs, remote, clock, batch, stream, time);
         lines[stream as usize].finish(|line| emit(line, true));
         drop(emit);
         self.flush();
@@ -141,13 +151,14 @@ fn line_sink<'a>(
     file: &'a Option<LogFile>,
     attrs: &'a [u8],
     remote: &'a mut Option<RemoteSink>,
+    clock: &'a mut RecordClock,
     batch: &'a mut Vec<u8>,
     stream: Stream,
     time: u64,
 ) -> impl FnMut(&[u8], bool) + 'a {
     move |line, is_partial| {
         if file.is_some() {
-            write_line(line, stream, attrs, time, batch);
+            write_line(line, stream, attrs, clock.stamp(stream, line, time), batch);
         }
         if let Some(remote) = remote {
             remote.push(line, stream, time, is_partial);
