@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use super::text::Entry;
 
 /// The memory that is allowed for each wanted line, in bytes.
-const BYTES_PER_LINE: usize = 600;
+pub const BYTES_PER_LINE: usize = 600;
 /// The memory above which even the lines of one write are separated, in bytes.
-const MAX_BYTES: usize = 6 << 20;
+pub const MAX_BYTES: usize = 6 << 20;
 
 /// The newest entries that were pushed, limited by number and size.
 ///

@@ -13,6 +13,7 @@ mod history;
 mod outbox;
 mod position;
 mod reader;
+mod sequel;
 mod slots;
 mod targets;
 mod text;
@@ -24,7 +25,6 @@ use std::time::Duration;
 use api::node::LogsRequest;
 use axum::extract::State;
 use axum::response::Response;
-use model::rfc3339;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -60,6 +60,8 @@ pub struct Request {
     /// The time range in RFC 3339 format. Both ends are inclusive.
     since: Option<String>,
     until: Option<String>,
+    /// Selects the lines on both sides of this time, instead of the newest and all later ones.
+    around: Option<String>,
     /// `stdout` or `stderr`. Both if absent.
     stream: Option<String>,
     /// The key of the only container to read.
@@ -69,19 +71,21 @@ pub struct Request {
 impl Request {
     /// Returns the filters that the nodes apply.
     fn node_request(&self) -> Result<LogsRequest> {
-        let parse = |text: &str| match rfc3339::parse(text.as_bytes()) {
-            Ok(time) => Ok(time.0),
-            Err(_) => Err(ApiError::bad_request("invalid time range: expected a time such as 2026-01-31T12:00:00Z")),
-        };
         Ok(LogsRequest {
-            since: self.since.as_deref().map(parse).transpose()?,
-            until: self.until.as_deref().map(parse).transpose()?,
+            since: self.since.as_deref().map(parse_time).transpose()?,
+            until: self.until.as_deref().map(parse_time).transpose()?,
             stdout: self.stream.as_deref() != Some("stderr"),
             stderr: self.stream.as_deref() != Some("stdout"),
             timestamps: true,
             ..LogsRequest::default()
         })
     }
+}
+
+/// Converts a time in RFC 3339 format to Unix nanoseconds.
+fn parse_time(text: &str) -> Result<i64> {
+    position::nanos(text.as_bytes())
+        .ok_or_else(|| ApiError::bad_request("invalid time range: expected a time such as 2026-01-31T12:00:00Z"))
 }
 
 /// Streams logs until the browser leaves.
@@ -95,6 +99,7 @@ async fn serve(app: App, request: Request, mut socket: Socket) -> Result<()> {
         .map_err(|error| ApiError::bad_request(format!("invalid log positions: {error}")))?;
     let shared = Arc::new(Shared {
         request: request.node_request()?,
+        around: request.around.as_deref().map(parse_time).transpose()?,
         formatter: text::Formatter::new(request.search.as_deref(), request.regex)?,
         outbox: Mutex::default(),
         history_reads: slots::Slots::default(),
@@ -138,8 +143,9 @@ async fn supervise(
         shared.outbox.lock().set_containers(labels, &keys, omitted.len());
         readers.retain(|key, _| keys.contains(key));
 
-        // All lines of a container that starts later are new.
-        let history = is_first_round.then(|| (HISTORY_LINES / keys.len().max(1)).min(HISTORY_LINES_PER_CONTAINER));
+        // In a view that follows, all lines of a container that starts later are new.
+        let is_limited = is_first_round || shared.around.is_some();
+        let history = is_limited.then(|| (HISTORY_LINES / keys.len().max(1)).min(HISTORY_LINES_PER_CONTAINER));
         for target in targets {
             let key = target.label.key.clone();
             if let Some(reader) = readers.get(&key) {

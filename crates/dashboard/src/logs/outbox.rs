@@ -63,6 +63,8 @@ pub struct Batch {
     dropped: usize,
     /// The time up to which existing lines were left out.
     older: Option<String>,
+    /// The time after which existing lines were left out.
+    newer: Option<String>,
     /// Absent if unchanged.
     status: Option<Status>,
 }
@@ -94,6 +96,11 @@ impl Outbox {
             self.batch.dropped += oldest.lines.len();
         }
         self.batch.chunks.push_back(Chunk { container: container.clone(), lines, bytes });
+    }
+
+    /// Reports that the lines of a container after the time `newer` were left out.
+    pub fn set_newer(&mut self, newer: String) {
+        self.batch.newer = self.batch.newer.take().into_iter().chain([newer]).min();
     }
 
     /// Sets the containers of the source, and the keys of those that are read.

@@ -1,4 +1,4 @@
-//! Reads one container's log: first the newest existing lines that match, then new lines.
+//! Reads one container's log: the newest existing lines that match and then new ones, or the lines around a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use tonic::{Code, Status, Streaming};
 use super::history::History;
 use super::outbox::{Outbox, ReadState};
 use super::position::{Position, TIME_LEN, nanos};
+use super::sequel::Sequel;
 use super::slots::Slots;
 use super::targets::{Label, Target};
 use super::text::Formatter;
@@ -41,6 +42,8 @@ static FOLLOWED: Semaphore = Semaphore::const_new(400);
 pub struct Shared {
     /// The filters that the nodes apply.
     pub request: LogsRequest,
+    /// The time around which to read, in Unix nanoseconds. Such a view does not follow.
+    pub around: Option<i64>,
     pub formatter: Formatter,
     pub outbox: Mutex<Outbox>,
     pub history_reads: Slots,
@@ -88,7 +91,8 @@ impl Reader {
     pub async fn run(mut self, mut target: watch::Receiver<Target>) {
         while target.has_changed().is_ok() {
             let before = target.borrow().clone();
-            let follow = before.label.running && self.request.until.is_none_or(|until| until > clock::now().0);
+            let is_open_ended = self.request.until.is_none_or(|until| until > clock::now().0);
+            let follow = before.label.running && is_open_ended && self.shared.around.is_none();
             let result = tokio::select! {
                 biased;
                 status = interruption(&mut target) => Err(status),
@@ -128,8 +132,12 @@ impl Reader {
     }
 
     async fn read(&mut self, follow: bool) -> Result<(), Status> {
+        if let Some(time) = self.shared.around {
+            return self.read_around(time).await;
+        }
+
         if let Some(wanted) = self.history {
-            let (history, position) = self.read_history(wanted, follow).await?;
+            let (history, position) = self.read_history(wanted, self.request.until, follow).await?;
             (self.history, self.position) = (None, position.clone());
             self.shared.outbox.lock().push(&self.label, history.entries.into(), position, history.older);
             if !follow {
@@ -137,6 +145,45 @@ impl Reader {
             }
         }
         self.read_new(follow).await
+    }
+
+    /// Reads the lines on both sides of `time`, unless the browser already has them.
+    async fn read_around(&mut self, time: i64) -> Result<(), Status> {
+        let Some(wanted) = self.history else { return Ok(()) };
+        let per_side = wanted.div_ceil(2);
+
+        let until = self.request.until.map_or(time, |until| until.min(time));
+        let (history, position) = self.read_history(per_side, Some(until), false).await?;
+        let sequel = self.read_sequel(per_side, time).await?;
+        self.history = None;
+
+        let mut outbox = self.shared.outbox.lock();
+        outbox.push(&self.label, history.entries.into_iter().chain(sequel.entries).collect(), position, history.older);
+        if let Some(newer) = sequel.newer {
+            outbox.set_newer(newer);
+        }
+        Ok(())
+    }
+
+    /// Reads forwards from just after `time`, until more than `wanted` lines have matched.
+    async fn read_sequel(&self, wanted: usize, time: i64) -> Result<Sequel, Status> {
+        let _permit = self.shared.history_reads.acquire(&self.node_id).await;
+        let mut sequel = Sequel::new(wanted);
+
+        // As in `read_history`, the end is fixed.
+        let Some(until) = self.time_from_end(1, self.request.until).await?.filter(|last| *last > time) else {
+            return Ok(sequel);
+        };
+        let since = self.request.since.max(Some(time + 1));
+        let request = LogsRequest { since, until: Some(until), tail: SEEK_FROM_END, ..self.request.clone() };
+
+        let mut stream = self.open(request, false).await?;
+        while sequel.newer.is_none()
+            && let Some(lines) = stream.next().await?
+        {
+            lines.iter().filter_map(|line| self.shared.formatter.format(line)).for_each(|entry| sequel.push(entry));
+        }
+        Ok(sequel)
     }
 
     /// Reads the lines after `position`. With `follow`, continues until the container stops.
@@ -167,14 +214,19 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads ever larger windows of the log, from its end backwards, until more than `wanted` lines have matched.
-    async fn read_history(&self, wanted: usize, is_growing: bool) -> Result<(History, Position), Status> {
+    /// Reads ever larger windows of the log, from `until` backwards, until more than `wanted` lines have matched.
+    async fn read_history(
+        &self,
+        wanted: usize,
+        until: Option<i64>,
+        is_growing: bool,
+    ) -> Result<(History, Position), Status> {
         let _permit = self.shared.history_reads.acquire(&self.node_id).await;
         let mut history = History::new(wanted);
         let mut end = None;
 
         // A fixed end lets the read finish even if the container writes faster than its log can be read.
-        let Some(mut until) = self.time_from_end(1, self.request.until).await? else {
+        let Some(mut until) = self.time_from_end(1, until).await? else {
             return Ok((history, Position::default()));
         };
         let mut window = wanted as u64 + 1;

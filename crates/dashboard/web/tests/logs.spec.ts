@@ -2,10 +2,11 @@ import { readFile } from "node:fs/promises";
 import type { Page, WebSocketRoute } from "@playwright/test";
 import { segments } from "../src/pages/logs/ansi";
 import { LogBuffer } from "../src/pages/logs/buffer";
-import { expect, expectAccessible, HOSTILE, test } from "./support";
+import { expect, expectAccessible, HOSTILE, IDLE, test } from "./support";
 import { runContainer } from "./support/container";
 
 const lines = (page: Page) => page.getByRole("log").locator(".log-text");
+const line = (page: Page, text: string) => page.getByRole("log").getByText(text, { exact: true });
 const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
 async function download(page: Page): Promise<string[]> {
@@ -80,7 +81,80 @@ test("search and filters reach lines that the browser never had", async ({ page,
   await expect(lines(page).last()).toHaveText("a new needle");
   const [oldest] = await download(page);
   await button(page, "Show older").click();
-  await expect(lines(page).last()).toHaveText(String(Number(oldest) - 1));
+  await expect(line(page, String(Number(oldest) - 1))).toBeInViewport();
+});
+
+test("a search result is marked among whole lines on both sides", async ({ page, cluster, unique }) => {
+  const container = await runContainer(cluster, unique("context"));
+  const count = (from: number) =>
+    `for n in $(seq ${from} 500 ${from + 2500}); do seq $n $((n + 499)); sleep 0.05; done`;
+  await container.log(count(1));
+  // The long line arrives in two writes, and the second also has the lines after it.
+  await container.log("printf %020000d 0");
+  await container.log(String.raw`printf 'ERROR\n  at pay()\n  at main()\n' >/tmp/rest; cat /tmp/rest`);
+  await container.log(count(3001));
+  const error = `${"0".repeat(20000)}ERROR`;
+  const numbers = (from: number) => Array.from({ length: 3000 }, (_, index) => String(from + index));
+  const written = [...numbers(1), error, "  at pay()", "  at main()", ...numbers(3001)];
+
+  await page.goto(`${container.path}/logs?q=error`);
+  await lines(page).click({ position: { x: 5, y: 5 } });
+  await button(page, "Show the surrounding lines").click();
+  await expect(line(page, "3000")).toBeInViewport();
+  await page.reload();
+  await expect(page.locator("[data-marked=true] .log-text")).toHaveText(/^0+ …$/);
+  await expect(line(page, "3000")).toBeInViewport();
+  await expect(line(page, "at main()")).toBeInViewport();
+  await expectAccessible(page);
+
+  /** Checks that the view is an unbroken part of the log, and returns its last line. */
+  async function lastOfView() {
+    await expect(page.getByText("History", { exact: true })).toBeVisible();
+    const shown = await download(page);
+    const start = written.indexOf(shown[0] ?? "");
+    expect(shown).toEqual(written.slice(start, start + shown.length));
+    return shown.at(-1) ?? "";
+  }
+
+  let last = await lastOfView();
+  expect(Number(last)).toBeLessThan(6000);
+  while (last !== "6000") {
+    await button(page, "Show newer").click();
+    await expect(line(page, String(Number(last) + 1))).toBeInViewport();
+    last = await lastOfView();
+  }
+  await expect(button(page, "Show newer")).toBeHidden();
+
+  await button(page, "Follow").click();
+  await container.log("echo live");
+  await expect(lines(page).last()).toHaveText("live");
+});
+
+test("a range includes its last second, and a download marks a truncated line", async ({ page, cluster, unique }) => {
+  const container = await runContainer(cluster, unique("range"));
+  await container.log(String.raw`printf '%070000d\n' 0`);
+  await page.goto(`${container.path}/logs`);
+  const time = (await page.getByRole("log").locator("time").getAttribute("datetime")) ?? "";
+
+  await page.goto(`${container.path}/logs?until=${time}`);
+  await page.getByRole("combobox", { name: "Time range" }).selectOption("edit");
+  await button(page, "Apply").click();
+  await expect(page).toHaveURL(/999999999Z/);
+  await expect(lines(page)).toHaveCount(1);
+  expect(await download(page)).toEqual([`${"0".repeat(64 << 10)} [truncated]`]);
+});
+
+test("a long task name keeps its replica number", async ({ page, cluster, unique }) => {
+  const name = unique("a-service-with-a-rather-long-name");
+  await cluster.createService(name, [], ["sh", "-c", `echo hello; ${IDLE[2]}`]);
+  await page.goto(`/logs?source=service:${name}`);
+  const column = page.locator(".log-name");
+  await expect(column).toHaveText(`${name}.1`);
+
+  const outer = await column.evaluate((element) => element.getBoundingClientRect().toJSON());
+  const inner = await column.locator("bdi").evaluate((element) => element.getBoundingClientRect().toJSON());
+  expect(inner.left).toBeLessThan(outer.left);
+  expect(inner.right).toBeLessThanOrEqual(outer.right + 1);
 });
 
 test("colours are shown, and markup and other sequences are harmless", async ({ page, cluster, unique }) => {
@@ -181,6 +255,7 @@ test("the buffer sorts late lines, marks dropped ones and is bounded by size", (
         positions: {},
         dropped,
         older: null,
+        newer: null,
         status: null,
       },
       false,
@@ -191,6 +266,20 @@ test("the buffer sorts late lines, marks dropped ones and is bounded by size", (
   expect(buffer.lines.map(({ text }) => text)).toEqual(["a", "b", "a", "b", "Lines skipped here: 7", "c"]);
   add("5678", "x".repeat(5 << 20));
   expect([buffer.older, ...buffer.lines.map(({ time }) => time)]).toEqual(["6", "7", "8"]);
+});
+
+test("the buffer ends where the first container's lines were left out", () => {
+  const buffer = new LogBuffer();
+  const container = { key: "", name: "", node: "", running: true };
+  const add = (times: string, newer: string | null) => {
+    const chunks = [{ container, lines: [...times].map((time) => ({ time, text: "" })) }];
+    buffer.add({ chunks, positions: {}, dropped: 0, older: null, newer, status: null }, true);
+  };
+  add("17", "7");
+  add("24", "4");
+  add("39", null);
+  expect(buffer.newer).toBe("4");
+  expect(buffer.lines.map(({ time }) => time)).toEqual(["1", "2", "3", "4"]);
 });
 
 test("extended colours are parsed in both notations", () => {

@@ -54,6 +54,10 @@ dropped: number,
  */
 older: string | null,
 /**
+ * The time after which existing lines were left out.
+ */
+newer: string | null,
+/**
  * Absent if unchanged.
  */
 status: LogStatus | null, };
@@ -242,6 +246,10 @@ regex: boolean,
  * The time range in RFC 3339 format. Both ends are inclusive.
  */
 since?: string, until?: string,
+/**
+ * Selects the lines on both sides of this time, instead of the newest and all later ones.
+ */
+around?: string,
 /**
  * `stdout` or `stderr`. Both if absent.
  */

@@ -16,7 +16,7 @@ export function LineDialog({ line, onClose, onShowContext }: Props) {
       title="Log line"
       wide
       onClose={onClose}
-      footer={onShowContext && <Button onClick={onShowContext}>Show the preceding lines</Button>}
+      footer={onShowContext && <Button onClick={onShowContext}>Show the surrounding lines</Button>}
     >
       <Facts
         items={[

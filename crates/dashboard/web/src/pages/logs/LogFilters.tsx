@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { Label } from "../../api/generated";
 import { Button, Dialog, Field, IconButton, SearchInput, Select, useQueryParam, useSetQuery } from "../../components";
-import { absoluteTime, localTime, RANGES } from "./time";
+import { absoluteTime, endOfSecond, localTime, RANGES, startOfSecond } from "./time";
 
 /** Each search reads the logs again, so it waits for a pause in typing. */
 const TYPING_MS = 300;
@@ -76,11 +76,10 @@ function TimeRange() {
   const toInput = (time: string) => localTime(absoluteTime(time) ?? "").slice(0, 19);
   const onChange = (value: string) => {
     if (value === "edit") setDraft({ since: toInput(since), until: toInput(until) });
-    else if (value !== "custom") setQuery({ since: value, until: null });
+    else if (value !== "custom") setQuery({ since: value, until: null, around: null });
   };
   const apply = () => {
-    // `toJSON` returns null for an empty field.
-    if (draft) setQuery({ since: new Date(draft.since).toJSON(), until: new Date(draft.until).toJSON() });
+    if (draft) setQuery({ since: startOfSecond(draft.since), until: endOfSecond(draft.until), around: null });
     setDraft(undefined);
   };
   return (

@@ -14,6 +14,10 @@ const ROW_CHARACTERS = 1000;
 interface Props {
   lines: Line[];
   following: boolean;
+  /** The index of the line to scroll to, whenever it changes. */
+  centre?: number;
+  /** The search result whose surroundings are shown. */
+  marked?: Line;
   showTimes: boolean;
   /** The width of the column of task names in characters. 0 hides it. */
   nameWidth: number;
@@ -22,7 +26,7 @@ interface Props {
 }
 
 /** A scrolling list that renders only the visible lines. */
-export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOpen }: Props) {
+export function LogLines({ lines, following, centre, marked, showTimes, nameWidth, onPause, onOpen }: Props) {
   const viewport = useRef<HTMLDivElement>(null);
   const followedTop = useRef(0);
   // A stored position would go stale while following, and a jump back to it would render nothing.
@@ -46,6 +50,11 @@ export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOp
     element.scrollTop = element.scrollHeight;
     followedTop.current = element.scrollTop;
   });
+
+  useLayoutEffect(() => {
+    const element = viewport.current;
+    if (element && centre !== undefined) element.scrollTop = centre * ROW - (element.clientHeight - ROW) / 2;
+  }, [centre]);
 
   const onScroll = (element: HTMLElement) => {
     if (following && isScrolledUp(element)) onPause();
@@ -106,7 +115,8 @@ export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOp
             class="log-line"
             data-id={line.id}
             data-kind={line.container ? (line.stderr ? "stderr" : "stdout") : "notice"}
-            aria-current={line === selected}
+            data-marked={line === marked}
+            aria-current={line === (selected ?? marked)}
           >
             {showTimes && <LineTime time={line.time} />}
             {nameWidth > 0 && line.container && (
@@ -115,7 +125,7 @@ export function LogLines({ lines, following, showTimes, nameWidth, onPause, onOp
                 title={safeText(`${line.container.name} on ${line.container.node}`)}
                 style={{ width: `${nameWidth}ch`, color: serviceColor(line.container.name) }}
               >
-                {safeText(line.container.name)}
+                <bdi dir="ltr">{safeText(line.container.name)}</bdi>
               </span>
             )}
             <LineText line={line} limit={ROW_CHARACTERS} />

@@ -8,11 +8,12 @@ import { LineDialog } from "./LineDialog";
 import { LogFilters } from "./LogFilters";
 import { LogLines } from "./LogLines";
 import { LogNotices } from "./LogNotices";
+import { findMarked, markOf } from "./mark";
 import { type LogStream, useLogStream } from "./stream";
 import { absoluteTime } from "./time";
 import "./logs.css";
 
-const NO_FILTERS = { q: null, regex: null, since: null, until: null, stream: null, task: null };
+const NO_FILTERS = { q: null, regex: null, since: null, until: null, around: null, stream: null, task: null };
 
 /** What a paused view shows, while the stream continues to receive lines. */
 interface Frozen {
@@ -33,6 +34,7 @@ export function LogView({ source }: { source: LogSource }) {
     regex: !!query.regex,
     since: since || undefined,
     until: query.until || undefined,
+    around: query.around || undefined,
     stream: query.stream,
     only: query.task || undefined,
   });
@@ -40,8 +42,12 @@ export function LogView({ source }: { source: LogSource }) {
   const [opened, setOpened] = useState<Line>();
 
   const { buffer, status } = stream;
-  const paused = frozen?.stream === stream ? frozen : undefined;
+  const { around } = query;
+  const isPast = !!(around || query.until);
+  // No lines arrive later around a time, so there is nothing to pause.
+  const paused = frozen?.stream === stream && !around ? frozen : undefined;
   const { lines, older, received } = paused ?? buffer;
+  const marked = around ? findMarked(lines, query.mark) : undefined;
   const containers = status?.containers ?? [];
   const isMerged = source.kind === "stack" || source.kind === "service";
   // A phone has no room for both times and task names.
@@ -51,13 +57,13 @@ export function LogView({ source }: { source: LogSource }) {
     setFrozen(paused ?? { stream, lines: buffer.lines.slice(), older: buffer.older, received: buffer.received });
   const follow = () => {
     setFrozen(undefined);
-    if (query.until) setQuery({ until: null });
+    if (isPast) setQuery({ until: null, around: null, mark: null });
   };
-  // These add a history entry, so that the Back button returns to the previous lines.
-  const showOlder = () => route(`${path}?${new URLSearchParams({ ...query, until: older })}`);
+  // This adds a history entry, so that the Back button returns to the previous lines.
+  const moveTo = (changes: Record<string, string>) => route(`${path}?${new URLSearchParams({ ...query, ...changes })}`);
   const showContext = (line: Line) => {
     setOpened(undefined);
-    route(`${path}?${new URLSearchParams({ ...query, q: "", until: line.time })}`);
+    moveTo({ q: "", around: line.time, mark: markOf(line) });
   };
 
   return (
@@ -66,14 +72,19 @@ export function LogView({ source }: { source: LogSource }) {
       <LogNotices stream={stream} />
       <div class="log-frame">
         <div class="log-bar">
-          <StreamStatus stream={stream} paused={!!paused} isPast={!!query.until} />
+          <StreamStatus stream={stream} paused={!!paused} isPast={isPast} />
           <span class="log-count">
             {plural(lines.length, "line")}
             {buffer.received > received && `, ${(buffer.received - received).toLocaleString("en")} new`}
           </span>
           {older && (
-            <Button small variant="ghost" onClick={showOlder}>
+            <Button small variant="ghost" onClick={() => moveTo({ around: older })}>
               Show older
+            </Button>
+          )}
+          {buffer.newer && (
+            <Button small variant="ghost" onClick={() => moveTo({ around: buffer.newer })}>
+              Show newer
             </Button>
           )}
           <div class="log-actions">
@@ -89,7 +100,7 @@ export function LogView({ source }: { source: LogSource }) {
               disabled={lines.length === 0}
               onClick={() => download(lines, isMerged ? source.id : (containers[0]?.name ?? source.id))}
             />
-            {paused || query.until ? (
+            {paused || isPast ? (
               <Button small variant="primary" icon={ArrowDownToLine} onClick={follow}>
                 Follow
               </Button>
@@ -103,7 +114,9 @@ export function LogView({ source }: { source: LogSource }) {
         {lines.length > 0 ? (
           <LogLines
             lines={lines}
-            following={!paused}
+            following={!paused && !around}
+            centre={around ? centreOf(lines, around, marked) : undefined}
+            marked={marked}
             showTimes={showTimes}
             nameWidth={isMerged ? Math.max(8, ...containers.map(({ name }) => name.length)) : 0}
             onPause={pause}
@@ -124,6 +137,11 @@ export function LogView({ source }: { source: LogSource }) {
       )}
     </div>
   );
+}
+
+/** Returns the index of the marked line if it has the time `around`, and otherwise of the last line up to that time. */
+function centreOf(lines: Line[], around: string, marked: Line | undefined): number {
+  return marked?.time === around ? lines.indexOf(marked) : lines.findLastIndex(({ time }) => time <= around);
 }
 
 const hasFailed = (stream: LogStream) =>
@@ -176,8 +194,8 @@ function NoLines({ stream }: { stream: LogStream }) {
 
 function download(lines: Line[], name: string) {
   const text = lines.map(
-    ({ time, container, text }) =>
-      `${time} ${container ? safeText(`${container.name}@${container.node}`) : "orca"} | ${text}\n`,
+    ({ time, container, text, truncated }) =>
+      `${time} ${container ? safeText(`${container.name}@${container.node}`) : "orca"} | ${text}${truncated ? " [truncated]" : ""}\n`,
   );
   const href = URL.createObjectURL(new Blob([text.join("")], { type: "text/plain" }));
   Object.assign(document.createElement("a"), { href, download: `${name}.log` }).click();

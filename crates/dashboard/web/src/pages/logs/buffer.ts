@@ -13,11 +13,13 @@ const size = (line: Entry) =>
   200 + 2 * line.text.length + 100 * ((line.styles?.length ?? 0) + (line.marks?.length ?? 0));
 const byTime = (a: Entry, b: Entry) => (a.time < b.time ? -1 : a.time > b.time ? 1 : 0);
 
-/** The newest lines of all containers, ordered by time. */
+/** The received lines of all containers, ordered by time. */
 export class LogBuffer {
   lines: Line[] = [];
   /** The time up to which lines are not in the buffer, or "" if it starts at the beginning. */
   older = "";
+  /** The time after which lines are not in the buffer, or "" if it reaches the end. */
+  newer = "";
   /** The number of lines that have ever been added. */
   received = 0;
   /** The number of lines that the server has dropped. */
@@ -41,8 +43,15 @@ export class LogBuffer {
       for (const line of added) this.bytes += size(line);
     }
     if (batch.older && batch.older > this.older) this.older = batch.older;
-    // The history of a quiet container reaches further back. Showing it would make the others look silent.
+    if (batch.newer && (!this.newer || batch.newer < this.newer)) this.newer = batch.newer;
+    // The history of a quiet container reaches further. Showing it would make the others look silent.
+    if (this.newer) this.trimNewer();
     this.trim(isHistory || batch.older ? this.older : "");
+  }
+
+  private trimNewer() {
+    const kept = this.lines.findLastIndex((line) => line.time <= this.newer) + 1;
+    for (const line of this.lines.splice(kept)) this.bytes -= size(line);
   }
 
   private trim(until: string) {

@@ -16,3 +16,13 @@ export function absoluteTime(since: string | undefined): string | undefined {
   const range = RANGES.find(({ value }) => value === since);
   return range ? new Date(Date.now() - range.minutes * 60_000).toISOString() : since;
 }
+
+/** Converts a local time in whole seconds to RFC 3339. Returns null if it is empty. */
+export function startOfSecond(local: string): string | null {
+  return new Date(local).toJSON();
+}
+
+/** Like `startOfSecond`, but returns the last nanosecond, so that a range includes the second that it ends with. */
+export function endOfSecond(local: string): string | null {
+  return startOfSecond(local)?.replace(/\.\d+Z$/, ".999999999Z") ?? null;
+}
