@@ -78,7 +78,8 @@ impl Poller {
         }
 
         let points = series::sum(window, &Vec::from_iter(self.shares.values()));
-        Series { interval: window.step_ms / 1000, points, missing }
+        let poll_seconds = u32::try_from(self.delay.as_secs()).unwrap_or(u32::MAX);
+        Series { interval: poll_seconds.max(window.step_ms / 1000), points, missing }
     }
 
     /// Keeps one share for each target, with what the managers know about its node.

@@ -135,7 +135,7 @@ impl Share {
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Series<T> {
-    /// The length of a point, in seconds.
+    /// The shortest time that a value covers, in seconds. Nodes that no chart was reading have one sample a minute.
     pub interval: u32,
     /// Oldest first.
     pub points: Vec<Point<T>>,

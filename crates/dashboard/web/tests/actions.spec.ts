@@ -278,10 +278,10 @@ for (const role of ["viewer", "deployer"] as const) {
     test("sees only permitted actions, and the daemon refuses the others", async ({ page, cluster }) => {
       const node = await nodeId(cluster, "host3");
       const pages = [
-        { path: "/services/shop_web", content: "one point every", isOwn: true },
+        { path: "/services/shop_web", content: "averages over", isOwn: true },
         { path: "/stacks/shop/releases", content: "1.5.0", isOwn: true },
-        { path: "/services/hostile", content: "one point every" },
-        { path: `/nodes/${node}`, content: "one point every" },
+        { path: "/services/hostile", content: "averages over" },
+        { path: `/nodes/${node}`, content: "averages over" },
         { path: "/volumes", content: "shop_data" },
       ];
       for (const { path, content, isOwn } of pages) {

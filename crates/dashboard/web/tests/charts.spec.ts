@@ -21,6 +21,8 @@ test("usage is charted against the limits, and a new dashboard shows it after th
   await expect(cpu.getByRole("definition")).toHaveText([/[1-9].*%$/, /^10% /]);
   await expect(memory.getByRole("definition")).toHaveText([/[KM]iB$/, /^64 MiB /]);
   await expect(cpu.locator("canvas")).toBeVisible();
+  const usage = page.getByRole("region", { name: "Resource usage" });
+  await expect(usage).toContainText("averages over 1 min, and over 5 s while this page is open");
   await expectAccessible(page);
 
   await cluster.host(1).orca("service", "scale", `${name}=0`);
@@ -33,6 +35,7 @@ test("usage is charted against the limits, and a new dashboard shows it after th
   await page.getByRole("button", { name: "24 h" }).click();
   await expect(page).toHaveURL(/range=24h/);
   await expect.poll(() => lastIndex(cpu)).toBe(287);
+  await expect(usage).toContainText("averages over 5 min");
   const slider = cpu.getByRole("slider");
   await slider.press("Home");
   await expect(slider).toHaveAttribute("aria-valuetext", /Used –/);

@@ -585,7 +585,7 @@ services: Array<string>, createdAt: number | null, };
  */
 export type Series<T> = {
 /**
- * The length of a point, in seconds.
+ * The shortest time that a value covers, in seconds. Nodes that no chart was reading have one sample a minute.
  */
 interval: number,
 /**

@@ -18,7 +18,11 @@ export function useRange(): [MetricsRange, (range: string) => void] {
   return [RANGES.find(({ value }) => value === name)?.value ?? "15m", setName];
 }
 
-const formatStep = (seconds: number) => (seconds < 60 ? `${seconds} s` : `${seconds / 60} min`);
+/** Nodes store one sample a minute, and take more only while a chart reads them. */
+function describeResolution(seconds: number): string {
+  if (seconds >= 60) return `averages over ${Math.round(seconds / 60)} min`;
+  return `averages over 1 min, and over ${seconds} s while this page is open`;
+}
 
 /** The number of missing nodes whose reasons are shown. */
 const MAX_REASONS = 3;
@@ -44,7 +48,7 @@ export function ChartGroup<K extends string>({ title, hint, result: { data, erro
         <h2>{title}</h2>
         <p class="muted small">
           {hint}
-          {data && ` · one point every ${formatStep(data.interval)}`}
+          {data && ` · ${describeResolution(data.interval)}`}
           {points.some(({ partial }) => partial) && " · shaded periods lack a node"}
         </p>
         <Segmented label={`Time range of ${title.toLowerCase()}`} value={range} options={RANGES} onChange={setRange} />
