@@ -7,7 +7,7 @@ use api::listener::Stage;
 use axum::Router;
 use axum::extract::{FromRequest, Request};
 use axum::http::header::{ALLOW, CONTENT_SECURITY_POLICY, SET_COOKIE};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tower::ServiceExt;
@@ -90,14 +90,28 @@ impl Handler {
 
     async fn sign_in(&self, request: Request, origin: &Origin, peer: &Peer) -> Result<Response> {
         let has_origin = origin::require_header(&request);
+        let current_key = self.current_key(request.headers(), origin);
         let Json(SignIn { token }) = Json::from_request(request, &()).await.map_err(|_| not_signed_in())?;
         has_origin?;
         if !self.sessions.redeem_token(&token, Instant::now(), || peer.uid()) {
             let message = "the sign-in link has expired, was already used, or belongs to another user";
             return Err(ApiError::new(StatusCode::UNAUTHORIZED, message));
         }
+
+        // A second session would replace the browser's secrets, so that signing out could no longer end the first.
+        if let Some(key) = current_key {
+            return Ok(Json(SignedIn { key }).into_response());
+        }
+
         let Secrets { cookie, key } = self.sessions.start().map_err(ApiError::internal)?;
         Ok(([(SET_COOKIE, credentials::set_cookie(origin, Some(&cookie)))], Json(SignedIn { key })).into_response())
+    }
+
+    /// Returns the key of the session that a request already has.
+    fn current_key(&self, headers: &HeaderMap, origin: &Origin) -> Option<String> {
+        let key = credentials::key(headers)?;
+        self.sessions.authenticate(key, &credentials::cookies(headers, origin))?;
+        Some(String::from_utf8_lossy(key).into_owned())
     }
 
     async fn call_api(&self, mut request: Request, origin: &Origin, peer: &Peer) -> Result<Response> {

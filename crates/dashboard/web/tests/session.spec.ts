@@ -31,6 +31,20 @@ test("a link signs in all tabs once, and signing out ends the session", async ({
   await expect(navigation(page)).toBeVisible();
 });
 
+test("signing out after a second link leaves no valid session", async ({ page, context, dashboard }) => {
+  const [cookie] = await context.cookies();
+  const key = await page.evaluate(() => localStorage.getItem("orca.key") ?? "");
+  const headers = { cookie: `${cookie?.name}=${cookie?.value}`, "x-orca-key": key };
+  const firstSession = async () => (await fetch(`${dashboard.url}/api/session`, { headers })).status;
+  expect(await firstSession()).toBe(200);
+
+  const second = await context.newPage();
+  await dashboard.signIn(second);
+  await second.getByRole("button", { name: "Sign out" }).click();
+  await expect(signInHeading(page)).toBeVisible();
+  expect(await firstSession()).toBe(401);
+});
+
 test("two dashboards keep separate sessions", async ({ page, startDashboard }) => {
   const second = await startDashboard();
   await page.goto(second.url);
