@@ -61,10 +61,16 @@ impl MemberRow {
     }
 }
 
-/// Describes the task with this ID or name.
+/// Returns the only task whose ID starts with `prefix`, such as the short ID that `orca service ps` prints.
+fn find_by_prefix<'a>(snapshot: &'a Snapshot, prefix: &str) -> Option<&'a Task> {
+    let mut found = snapshot.tasks().filter(|task| task.id.to_string().starts_with(prefix));
+    found.next().filter(|_| found.next().is_none())
+}
+
+/// Describes the task with this name, ID or start of an ID.
 pub fn detail(snapshot: &Snapshot, id: &str) -> Result<TaskDetail> {
     let missing = || ApiError::not_found(format!("there is no task {id}; only the latest tasks of a replica are kept"));
-    let task = snapshot.require()?.find_task(id).ok_or_else(missing)?;
+    let task = snapshot.require()?.find_task(id).or_else(|| find_by_prefix(snapshot, id)).ok_or_else(missing)?;
     let container = task.status.container.as_ref();
     let has_ended = task.status.state.is_terminal();
     let is_reachable = snapshot.node_of(task).is_some_and(|node| node.state != NodeState::Down);

@@ -27,7 +27,7 @@ struct TopologyNode {
     tasks: Vec<TopologyTask>,
 }
 
-/// The ID, index of the service, slot, health, state, and whether the task is outdated. Field names would double the
+/// The ID, index of the service, name, health, state, and whether the task is outdated. Field names would double the
 /// size of the view.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
@@ -48,8 +48,8 @@ pub fn topology(snapshot: &Snapshot) -> Topology {
     for (index, service) in services.iter().enumerate() {
         for task in snapshot.tasks_of(service.id).filter(|task| is_shown(task)) {
             let (health, state) = task_health(snapshot, task);
-            let slot = if task.pinned_node.is_some() { String::new() } else { model::slot_name(task.slot) };
-            let shown = TopologyTask(task.id.to_string(), index, slot, health, state, is_outdated(service, task));
+            let name = explain::short_name(service, task);
+            let shown = TopologyTask(task.id.to_string(), index, name, health, state, is_outdated(service, task));
             tasks.entry(task.node).or_default().push(shown);
         }
     }
@@ -96,6 +96,8 @@ mod tests {
         let view = topology(&snapshot);
         let nodes: Vec<_> = view.nodes.iter().map(|it| (it.node.name.as_str(), it.tasks.len())).collect();
         assert_eq!(nodes, [("n1", 1), ("n2", 1), ("n3", 0), ("n10", 0)]);
-        assert_eq!(json!(view.unassigned), json!([[pending.id.to_string(), 0, "4", "degraded", "pending", false]]));
+
+        let name = format!("{}.4", view.services[0].name);
+        assert_eq!(json!(view.unassigned), json!([[pending.id.to_string(), 0, name, "degraded", "pending", false]]));
     }
 }

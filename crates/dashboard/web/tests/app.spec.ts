@@ -45,6 +45,22 @@ test("skips to the content and jumps to a service by keyboard", async ({ page })
   await expect(page.getByRole("main")).toBeFocused();
 });
 
+test("jumps to the service of a host name, and to a task by its short ID", async ({ page, cluster }) => {
+  async function jump(text: string, label: string) {
+    await page.getByRole("button", { name: "Jump to" }).click();
+    await page.getByRole("combobox", { name: "Jump to" }).fill(text);
+    await expect(page.getByRole("option", { selected: true })).toContainText(label);
+    await page.keyboard.press("Enter");
+  }
+
+  await jump("shop.test/api", "Route");
+  await expect(page).toHaveTitle("shop_api · Orca");
+
+  const tasks = await cluster.orca("service", "ps", "--filter=desired-state=shutdown", "--format={{.ID}}", "shop_web");
+  await jump(tasks.slice(0, 12), "shop_web.");
+  await expect(page.getByText("This task has been replaced")).toBeVisible();
+});
+
 test("navigates with the menu on a phone", async ({ page }) => {
   await page.setViewportSize({ width: 390, height: 844 });
   await page.getByRole("button", { name: "Open menu" }).click();

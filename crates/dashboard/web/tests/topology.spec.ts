@@ -23,6 +23,24 @@ test("shows tasks on their nodes, and keeps the highlight and the filter in the 
   await expect(page.getByRole("heading", { level: 1 })).toContainText("shop_db.1");
 });
 
+test("names the tasks of projects and global services as their service's page does", async ({
+  page,
+  cluster,
+  unique,
+}) => {
+  const global = unique("everywhere");
+  await cluster.createService(global, ["--mode=global", "--constraint=node.hostname==host1"]);
+  await cluster.waitForReplicas(global, 1);
+
+  for (const service of ["blog", global]) {
+    await page.goto(`/topology?q=${service}`);
+    const link = node(page, "host1").getByRole("link", { name: service });
+    const name = await link.getAttribute("data-name");
+    await link.click();
+    await expect(page).toHaveTitle(`${name} · Orca`);
+  }
+});
+
 test("animates a task that a rollout moves to another node", async ({ page, cluster, unique }) => {
   const name = unique("mover");
   await page.emulateMedia({ reducedMotion: "no-preference" });
@@ -48,7 +66,7 @@ test("shows 5,000 tasks as squares that the arrow keys move between", async ({ p
   const tasksOf = (host: number) =>
     Array.from(
       { length: 50 },
-      (_, index): TopologyTask => [`t${host}-${index + 1}`, 0, `${index + 1}`, "healthy", "running", false],
+      (_, index): TopologyTask => [`t${host}-${index + 1}`, 0, `web.${index + 1}`, "healthy", "running", false],
     );
   await rewriteView<Topology>(page, "topology", ({ nodes, services }) => ({
     services: multiply(services, 1, (service) => ({ ...service, name: "web" })),

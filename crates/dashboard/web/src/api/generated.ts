@@ -826,7 +826,7 @@ unassigned: Array<TopologyTask>, };
 export type TopologyNode = { node: NodeSummary, tasks: Array<TopologyTask>, };
 
 /**
- * The ID, index of the service, slot, health, state, and whether the task is outdated. Field names would double the
+ * The ID, index of the service, name, health, state, and whether the task is outdated. Field names would double the
  * size of the view.
  */
 export type TopologyTask = [string, number, string, Health, string, boolean];

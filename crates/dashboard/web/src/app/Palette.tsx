@@ -1,18 +1,39 @@
-import { Box, Boxes, Layers, Search, Server } from "lucide-preact";
+import { Box, Boxes, Layers, Route, Search, Server } from "lucide-preact";
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import { useView } from "../api";
-import type { Topology } from "../api/generated";
+import type { Routes, TaskRow, Topology } from "../api/generated";
 import { Modal, matcher, Name, paths } from "../components";
 import { expandTasks } from "../pages/topology/tasks";
 import { type Destination, NAVIGATION } from "./navigation";
 import "./Palette.css";
 
 const MAX_RESULTS = 30;
+/** Text that may be the start of a task's ID. */
+const TASK_ID = /^[0-9a-z]{6,25}$/;
 
 type Entry = Destination & { kind: string };
 
 const PAGES: Entry[] = NAVIGATION.flatMap(({ pages }) => pages).map((page) => ({ ...page, kind: "Page" }));
+
+const keyOf = ({ label, href }: Entry) => `${label} ${href}`;
+
+const taskEntry = ({ id, name }: Pick<TaskRow, "id" | "name">): Entry => ({
+  kind: "Task",
+  label: name,
+  href: paths.task(id),
+  icon: Box,
+});
+
+function routesOf({ routes }: Routes): Entry[] {
+  const entries = routes.map(({ url, service }) => ({
+    kind: "Route",
+    label: url,
+    href: paths.service(service),
+    icon: Route,
+  }));
+  return [...new Map(entries.map((entry) => [keyOf(entry), entry])).values()];
+}
 
 function objectsOf({ services, nodes, unassigned }: Topology): Entry[] {
   const stacks = [...new Set(services.flatMap(({ stack }) => stack ?? []))];
@@ -21,7 +42,7 @@ function objectsOf({ services, nodes, unassigned }: Topology): Entry[] {
     ...stacks.map((name) => ({ kind: "Stack", label: name, href: paths.stack(name), icon: Layers })),
     ...services.map(({ name }) => ({ kind: "Service", label: name, href: paths.service(name), icon: Boxes })),
     ...nodes.map(({ node }) => ({ kind: "Node", label: node.name, href: paths.node(node.id), icon: Server })),
-    ...tasks.map(({ id, name }) => ({ kind: "Task", label: name, href: paths.task(id), icon: Box })),
+    ...tasks.map(taskEntry),
   ];
 }
 
@@ -32,6 +53,23 @@ function find(entries: Entry[], query: string): Entry[] {
     .filter(({ kind, label }) => matches(`${kind} ${label}`))
     .sort((a, b) => isExact(b) - isExact(a))
     .slice(0, MAX_RESULTS);
+}
+
+/** Returns the entries that match `query`, the best first. */
+function useResults(query: string): { results: Entry[]; loading: boolean } {
+  const id = query.trim();
+  const topology = useView({ view: "topology" });
+  const routes = useView({ view: "routes", service: null, stack: null }).data;
+  // Unlike the topology, this also has the tasks that have ended.
+  const task = useView(TASK_ID.test(id) ? { view: "task", id } : null);
+
+  const entries = useMemo(
+    () => [...PAGES, ...(topology.data ? objectsOf(topology.data) : []), ...(routes ? routesOf(routes) : [])],
+    [topology.data, routes],
+  );
+  const byName = useMemo(() => find(entries, query), [entries, query]);
+  const byId = task.data?.id.startsWith(id) ? [taskEntry(task.data)] : [];
+  return { results: [...byName, ...byId], loading: topology.loading || task.loading };
 }
 
 /** Calls `open` on Ctrl+K, and on `/` outside a form field. A terminal handles both keys itself. */
@@ -54,22 +92,18 @@ const reveal = (option: HTMLElement | null) => option?.scrollIntoView({ block: "
 
 export function Palette({ onClose }: { onClose: () => void }) {
   const { route } = useLocation();
-  const { data, loading } = useView({ view: "topology" });
   const [query, setQuery] = useState("");
-  // By URL rather than position, because live updates reorder the results.
+  // By key rather than position, because live updates reorder the results.
   const [selected, select] = useState<string>();
-  const entries = useMemo(() => (data ? [...PAGES, ...objectsOf(data)] : PAGES), [data]);
-  const results = useMemo(() => find(entries, query), [entries, query]);
-  const active = Math.max(
-    results.findIndex(({ href }) => href === selected),
-    0,
-  );
+  const { results, loading } = useResults(query);
+  const keys = results.map(keyOf);
+  const active = Math.max(keys.indexOf(selected ?? ""), 0);
 
   function onKeyDown(event: KeyboardEvent) {
     const entry = results[active];
     if (!entry || event.isComposing) return;
-    if (event.key === "ArrowDown") select(results[active + 1]?.href);
-    else if (event.key === "ArrowUp") select(results.at(active - 1)?.href);
+    if (event.key === "ArrowDown") select(keys[active + 1]);
+    else if (event.key === "ArrowUp") select(keys.at(active - 1));
     else if (event.key === "Enter") {
       onClose();
       // After the dialog has closed, because the page cannot take the focus before that.
@@ -88,7 +122,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
           aria-controls="palette-results"
           aria-expanded={results.length > 0}
           aria-activedescendant={results.length > 0 ? `palette-${active}` : undefined}
-          placeholder="Page, stack, service, node or task"
+          placeholder="Page, stack, service, route, node or task"
           autocomplete="off"
           autocapitalize="off"
           spellcheck={false}
@@ -110,7 +144,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
       >
         {results.map(({ kind, label, href, icon: Icon }, index) => (
           <a
-            key={href}
+            key={keys[index]}
             id={`palette-${index}`}
             href={href}
             role="option"
@@ -118,7 +152,7 @@ export function Palette({ onClose }: { onClose: () => void }) {
             aria-selected={index === active}
             ref={index === active ? reveal : undefined}
             onClick={onClose}
-            onMouseMove={() => select(href)}
+            onMouseMove={() => select(keys[index])}
           >
             <Icon size={16} class="muted" />
             <Name value={label} />

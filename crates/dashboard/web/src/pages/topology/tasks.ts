@@ -12,9 +12,9 @@ export interface Task {
 
 /** Converts tasks from the compact form in which they are sent. */
 export function expandTasks(tasks: TopologyTask[], services: ServiceSummary[]): Task[] {
-  return tasks.map(([id, index, slot, health, state, outdated]) => {
+  return tasks.map(([id, index, name, health, state, outdated]) => {
     const service = services[index]?.name ?? "";
-    return { id, name: `${service}.${slot || id.slice(0, 6)}`, service, health, state, outdated };
+    return { id, name, service, health, state, outdated };
   });
 }
 
