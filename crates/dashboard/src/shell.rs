@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use api::client::{Connection, EXIT_CODE_KEY};
+use api::files::StatPathRequest;
 use api::node::exec_input::Input;
 use api::node::stream_output::Output;
 use api::node::{ExecInput, ExecStart, StreamOutput, TerminalSize};
@@ -16,15 +17,17 @@ use futures::{SinkExt, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::app::App;
 use crate::error::{ApiError, Result};
 use crate::json::Params;
 use crate::socket::{Message, Receiver, Sender, Socket, Upgrade};
 
-/// The programs that are tried if the user names none. The last one is for images with an unusual `PATH`.
-const SHELLS: [&str; 3] = ["bash", "sh", "/bin/sh"];
+/// Where images have bash.
+const BASH_PATHS: [&str; 3] = ["/bin/bash", "/usr/bin/bash", "/usr/local/bin/bash"];
+/// The programs that are tried if there is no bash. The last one is for images with an unusual `PATH`.
+const PLAIN_SHELLS: [&str; 2] = ["sh", "/bin/sh"];
 /// The output that the browser may have received but not yet processed, in bytes.
 const OUTPUT_WINDOW: usize = 256 << 10;
 /// How long output waits for the browser before it is discarded. Waiting output occupies the flow-control window of
@@ -123,7 +126,8 @@ async fn start(mut client: Connection, request: &Request) -> Result<Process> {
         return Ok(exec(&mut client, request, args).await?);
     }
 
-    for shell in SHELLS {
+    let bash = find_bash(&mut client, &request.container).await;
+    for shell in bash.into_iter().chain(PLAIN_SHELLS) {
         match exec(&mut client, request, vec![shell.to_owned()]).await {
             Err(status) if status.metadata().get(EXIT_CODE_KEY).is_some_and(|code| code == "127") => {}
             result => return Ok(result?),
@@ -133,6 +137,19 @@ async fn start(mut client: Connection, request: &Request) -> Result<Process> {
     Err(ApiError::not_found(
         "this container has no shell: neither bash nor sh was found. Enter a command that its image contains.",
     ))
+}
+
+/// Returns the command for bash if the container has it. Trying to run it would leave a failure in the audit log.
+async fn find_bash(client: &mut Connection, container: &str) -> Option<&'static str> {
+    for path in BASH_PATHS {
+        match client.files.stat_path(StatPathRequest { container: container.to_owned(), path: path.into() }).await {
+            Ok(_) => return Some("bash"),
+            Err(status) if status.code() == Code::NotFound => {}
+            // Starting the shell reports whatever else is wrong.
+            Err(_) => break,
+        }
+    }
+    None
 }
 
 async fn exec(client: &mut Connection, request: &Request, args: Vec<String>) -> Result<Process, Status> {

@@ -63,6 +63,44 @@ test("a shell resizes to a phone, which gets a Ctrl key", async ({ page, cluster
   await expect(page.getByText("Exited with code 0")).toBeVisible();
 });
 
+test("Ctrl+V pastes into a shell", async ({ page, context, cluster, unique }) => {
+  await context.grantPermissions(["clipboard-write"]);
+  await page.goto(`${(await runContainer(cluster, unique("paste"))).path}/shell`);
+  await startShell(page);
+  await page.evaluate(() => navigator.clipboard.writeText("echo pasted-$((6*7))"));
+  await page.keyboard.press("Control+v");
+  await page.keyboard.press("Enter");
+  await expect(screen(page)).toContainText("pasted-42");
+});
+
+test("the audit log finds a container's shell and stop by its name", async ({ page, cluster, unique }) => {
+  const { name, host, path } = await runContainer(cluster, unique("audited"));
+  await page.goto(`${path}/shell`);
+  await startShell(page);
+  await enter(page, "exit");
+  await expect(page.getByText("Exited with code 0")).toBeVisible();
+  await host.orca("stop", name);
+
+  await page.goto("/audit");
+  await page.getByRole("searchbox").fill(name);
+  const entries = page.getByRole("table", { name: "Entries" }).locator("tbody tr");
+  // The image has no bash, which must leave no failed attempt.
+  await expect(entries).toHaveText([/stop.*container/, /exec.*container.*sh, on node host2/, /start/, /create/]);
+});
+
+test("a terminal stays readable when its node goes down", { tag: "@disruptive" }, async ({ page, cluster, unique }) => {
+  const { host, path } = await runContainer(cluster, unique("stranded"));
+  await page.goto(`${path}/shell`);
+  await startShell(page);
+  await enter(page, "echo $((6*7))-before");
+  await expect(screen(page)).toContainText("42-before");
+
+  await host.powerOff();
+  await expect(page.getByText(/node host2 is down/i).first()).toBeVisible();
+  await expect(page.getByText("Cannot refresh the container")).toBeVisible();
+  await expect(screen(page)).toContainText("42-before");
+});
+
 test("closing the tab ends the shell and its jobs", async ({ page, cluster, unique }) => {
   const container = await runContainer(cluster, unique("jobs"));
   await container.sh(String.raw`printf '#!/bin/sh\nexec sh -s 7770' >/bin/bash; chmod +x /bin/bash`);

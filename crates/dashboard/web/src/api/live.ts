@@ -109,7 +109,8 @@ visible.listen(reconcile);
 function receive({ id, data, error }: Update): void {
   const state = [...subscriptions.values()].find((subscription) => subscription.id === id)?.state;
   if (!state) return;
-  const shown = error && error.status >= 500 ? state.value.data : data;
+  const isGone = error?.status === 403 || error?.status === 404;
+  const shown = error && !isGone ? state.value.data : data;
   state.set({
     data: shown,
     ...(error && { error: new ApiError(error.status, error.message) }),

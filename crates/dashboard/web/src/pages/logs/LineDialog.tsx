@@ -25,7 +25,9 @@ export function LineDialog({ line, onClose, onShowContext }: Props) {
           ["Stream", line.stderr ? "stderr" : "stdout"],
         ]}
       />
-      {line.truncated && <Callout tone="warn">This line is truncated to 64 KiB. `orca logs CONTAINER` prints all of it.</Callout>}
+      {line.truncated && (
+        <Callout tone="warn">This line is truncated to 64 KiB. `orca logs CONTAINER` prints all of it.</Callout>
+      )}
       <div class="log-full-line">
         <LineText line={line} />
         <CopyButton text={line.text} label="Copy line" />

@@ -11,6 +11,9 @@ export type ShellState = Exclude<ShellEvent, { state: "skipping" }> | { state: "
 /** The size of an input message. The server accepts up to 64 KiB. */
 const INPUT_BYTES = 32 << 10;
 
+/** Whether Ctrl+V is the system's shortcut for pasting. Apple's devices use Cmd+V. */
+const CONTROL_PASTES = !/Mac|iPhone|iPad/.test(navigator.userAgent);
+
 /**
  * Makes new elements apply their styles in ways that the content security policy allows. xterm.js has no option for a
  * nonce, and ignores `documentOverride` for its rows and its scrollbar. Returns a function that undoes the change.
@@ -136,6 +139,7 @@ export class ShellSession {
       if (event.type === "keydown") this.callbacks.onLeave();
       return false;
     }
+    if (CONTROL_PASTES && event.ctrlKey && !event.altKey && event.key === "v") return false;
     const isCopy = event.ctrlKey && event.key === "c" && this.terminal.hasSelection();
     // The next Ctrl+C interrupts the process again.
     if (isCopy) setTimeout(() => this.terminal.clearSelection());
