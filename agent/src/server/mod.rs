@@ -242,6 +242,7 @@ delegate! {
     volumes::create_volume(wire::CreateVolumeRequest) -> wire::Volume;
     volumes::recreate_volume(wire::RecreateVolumeRequest) -> wire::RecreateVolumeResponse;
     volumes::inspect_volume(wire::InspectVolumeRequest) -> wire::Volume;
+    volumes::check_volume_move(wire::CheckVolumeMoveRequest) -> wire::CheckVolumeMoveResponse;
     volumes::remove_volume(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
     volumes::prune_volumes(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
     volume_backup::create_volume_snapshot(wire::VolumeSnapshotRequest) -> wire::VolumeSnapshot;

@@ -78,6 +78,14 @@ pub async fn inspect_volume(
     Ok(shown)
 }
 
+pub async fn check_volume_move(
+    service: &NodeService,
+    request: wire::CheckVolumeMoveRequest,
+) -> Result<wire::CheckVolumeMoveResponse, Status> {
+    let refusal = request.volumes.iter().find_map(|name| service.node().containers.check_movable(name).err());
+    Ok(wire::CheckVolumeMoveResponse { obstacle: refusal.map(|error| error.to_string()) })
+}
+
 pub async fn remove_volume(
     service: &NodeService,
     request: wire::RemoveVolumeRequest,

@@ -305,6 +305,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/ListVolumes",
     "orca.node.v1.Node/ListVolumeSnapshots",
     "orca.node.v1.Node/InspectVolume",
+    "orca.node.v1.Node/CheckVolumeMove",
 ];
 
 /// Metadata key for the exit code that the CLI should use after a failed start: 125, 126 or 127 (docker run, "Exit

@@ -37,6 +37,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",
     "/orca.node.v1.Node/ListVolumes",
+    "/orca.node.v1.Node/CheckVolumeMove",
     "/orca.node.v1.Node/CreateVolumeSnapshot",
     "/orca.node.v1.Node/ListVolumeSnapshots",
     "/orca.node.v1.Node/RestoreVolumeSnapshot",

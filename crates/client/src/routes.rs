@@ -220,11 +220,15 @@ pub async fn set_maintenance(
     services: &[ServiceId],
     maintenance: Option<Maintenance>,
 ) -> Result<(), Status> {
-    let request = SetMaintenanceRequest {
+    client.control.clone().set_maintenance(maintenance_request(services, maintenance)).await.map(drop)
+}
+
+/// Builds the request that [`set_maintenance`] sends.
+pub fn maintenance_request(services: &[ServiceId], maintenance: Option<Maintenance>) -> SetMaintenanceRequest {
+    SetMaintenanceRequest {
         services: services.iter().map(ToString::to_string).collect(),
         maintenance: maintenance.map(Into::into),
-    };
-    client.control.clone().set_maintenance(request).await.map(drop)
+    }
 }
 
 /// Requests a new certificate for `host`.

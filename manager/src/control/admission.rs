@@ -19,6 +19,9 @@ const ENTRY_COST: Duration = Duration::from_millis(2);
 impl ControlApi {
     /// Applies the rules for deployers to `commands`, if the caller is a deployer, and the checks of requests.
     pub(super) fn admit(&self, state: &State, commands: &mut [Command]) -> Result<(), Status> {
+        if self.store.is_in_safe_mode() && commands.iter().any(starts_tasks) {
+            return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
+        }
         if let Some(scope) = &self.scope {
             deployer::admit(state, scope, commands, now())?;
         }
@@ -32,10 +35,6 @@ impl ControlApi {
     /// Proposes `commands` as one change. No other user's change is applied between the check of a deployer's change
     /// and its application. Fails with [`api::overload::refusal`] if admins have too many changes in progress.
     pub(super) async fn propose_all(&self, mut commands: Vec<Command>) -> Result<Applied, Status> {
-        if self.store.is_in_safe_mode() && commands.iter().any(starts_tasks) {
-            return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
-        }
-
         if self.scope.is_some() {
             // With one turn for each deployer, the lock's queue has at most one change of each.
             let guards = (self.account.turn().await, self.admission_lock.clone().write_owned().await);
@@ -230,6 +229,7 @@ mod tests {
         let spec = Some(model::NodeSpec::default().into());
         for change in [
             Change::MoveVolume(MoveVolumeRequest { name: "data".into(), source: node.clone(), target: None }),
+            Change::CancelVolumeMove(Default::default()),
             Change::UpdateNode(UpdateNodeRequest { node, spec, ..Default::default() }),
             Change::RollbackStack(RollbackStackRequest { stack: "other".into(), release: 1, ..Default::default() }),
         ] {

@@ -10,12 +10,13 @@ use model::{FieldDiff, NodeSpec};
 use tonic::Status;
 
 use super::{
-    ControlApi, allowing_public, intent_command, parse, releases, saved_plan, services, stacks, to_status, volumes,
+    ControlApi, allowing_public, intent_command, parse, releases, routes, saved_plan, services, stacks, to_status,
+    volumes,
 };
 use crate::deployer::{Refusal, Scope};
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run_all};
 use crate::scheduler::volume_move;
-use crate::state::{Command, State};
+use crate::state::{Command, Entry, State, apply};
 use crate::store::{id_source, now};
 
 /// The number of plans that are computed at the same time. Each holds several copies of the state.
@@ -58,8 +59,8 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
 
     let (stack, command) = match change {
         Change::ApplyStack(request) => {
-            let apply = stacks::parse_apply_request(api, request)?;
-            (apply.stack.name.clone(), Command::ApplyStack(Box::new(apply)))
+            let declared = stacks::parse_apply_request(api, request)?;
+            (declared.stack.name.clone(), Command::ApplyStack(Box::new(declared)))
         }
         Change::RemoveStack(request) => {
             let command = Command::RemoveStack { stack: request.stack.clone(), services: request.services };
@@ -85,6 +86,11 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
             (String::new(), Command::UpdateNode { node, spec, expected_version: request.expected_version })
         }
         Change::MoveVolume(request) => return plan_move(api, &state, request),
+        Change::CancelVolumeMove(request) => {
+            require_admin(api)?;
+            return validate(api, &state, Vec::from_iter(volumes::cancel_command(&state, &request)?));
+        }
+        Change::SetMaintenance(request) => return validate(api, &state, vec![routes::maintenance_command(request)?]),
     };
 
     let mut commands = allowing_public(allow_public, vec![command]);
@@ -96,12 +102,22 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
     Ok(reply)
 }
 
+/// Fails if `commands` would be refused. Unlike a dry run, it predicts nothing about tasks.
+fn validate(api: &ControlApi, state: &State, mut commands: Vec<Command>) -> Result<PlanResponse, Status> {
+    api.admit(state, &mut commands)?;
+    apply(&mut state.clone(), &Entry::new(now(), commands)).map_err(|refusal| to_status(&refusal.into()))?;
+
+    Ok(PlanResponse { version: state.version, ..PlanResponse::default() })
+}
+
+/// Fails for a deployer. The errors of a move describe other stacks, so this must come first.
+fn require_admin(api: &ControlApi) -> Result<(), Status> {
+    if api.scope.is_some() { Err(Refusal::AdminOnly.into()) } else { Ok(()) }
+}
+
 /// Returns the move that would start, and the tasks that would follow the volumes.
 fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Result<PlanResponse, Status> {
-    // The errors of a move describe other stacks, so the role is checked first.
-    if api.scope.is_some() {
-        return Err(Refusal::AdminOnly.into());
-    }
+    require_admin(api)?;
 
     let planned = volumes::requested_move(state, request)?;
     let mut tasks: BTreeMap<String, Vec<TaskPlan>> = BTreeMap::new();

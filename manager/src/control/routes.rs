@@ -25,12 +25,17 @@ pub async fn set_maintenance(
     api: &ControlApi,
     request: SetMaintenanceRequest,
 ) -> Result<SetMaintenanceResponse, Status> {
+    api.propose(maintenance_command(request)?).await?;
+    wait_for_proxies(api).await;
+    Ok(SetMaintenanceResponse {})
+}
+
+/// Converts the request to a state machine command.
+pub fn maintenance_command(request: SetMaintenanceRequest) -> Result<Command, Status> {
     let services = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<_>, _>>()?;
     let maintenance = request.maintenance.map(Maintenance::try_from).transpose()?;
 
-    api.propose(Command::SetMaintenance { services: Vec::from_iter(services), maintenance }).await?;
-    wait_for_proxies(api).await;
-    Ok(SetMaintenanceResponse {})
+    Ok(Command::SetMaintenance { services: Vec::from_iter(services), maintenance })
 }
 
 pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {

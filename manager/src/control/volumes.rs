@@ -180,15 +180,24 @@ pub async fn cancel_move(
     api: &ControlApi,
     request: CancelVolumeMoveRequest,
 ) -> Result<CancelVolumeMoveResponse, Status> {
-    let state = api.store.snapshot();
-    let current = state.volume_move(parse(&request.id)?).ok_or_else(|| Status::not_found("no such volume move"))?;
-    if current.phase < MovePhase::Releasing {
-        api.propose(Command::PutMove(Box::new(current.failed("the move was cancelled".into())))).await?;
-    } else if current.phase != MovePhase::Failed {
-        return Err(Status::failed_precondition(format!(
-            "cannot cancel the move of volume {}: the copy is already verified. Let it finish, then move the volume back",
-            current.names()
-        )));
+    if let Some(command) = cancel_command(&api.store.snapshot(), &request)? {
+        api.propose(command).await?;
     }
     Ok(CancelVolumeMoveResponse {})
+}
+
+/// Returns the command that cancels a move, or `None` if the move has already failed.
+pub fn cancel_command(state: &State, request: &CancelVolumeMoveRequest) -> Result<Option<Command>, Status> {
+    let current = state.volume_move(parse(&request.id)?).ok_or_else(|| Status::not_found("no such volume move"))?;
+
+    match current.phase {
+        phase if phase < MovePhase::Releasing => {
+            Ok(Some(Command::PutMove(Box::new(current.failed(api::volume_move::CANCELLED.into())))))
+        }
+        MovePhase::Failed => Ok(None),
+        _ => Err(Status::failed_precondition(format!(
+            "cannot cancel the move of volume {}: the copy is already verified. Let it finish, then move the volume back",
+            current.names()
+        ))),
+    }
 }

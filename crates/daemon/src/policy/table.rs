@@ -116,6 +116,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/ListVolumeSnapshots", VIEWER),
     ("/orca.node.v1.Node/MissingImages", DEPLOYER),
     ("/orca.node.v1.Node/Preflight", ADMIN),
+    ("/orca.node.v1.Node/CheckVolumeMove", ADMIN),
     ("/orca.node.v1.Node/Reset", ADMIN.audited()),
     ("/orca.node.v1.Node/CreateContainer", ADMIN.audited()),
     ("/orca.node.v1.Node/StartContainer", ADMIN.audited()),
