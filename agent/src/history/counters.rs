@@ -43,8 +43,9 @@ impl Sources {
         let (received, sent) = reader.host_traffic();
         let (read, written) = reader.host_block_io();
         let disk = rustix::fs::statvfs(self.paths.data()).ok().map(|disk| {
-            let used = disk.f_blocks.saturating_sub(disk.f_bavail);
-            (used.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize))
+            let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+            let usable = used.saturating_add(disk.f_bavail);
+            (used.saturating_mul(disk.f_frsize), usable.saturating_mul(disk.f_frsize))
         });
 
         Counters {

@@ -26,7 +26,7 @@ pub struct Counters {
     /// In cores.
     pub cpu_limit: Option<f32>,
     pub memory_limit: Option<u64>,
-    /// The used and the total size of the host's disk.
+    /// The used and the usable size of the host's disk.
     pub disk: Option<(u64, u64)>,
 }
 

@@ -32,9 +32,9 @@ pub mod usage {
     pub const CPU_LIMIT: usize = 6;
     /// Bytes.
     pub const MEMORY_LIMIT: usize = 7;
-    /// The bytes that are not available on the data directory's disk. Only a host has this value.
+    /// The bytes in use on the data directory's disk. Only a host has this value.
     pub const DISK: usize = 8;
-    /// The size of that disk in bytes.
+    /// The used and the available bytes of that disk. As in `df`, reserved blocks count as neither.
     pub const DISK_LIMIT: usize = 9;
 }
 

@@ -58,7 +58,7 @@ const NODE_CHARTS: ChartSpec<UsageKey>[] = [
   {
     title: "Disk space",
     lines: [
-      { key: "disk", label: "Used or reserved", color: "var(--chart-4)" },
+      { key: "disk", label: "Used", color: "var(--chart-4)" },
       { key: "diskLimit", label: "Capacity", ...LIMIT },
     ],
     ...BYTES,
