@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use api::client::Connection;
+use api::control::GetReleaseRequest;
 use api::daemon::GetDaemonRequest;
+use model::Release;
 use model::access::{Principal, Role};
 use tokio::sync::{Semaphore, watch};
 
@@ -79,6 +81,12 @@ impl App {
         }
         let node = node.parse().map_err(|_| ApiError::not_found(format!("no such node: {node}")))?;
         Ok(self.connection.for_node(node))
+    }
+
+    /// Reads a release of a stack. Fails with 404 if it is no longer kept.
+    pub async fn release(&self, stack: &str, number: u64) -> Result<Release> {
+        let request = GetReleaseRequest { stack: stack.to_owned(), number };
+        Ok(Release::try_from(self.client().control.get_release(request).await?.into_inner())?)
     }
 
     /// Returns whether the context has the admin role.

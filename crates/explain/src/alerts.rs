@@ -48,6 +48,10 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
         return snapshot.standbys().any(|it| it.id == id && data::standby(it, snapshot.now).is_some());
     }
 
+    if alert.key.starts_with("service/maintenance:") {
+        return false;
+    }
+
     let service = snapshot.find_service(&alert.service).filter(|_| alert.kind == AlertKind::Service);
     service.is_some_and(|service| ServiceHealth::new(snapshot, service).health.needs_attention())
 }
@@ -96,6 +100,7 @@ fn object_of(finding: &Finding<'_>) -> String {
         Target::Service(Service { update: Some(update), .. }) if finding.kind == AlertKind::Release => {
             format!("{id}:{}", update.started_at.0)
         }
+        Target::Maintenance(_) => format!("maintenance:{id}"),
         Target::Standby(standby) if !standby.waiting.is_empty() => format!("waiting:{id}"),
         _ => id,
     }
@@ -125,7 +130,7 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
             None
         }
         Target::Node(node) => Some(node),
-        Target::Service(service) => {
+        Target::Service(service) | Target::Maintenance(service) => {
             alert.stack = service.spec.owning_stack().unwrap_or_default().into();
             alert.service.clone_from(&service.spec.name);
             service.spec.placement.node.and_then(|id| snapshot.node(id))

@@ -2,10 +2,14 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::convergence::{NodeFacts, has_converged};
-use model::{CanaryPhase, ContainerPhase, NodeState, RunState, Service, ServiceMode, Task, TaskState, UpdateState};
+use model::{
+    CanaryPhase, ContainerPhase, DependencyCondition, NodeState, RunState, Service, ServiceMode, Task, TaskState,
+    UpdateState,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::snapshot::Snapshot;
@@ -23,6 +27,8 @@ pub enum Health {
     Healthy,
     /// Changing, with no sign of trouble.
     Starting,
+    /// Closed to users, on purpose.
+    Maintenance,
     Degraded,
     Failing,
 }
@@ -31,6 +37,11 @@ impl Health {
     /// Returns whether an operator should look at the object.
     pub fn needs_attention(self) -> bool {
         self >= Self::Degraded
+    }
+
+    /// Returns whether the object is neither in trouble nor closed to its users.
+    pub fn is_ok(self) -> bool {
+        self < Self::Maintenance
     }
 }
 
@@ -41,6 +52,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
     let is_restarting = status.containers().any(|container| container.phase == ContainerPhase::Restarting);
     let as_reported = |health| (health, Cow::Owned(status.state.to_string()));
     let (health, word) = match status.state {
+        TaskState::Complete if must_keep_running(snapshot, task) => (Health::Failing, "exited"),
         TaskState::Complete => return as_reported(Health::Complete),
         TaskState::Shutdown | TaskState::Remove => return as_reported(Health::Stopped),
         _ if task.intent.stopped => (Health::Stopped, "stopped"),
@@ -62,6 +74,30 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
     (health, word.into())
 }
 
+/// Returns whether users depend on the task: its service has a route or a port, and is neither a job nor a migration.
+fn must_keep_running(snapshot: &Snapshot, task: &Task) -> bool {
+    let is_wanted = task.is_live() && !task.intent.stopped && task.run.is_none();
+    let Some(service) = snapshot.service(task.service).filter(|_| is_wanted) else { return false };
+    let spec = &service.spec;
+
+    let awaits_completion = |other: &Service| {
+        let condition = other.spec.depends_on.get(spec.key()).map(|it| it.condition);
+        other.spec.owning_stack() == spec.owning_stack()
+            && condition == Some(DependencyCondition::ServiceCompletedSuccessfully)
+    };
+    let takes_traffic = service.is_routed() || !spec.ports.is_empty();
+    takes_traffic && !spec.mode.is_job() && !snapshot.services().any(awaits_completion)
+}
+
+/// Returns the images of the running replicas or, if there are none, the image that the service is meant to run.
+pub fn running_images<'a>(snapshot: &'a Snapshot, service: &'a Service) -> BTreeSet<&'a str> {
+    let is_running = |task: &&Task| !task.is_canary() && task.counts_as_running(snapshot.node_of(task), snapshot.now);
+    let running = snapshot.tasks_of(service.id).filter(is_running);
+
+    let images = BTreeSet::from_iter(running.map(|task| task.spec.container.image.as_str()));
+    if images.is_empty() { [service.spec.container.image.as_str()].into() } else { images }
+}
+
 /// Returns the live tasks of a service, the least healthy first.
 pub fn worst_first<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
     let mut tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(|task| task.is_live()).collect();
@@ -73,14 +109,17 @@ pub fn worst_first<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Tas
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceHealth {
     pub running: usize,
+    /// The number of tasks that should be running, which excludes the completed ones.
     pub desired: usize,
+    /// The number of tasks of a job or migration that have succeeded.
+    pub completed: usize,
     pub health: Health,
     /// A word or two, such as `running`, `updating` or `awaiting promotion`.
     pub status: &'static str,
 }
 
 impl ServiceHealth {
-    /// Judges `service`. The counts are those of `orca service ls`.
+    /// Judges `service`.
     pub fn new(snapshot: &Snapshot, service: &Service) -> Self {
         let replicas = Replicas::count(snapshot, service);
         let (health, status) = match service.is_scheduled() {
@@ -91,7 +130,26 @@ impl ServiceHealth {
             false => service_health(snapshot, service, &replicas),
         };
 
-        Self { running: replicas.running, desired: replicas.desired, health, status }
+        let Replicas { running, desired, completed, .. } = replicas;
+        let judged = Self { running, desired, completed, health, status };
+        if is_in_maintenance(service) && health.is_ok() {
+            return Self { health: Health::Maintenance, status: "maintenance", ..judged };
+        }
+        judged
+    }
+
+    /// Adds up the services of a stack, which has the status of the least healthy one. Returns `None` without any.
+    pub fn of_stack(snapshot: &Snapshot, services: &[&Service]) -> Option<Self> {
+        let parts = Vec::from_iter(services.iter().map(|service| Self::new(snapshot, service)));
+        // A healthy stack is "running" even if it also has a job that is only "scheduled".
+        let worst = parts.iter().max_by_key(|part| (part.health, part.running > 0))?;
+
+        Some(Self {
+            running: parts.iter().map(|part| part.running).sum(),
+            desired: parts.iter().map(|part| part.desired).sum(),
+            completed: parts.iter().map(|part| part.completed).sum(),
+            ..*worst
+        })
     }
 }
 
@@ -99,6 +157,7 @@ impl ServiceHealth {
 struct Replicas {
     running: usize,
     desired: usize,
+    completed: usize,
     /// `None` if there are no tasks.
     worst: Option<Health>,
 }
@@ -110,9 +169,18 @@ impl Replicas {
         let tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
         let is_running = |task: &Task| task.counts_as_running(snapshot.node_of(task), snapshot.now);
         let model::TaskCounts { running, desired, .. } = model::TaskCounts::new(service, &tasks, is_running);
-        let worst = tasks.iter().map(|task| task_health(snapshot, task).0).max();
-        Self { running, worst, desired }
+
+        let healths = Vec::from_iter(tasks.iter().map(|task| task_health(snapshot, task).0));
+        let completed = healths.iter().filter(|health| **health == Health::Complete).count();
+        // The count of a job already excludes its completed tasks, but that of a migration does not.
+        let desired = if service.spec.mode.is_job() { desired } else { desired.saturating_sub(completed) };
+        Self { running, desired, completed, worst: healths.into_iter().max() }
     }
+}
+
+/// Returns whether the service's routes answer with the maintenance page.
+pub fn is_in_maintenance(service: &Service) -> bool {
+    service.maintenance.is_some() && service.is_routed() && !service.removing
 }
 
 /// Returns whether a user must promote or roll back the service's canary.
@@ -171,7 +239,7 @@ fn service_health(snapshot: &Snapshot, service: &Service, replicas: &Replicas) -
         }
         (Some(Health::Healthy), _) => (Health::Healthy, "running"),
         (Some(Health::Complete), _) => (Health::Complete, "complete"),
-        (Some(Health::Stopped), _) => (Health::Stopped, "stopped"),
+        (Some(Health::Stopped | Health::Maintenance), _) => (Health::Stopped, "stopped"),
     }
 }
 

@@ -5,6 +5,8 @@
 //! - [`ClusterState`]: a client's indexed copy of the cluster state
 //! - [`Snapshot`]: that state and the rest of what `WatchCluster` sends
 //! - [`health`], [`findings`]: how objects are doing, and what needs attention
+//! - [`node_health`], [`route_health`], [`container_health`]: the health of objects other than services and tasks
+//! - [`changes`]: what a service would run after a restart, a rollback or scaling
 //! - [`alerts`]: the findings that are sent to operators
 //! - [`causes`]: what a viewer learns about a failed backup or standby
 //! - [`why`]: the explanations of `orca why`
@@ -19,13 +21,17 @@
 pub mod alerts;
 pub mod canary;
 pub mod causes;
+pub mod changes;
 mod conflicts;
+pub mod container_health;
 pub mod findings;
 pub mod group;
 pub mod health;
 pub mod names;
 pub mod node_audit;
+pub mod node_health;
 pub mod pulls;
+pub mod route_health;
 pub mod schedule;
 mod snapshot;
 mod state;

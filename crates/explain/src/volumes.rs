@@ -9,6 +9,8 @@ use model::{
     ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, Standby, Timestamp, VolumeMove, VolumeUser,
 };
 
+use crate::health::Health;
+
 /// The named local volumes of a cluster, whether or not a service uses them.
 pub struct ClusterVolumes {
     pub nodes: BTreeMap<NodeId, Node>,
@@ -150,6 +152,33 @@ impl ClusterVolumes {
             }
             Some(_) if self.conflicts.contains(&copy.name) => "conflict",
             Some(_) => "available",
+        }
+    }
+
+    /// Returns the health of a copy, and the word that describes it: `moving`, or else its [status](Self::status).
+    pub fn health(&self, copy: &ClusterVolume) -> (Health, &'static str) {
+        match self.status(copy) {
+            _ if self.move_of(copy).is_some() => (Health::Starting, "moving"),
+            "available" => (Health::Healthy, "available"),
+            other => (Health::Failing, other),
+        }
+    }
+
+    /// Returns why the standby of a copy needs attention, if it does.
+    pub fn standby_problem(&self, copy: &ClusterVolume) -> Option<&str> {
+        let standby = self.standby_of(copy)?;
+        standby.error().or(standby.is_stale(self.now).then_some("no copy is newer than `max_loss`"))
+    }
+
+    /// Returns the health of a move, the word that describes it, and its progress, warning or error.
+    pub fn move_health(&self, moving: &VolumeMove) -> (Health, &'static str, String) {
+        match moving.phase {
+            MovePhase::Complete => (Health::Healthy, "complete", moving.warning().unwrap_or_default()),
+            MovePhase::Failed if moving.error == api::volume_move::CANCELLED => {
+                (Health::Stopped, "cancelled", String::new())
+            }
+            MovePhase::Failed => (Health::Failing, "failed", moving.error.clone()),
+            _ => (Health::Starting, "moving", self.describe_move(moving)),
         }
     }
 

@@ -14,7 +14,10 @@ mod stack;
 mod tests;
 mod volume;
 
+use std::collections::BTreeSet;
+
 use api::client::Connection;
+use api::control::PlanResponse;
 use axum::extract::State;
 use axum::http::StatusCode;
 use client::ConflictRetries;
@@ -104,6 +107,15 @@ impl Action {
     }
 }
 
+/// An action to preview, and whether to include sensitive values.
+#[derive(Debug, Deserialize)]
+pub struct PreviewRequest {
+    #[serde(flatten)]
+    action: Action,
+    #[serde(default)]
+    reveal: bool,
+}
+
 /// An action, and the revision from its preview.
 #[derive(Debug, Deserialize)]
 pub struct Confirmation {
@@ -116,10 +128,11 @@ pub struct Confirmation {
 pub struct Accepted {}
 
 /// Describes what an action would change.
-pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Result<Json<Preview>> {
+pub async fn preview(State(app): State<App>, Json(request): Json<PreviewRequest>) -> Result<Json<Preview>> {
+    let PreviewRequest { action, reveal } = request;
     let client = action.client(&app);
     let mut retries = ConflictRetries::default();
-    let (proposal, plan) = loop {
+    let (mut proposal, plan) = loop {
         let proposal = propose(&app, &action).await?;
         let plan = proposal.operation.plan(client.clone()).await;
         match plan {
@@ -129,9 +142,20 @@ pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Resu
     };
 
     let snapshot = app.cluster.snapshot();
+    if let Action::Scale { service, .. } = &action
+        && let Some(service) = snapshot.find_service(service)
+    {
+        proposal.warnings.extend(explain::changes::empty_copies(&snapshot, service, &destinations(&plan)));
+    }
+
     let only_node = snapshot.local_node.filter(|_| client.is_for_projects()).and_then(|id| snapshot.node(id));
     let node_name = |id: &str| snapshot.find_node(id).or(only_node).map_or_else(|| id.to_owned(), |node| node.name());
-    Preview::new(proposal, plan, &app.context.flags, &node_name).map(Json)
+    Preview::new(proposal, plan, &app.context.flags, &node_name, reveal).map(Json)
+}
+
+/// Returns the nodes on which the plan starts tasks.
+fn destinations(plan: &PlanResponse) -> BTreeSet<NodeId> {
+    plan.services.iter().flat_map(|service| &service.tasks).filter_map(|task| task.to.parse().ok()).collect()
 }
 
 /// Performs an action.
@@ -161,9 +185,15 @@ async fn propose(app: &App, action: &Action) -> Result<Proposal> {
     match action {
         Action::Scale { service, replicas } => service::scale(&service::fetch(app, service).await?, *replicas),
         Action::Restart { service } => service::restart(app, &service::fetch(app, service).await?).await,
-        Action::Rollback { service } => service::rollback(&service::fetch(app, service).await?),
+        Action::Rollback { service } => {
+            let service = service::fetch(app, service).await?;
+            service::rollback(&service, &service::releases(app, &service).await?)
+        }
         Action::Promote { service } => service::promote(&service::fetch(app, service).await?),
-        Action::Abort { service } => service::abort(&service::fetch(app, service).await?),
+        Action::Abort { service } => {
+            let service = service::fetch(app, service).await?;
+            service::abort(&service, &service::releases(app, &service).await?)
+        }
         Action::Run { service } => Ok(service::run(&service::fetch(app, service).await?)),
         Action::StartMaintenance { service } => Ok(service::start_maintenance(&service::fetch(app, service).await?)),
         Action::EndMaintenance { service } => Ok(service::end_maintenance(&service::fetch(app, service).await?)),

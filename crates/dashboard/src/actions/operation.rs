@@ -5,8 +5,8 @@ use std::time::Duration;
 use api::client::Connection;
 use api::control::plan_request::Change;
 use api::control::{
-    MoveVolumeRequest, PlanRequest, PlanResponse, RollbackStackRequest, RunJobRequest, UpdateNodeRequest,
-    UpdateServiceRequest,
+    CancelVolumeMoveRequest, MoveVolumeRequest, PlanRequest, PlanResponse, RollbackStackRequest, RunJobRequest,
+    UpdateNodeRequest, UpdateServiceRequest,
 };
 use client::projects::ProjectState;
 use client::{routes, services, swarm, volume_moves};
@@ -53,8 +53,11 @@ impl Operation {
             Self::RunJob(request) => Change::RunJob(request.clone()),
             Self::RollbackStack(request) => Change::RollbackStack(request.clone()),
             Self::UpdateNode(request) => Change::UpdateNode(request.clone()),
-            Self::MoveVolume(request) => Change::MoveVolume(request.clone()),
-            Self::CancelMove(_) | Self::SetMaintenance(..) => return Ok(PlanResponse::default()),
+            Self::MoveVolume(request) => return volume_moves::plan(&mut client, request.clone()).await,
+            Self::CancelMove(id) => Change::CancelVolumeMove(CancelVolumeMoveRequest { id: id.clone() }),
+            Self::SetMaintenance(id, maintenance) => {
+                Change::SetMaintenance(routes::maintenance_request(&[*id], maintenance.clone()))
+            }
             Self::RestartContainers { state, graph, .. } => Change::ControlTasks(restart_request(state, graph)),
         };
         Ok(client.control.plan(PlanRequest { change: Some(change), save: false }).await?.into_inner())

@@ -23,6 +23,9 @@ pub struct Preview {
     /// The equivalent command, quoted for a POSIX shell.
     pub command: String,
     pub notes: Vec<String>,
+    /// A sentence that says which version will run. The notification repeats it.
+    pub outcome: Option<String>,
+    pub warnings: Vec<String>,
     /// The services that would have no running task at some point.
     pub interrupted: BTreeSet<String>,
     pub diffs: Vec<ObjectDiff>,
@@ -59,15 +62,18 @@ pub struct TaskChange {
 
 impl Preview {
     /// Builds the preview. `flags` select the daemon in the command, and `node_name` maps a node's ID to its name.
+    /// Sensitive values are masked unless `reveal` is set.
     pub fn new(
         proposal: Proposal,
         plan: PlanResponse,
         flags: &[String],
         node_name: &dyn Fn(&str) -> String,
+        reveal: bool,
     ) -> Result<Self> {
-        let Proposal { revision, operation, command, mut notes, before, mut after, .. } = proposal;
+        let Proposal { revision, operation, command, mut notes, outcome, mut warnings, before, mut after, .. } =
+            proposal;
         notes.extend(side_effects(&plan)?);
-        notes.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
+        warnings.extend(plan.warnings.iter().map(|warning| format!("{warning}.")));
         for spec in plan.specs {
             after.push(spec.try_into()?);
         }
@@ -88,7 +94,8 @@ impl Preview {
 
         let command =
             flags.iter().chain(&command).fold("orca".to_owned(), |line, word| format!("{line} {}", quote(word)));
-        Ok(Self { revision, command, notes, interrupted, diffs: diffs(&before, &after), tasks, counts })
+        let diffs = diffs(&before, &after, reveal);
+        Ok(Self { revision, command, notes, outcome, warnings, interrupted, diffs, tasks, counts })
     }
 }
 
@@ -126,12 +133,12 @@ fn task_change(task: &TaskPlan, node_name: &dyn Fn(&str) -> String) -> TaskChang
     TaskChange { name: task.name.clone(), effect, from, to, reason: task.pending_reason.clone() }
 }
 
-fn diffs(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ObjectDiff> {
+fn diffs(before: &[ServiceSpec], after: &[ServiceSpec], reveal: bool) -> Vec<ObjectDiff> {
     let diff = |name: &String| {
         let (action, changes) = match [before, after].map(|specs| specs.iter().find(|spec| spec.name == *name)) {
-            [None, new] => (spec::Action::Added, spec::diff(None, new, false)),
+            [None, new] => (spec::Action::Added, spec::diff(None, new, reveal)),
             [_, None] => (spec::Action::Removed, Vec::new()),
-            [old, new] => (spec::Action::Changed, Some(spec::diff(old, new, false)).filter(|it| !it.is_empty())?),
+            [old, new] => (spec::Action::Changed, Some(spec::diff(old, new, reveal)).filter(|it| !it.is_empty())?),
         };
         Some(ObjectDiff { kind: "service", name: name.clone(), action, changes })
     };

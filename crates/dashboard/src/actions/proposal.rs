@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 
+use explain::changes::Forecast;
 use model::ServiceSpec;
 
 use super::operation::Operation;
@@ -19,6 +20,9 @@ pub struct Proposal {
     pub command: Vec<String>,
     /// Sentences that explain the effect. The first is the summary.
     pub notes: Vec<String>,
+    /// A sentence that says which version will run.
+    pub outcome: Option<String>,
+    pub warnings: Vec<String>,
     /// The specs to compare. The plan of a stack rollback supplies `after`.
     pub before: Vec<ServiceSpec>,
     pub after: Vec<ServiceSpec>,
@@ -27,7 +31,17 @@ pub struct Proposal {
 impl Proposal {
     pub fn new(subject: String, revision: String, operation: Operation, command: &[&str]) -> Self {
         let command = command.iter().map(|word| (*word).to_owned()).collect();
-        Self { subject, revision, operation, command, notes: Vec::new(), before: Vec::new(), after: Vec::new() }
+        Self {
+            subject,
+            revision,
+            operation,
+            command,
+            notes: Vec::new(),
+            outcome: None,
+            warnings: Vec::new(),
+            before: Vec::new(),
+            after: Vec::new(),
+        }
     }
 
     pub fn note(self, text: impl Into<String>) -> Self {
@@ -37,6 +51,10 @@ impl Proposal {
     pub fn note_if(mut self, condition: bool, text: impl Into<String>) -> Self {
         self.notes.extend(condition.then(|| text.into()));
         self
+    }
+
+    pub fn with_forecast(self, Forecast { outcome, warnings }: Forecast) -> Self {
+        Self { outcome: Some(outcome), warnings, ..self }
     }
 
     pub fn compare(self, before: &ServiceSpec, after: &ServiceSpec) -> Self {

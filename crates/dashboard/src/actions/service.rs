@@ -1,11 +1,12 @@
 //! Actions on a swarm service, or on a service of a Compose project.
 
 use api::client::Connection;
-use api::control::{ListServicesRequest, RunJobRequest};
+use api::control::{ListReleasesRequest, ListServicesRequest, RunJobRequest};
 use client::projects::ProjectState;
 use client::services::{promote_request, rollback_request, update_request};
 use compose::ServiceGraph;
-use model::{Maintenance, OverlapPolicy, RunState, Service, ServiceSpec};
+use explain::changes;
+use model::{Maintenance, OverlapPolicy, Release, RunState, Service, ServiceSpec};
 use serde::Serialize;
 
 use super::operation::Operation;
@@ -75,6 +76,15 @@ pub async fn fetch(app: &App, name: &str) -> Result<Service> {
     services.into_iter().find(|service| service.spec.name == name).ok_or_else(|| not_found(name))
 }
 
+/// Reads the releases of the service's stack, oldest first.
+pub async fn releases(app: &App, service: &Service) -> Result<Vec<Release>> {
+    let Some(stack) = service.spec.owning_stack() else { return Ok(Vec::new()) };
+    let request = ListReleasesRequest { stack: stack.to_owned() };
+    let summaries = app.client().control.list_releases(request).await?.into_inner().releases;
+
+    futures::future::try_join_all(summaries.iter().map(|summary| app.release(stack, summary.number))).await
+}
+
 /// Returns a revision that changes with the service's specs, but not with the progress of a rollout.
 pub fn revision_of(service: &Service) -> String {
     revision((
@@ -119,6 +129,10 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
     Ok(propose(service, replace_spec(service, spec.clone()), &command)
         .compare(&service.spec, &spec)
         .note_if(service.spec.autoscale.is_some(), "This turns autoscaling off until the service is deployed again.")
+        .note_if(
+            service.is_scheduled() && replicas == 0,
+            "The schedule starts no run until you scale the job up again.",
+        )
         .note_if(is_project, "The next `orca up` restores the number in the Compose file.")
         .note_if(
             !is_project && stack.is_some(),
@@ -132,7 +146,7 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
 
 pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
     let Some(project) = stack_of(service).filter(|_| !service.spec.is_swarm()) else {
-        return Ok(force_update(service));
+        return force_update(service, &releases(app, service).await?);
     };
     let state = ProjectState::current(&app.client().for_projects(), &project).await?;
     let key = service.spec.key();
@@ -145,25 +159,26 @@ pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
     Ok(Proposal { revision: revision(restarted), ..proposal })
 }
 
-fn force_update(service: &Service) -> Proposal {
+fn force_update(service: &Service, releases: &[Release]) -> Result<Proposal> {
+    let forecast = changes::restart(service, releases).map_err(ApiError::conflict)?;
     let spec = ServiceSpec { force_update: service.spec.force_update.wrapping_add(1), ..service.spec.clone() };
     let pace = match spec.update_config().unwrap_or_default().parallelism {
         0 => "all in one batch".to_owned(),
         count => format!("{count} at a time"),
     };
-    propose(service, replace_spec(service, spec), &["service", "update", "--force", &service.spec.name])
+
+    Ok(propose(service, replace_spec(service, spec), &["service", "update", "--force", &service.spec.name])
+        .with_forecast(forecast)
         .note(format!("New containers replace the current ones, {pace}. Files outside volumes are lost."))
         .note_if(
             service.spec.canary().is_some(),
             "A canary starts first. The replicas are replaced after its promotion.",
-        )
+        ))
 }
 
-pub fn rollback(service: &Service) -> Result<Proposal> {
+pub fn rollback(service: &Service, releases: &[Release]) -> Result<Proposal> {
     let name = &service.spec.name;
-    let Some(previous) = service.previous_spec() else {
-        return Err(ApiError::conflict(format!("cannot roll back {name}: it has no previous spec")));
-    };
+    let forecast = changes::rollback(service, releases).map_err(ApiError::conflict)?;
     let operation = Operation::UpdateService(Box::new(rollback_request(service)));
     let summary = if service.is_in_canary() {
         "The canary stops, and all requests go to the stable version."
@@ -174,7 +189,8 @@ pub fn rollback(service: &Service) -> Result<Proposal> {
     };
 
     Ok(propose(service, operation, &["service", "rollback", name])
-        .compare(&service.spec, previous)
+        .with_forecast(forecast)
+        .compare(&service.spec, service.previous_spec().unwrap_or(&service.spec))
         .note(summary)
         .note_if(
             !service.started_on.is_empty(),
@@ -182,9 +198,9 @@ pub fn rollback(service: &Service) -> Result<Proposal> {
         ))
 }
 
-pub fn abort(service: &Service) -> Result<Proposal> {
+pub fn abort(service: &Service, releases: &[Release]) -> Result<Proposal> {
     // Without a canary, the same request would replace every replica.
-    stable_spec(service).and_then(|_| rollback(service))
+    stable_spec(service).and_then(|_| rollback(service, releases))
 }
 
 pub fn promote(service: &Service) -> Result<Proposal> {

@@ -14,6 +14,7 @@ pub async fn rollback(app: &App, stack: &str, release: u64) -> Result<Proposal> 
         return Err(ApiError::bad_request("release numbers start at 1"));
     }
 
+    let warnings = Vec::from_iter(explain::changes::failure_of(&app.release(stack, release).await?));
     let services = service::list(app.client(), Some(stack.to_owned())).await?;
     let revision = revision(Vec::from_iter(services.iter().map(service::revision_of)));
     let request = RollbackStackRequest { stack: stack.to_owned(), release, ..Default::default() };
@@ -25,5 +26,5 @@ pub async fn rollback(app: &App, stack: &str, release: u64) -> Result<Proposal> 
     )
     .note(format!("The stack returns to the services, networks, configs and secrets of release {release}."))
     .note("No job runs, and the data in volumes is not rolled back.");
-    Ok(Proposal { before: services.into_iter().map(|service| service.spec).collect(), ..proposal })
+    Ok(Proposal { warnings, before: services.into_iter().map(|service| service.spec).collect(), ..proposal })
 }

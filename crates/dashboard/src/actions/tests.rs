@@ -50,8 +50,8 @@ fn maintenance_switches_the_offer_and_outdates_a_preview() {
 
 #[test]
 fn abort_does_not_roll_back_a_promoted_canary() {
-    assert!(service::abort(&with_canary(CanaryPhase::Waiting)).is_ok());
-    assert!(service::abort(&with_canary(CanaryPhase::Promoted)).is_err());
+    assert!(service::abort(&with_canary(CanaryPhase::Waiting), &[]).is_ok());
+    assert!(service::abort(&with_canary(CanaryPhase::Promoted), &[]).is_err());
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn long_preview_counts_all_tasks_and_lists_pending_ones_first() {
     tasks.push(TaskPlan { pending_reason: Some("no memory".into()), ..TaskPlan::default() });
     let plan = PlanResponse { services: vec![ServicePlan { tasks, ..Default::default() }], ..Default::default() };
     let proposal = service::scale(&web(ServiceMode::default()), 152).unwrap();
-    let preview = Preview::new(proposal, plan, &["-H".into(), "unix:///a b".into()], &|_| "n1".into()).unwrap();
+    let preview = Preview::new(proposal, plan, &["-H".into(), "unix:///a b".into()], &|_| "n1".into(), false).unwrap();
     assert_eq!(preview.command, "orca -H 'unix:///a b' service scale 'web=152'");
     assert_eq!(preview.counts, [(Effect::Pending, 1), (Effect::Start, 150)].into());
     assert_eq!((preview.tasks.len(), preview.tasks[0].effect), (MAX_TASKS, Effect::Pending));

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use model::Timestamp;
+use model::{NodeId, Timestamp};
 use tonic::Status;
 
 use super::status::{ConnectionState, ConnectionStatus, Notice};
@@ -49,6 +49,11 @@ impl Snapshot {
     /// Returns whether the first attempt to load the state is still in progress.
     pub fn is_connecting(&self) -> bool {
         self.status.state == ConnectionState::Connecting
+    }
+
+    /// Returns the leader, unless the cluster is known to have lost it.
+    pub fn current_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|_| self.status.state != ConnectionState::NoLeader)
     }
 
     /// Takes over the cluster state of `current`, and announces a recovery or a new leader.

@@ -328,7 +328,7 @@ impl Settings {
         let is_variable = path.starts_with(model::variables::TARGET_PREFIX);
         let value = if is_variable { name.to_owned() } else { format!("{name}, owner {uid}:{gid}, mode {mode:04o}") };
         self.set(&format!("{kind}[{path}]"), value);
-        self.set_some(&format!("{kind}[{path}].id"), id);
+        self.set_some(&format!("{kind}[{path}].content"), id.map(|id| format!("version {}", id.to_string())));
     }
 }
 

@@ -7,11 +7,12 @@ use api::client::Connection;
 use api::node::{Container, InspectContainerRequest, ListContainersRequest, MountPoint};
 use api::types::PortSpec;
 use docker_types::convert::{human, summary};
+use explain::container_health::container_health;
 use model::Timestamp;
 use serde::Serialize;
 
 use super::per_node::{self, MissingNode, Target};
-use super::rows::millis;
+use super::rows::{Health, millis};
 use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::{ApiError, Result};
@@ -45,7 +46,11 @@ struct ContainerRow {
     node: Target,
     image: String,
     state: &'static str,
-    health: &'static str,
+    health_check: &'static str,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
+    health: Health,
+    /// The state, or a more specific word such as `unhealthy`.
+    status: String,
     exit_code: Option<i32>,
     service: Option<String>,
     task: Option<String>,
@@ -162,6 +167,7 @@ fn find_node(nodes: &[Target], wanted: &str) -> Result<Target> {
 
 fn row(snapshot: &Snapshot, node: Target, container: &Container) -> ContainerRow {
     let status = container.status.clone().unwrap_or_default();
+    let (health, word) = container_health(&status);
     let task = container.task.as_ref();
     ContainerRow {
         id: container.id.clone(),
@@ -169,7 +175,9 @@ fn row(snapshot: &Snapshot, node: Target, container: &Container) -> ContainerRow
         node,
         image: container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default(),
         state: summary::state(&status),
-        health: summary::health(&status),
+        health_check: summary::health(&status),
+        health,
+        status: word,
         exit_code: status.exit_code,
         service: task.and_then(|task| snapshot.find_service(&task.service)).map(|service| service.spec.name.clone()),
         task: task.map(|task| task.task.clone()),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::control::{GetReleaseRequest, ListReleasesRequest, PlanAction, ReleaseSummary, ServicePlan};
-use model::{Release, ReleaseStatus, Timestamp};
+use api::control::{ListReleasesRequest, PlanAction, ReleaseSummary, ServicePlan};
+use model::{ReleaseStatus, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::rows::millis;
@@ -59,13 +59,8 @@ pub async fn list(app: App, stack: String) -> Result<Vec<ReleaseRow>> {
 
 /// Compares two releases. Fails with 404 if one of them is not kept.
 pub async fn diff(app: App, Comparison { stack, from, to, reveal }: Comparison) -> Result<Vec<ObjectDiff>> {
-    let (before, after) = futures::future::try_join(fetch(&app, &stack, from), fetch(&app, &stack, to)).await?;
+    let (before, after) = futures::future::try_join(app.release(&stack, from), app.release(&stack, to)).await?;
     Ok(spec::diff_releases(&before, &after, reveal))
-}
-
-async fn fetch(app: &App, stack: &str, number: u64) -> Result<Release> {
-    let request = GetReleaseRequest { stack: stack.to_owned(), number };
-    Ok(Release::try_from(app.client().control.get_release(request).await?.into_inner())?)
 }
 
 fn rows(releases: Vec<ReleaseSummary>) -> Vec<ReleaseRow> {

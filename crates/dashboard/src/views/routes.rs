@@ -1,10 +1,11 @@
 //! HTTP routes with their backends and certificates.
 
 use client::routes::{RouteStatus, RouteTable};
+use explain::route_health::{Answer, certificate_health};
 use model::{CertificateStatus, EdgeSettings, IpSubnet, Service, Timestamp};
 use serde::Serialize;
 
-use super::rows::millis;
+use super::rows::{Health, millis};
 use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::Result;
@@ -27,8 +28,10 @@ struct Route {
     service: String,
     target: u16,
     redirect: Option<String>,
-    ready: usize,
-    backends: usize,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
+    health: Health,
+    /// A few words, such as `2 of 3 ready`, `idle` or `maintenance`.
+    status: String,
     /// `None` if the route does not use TLS.
     certificate: Option<Certificate>,
 }
@@ -37,7 +40,8 @@ struct Route {
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Certificate {
-    #[cfg_attr(test, ts(type = "'valid' | 'pending' | 'failed' | 'expired' | 'needs attention'"))]
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
+    health: Health,
     state: &'static str,
     #[cfg_attr(test, ts(type = "'acme' | 'local' | 'secrets'"))]
     source: &'static str,
@@ -102,34 +106,28 @@ fn balancer(edge: &EdgeSettings) -> Vec<(String, String)> {
     settings.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn route(status: RouteStatus, now: Timestamp) -> Route {
+fn route(route: RouteStatus, now: Timestamp) -> Route {
+    let (health, status) = Answer::of(&route).health();
     Route {
-        ready: status.ready_backends(),
-        backends: status.backends.len(),
-        url: status.url,
-        service: status.service,
-        target: status.spec.target,
-        redirect: status.spec.redirect,
-        certificate: status.certificate.map(|status| certificate(status, now)),
+        health,
+        status,
+        url: route.url,
+        service: route.service,
+        target: route.spec.target,
+        redirect: route.spec.redirect,
+        certificate: route.certificate.map(|status| certificate(status, now)),
     }
 }
 
 fn certificate(status: CertificateStatus, now: Timestamp) -> Certificate {
-    let has_error = !status.error.is_empty();
-    let state = match (status.expires_at.is_set(), has_error) {
-        (false, false) => "pending",
-        (false, true) => "failed",
-        _ if status.expires_at <= now => "expired",
-        (true, true) => "needs attention",
-        (true, false) => "valid",
-    };
-
+    let (health, state) = certificate_health(&status, now);
     Certificate {
+        health,
         state,
         source: status.source.as_str(),
         issuer: status.issuer,
         expires_at: millis(status.expires_at),
-        next_attempt: millis(status.next_attempt).filter(|_| has_error),
+        next_attempt: millis(status.next_attempt).filter(|_| !status.error.is_empty()),
     }
 }
 
@@ -142,16 +140,5 @@ mod tests {
         let trusted_proxies = EdgeSettings::parse_ranges("10.0.0.0/8,192.0.2.0/24").unwrap();
         let shown = balancer(&EdgeSettings { trusted_proxies, ..EdgeSettings::default() });
         assert_eq!(shown, [("Trusted proxies".to_owned(), "10.0.0.0/8, 192.0.2.0/24".to_owned())]);
-    }
-
-    #[test]
-    fn certificate_state_follows_its_expiry_and_last_error() {
-        let state = |expires_at, error: &str| {
-            let status =
-                CertificateStatus { expires_at: Timestamp(expires_at), error: error.into(), ..Default::default() };
-            certificate(status, Timestamp(10)).state
-        };
-        assert_eq!([0, 10, 11].map(|at| state(at, "")), ["pending", "expired", "valid"]);
-        assert_eq!([0, 10, 11].map(|at| state(at, "rate limited")), ["failed", "expired", "needs attention"]);
     }
 }

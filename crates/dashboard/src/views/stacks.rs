@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use explain::health::ServiceHealth;
 use model::Service;
 use serde::Serialize;
 
-use super::rows::{Health, ServiceSummary};
+use super::rows::{Health, millis};
 use super::services::{Endpoints, ServiceRow};
 use crate::cluster::Snapshot;
 use crate::error::{ApiError, Result};
@@ -26,6 +27,7 @@ pub struct StackRow {
     service_count: usize,
     running: usize,
     desired: usize,
+    completed: usize,
     #[serde(flatten)]
     endpoints: Endpoints,
     updated_at: Option<i64>,
@@ -65,19 +67,18 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<StackDetail> {
 }
 
 fn row(snapshot: &Snapshot, name: &str, services: &[&Service]) -> Option<StackRow> {
-    let summaries = Vec::from_iter(services.iter().map(|service| ServiceSummary::new(snapshot, service)));
-    // A healthy stack is "running" even if it also has a job that is only "scheduled".
-    let worst = summaries.iter().max_by_key(|service| (service.health, service.running > 0))?;
+    let ServiceHealth { running, desired, completed, health, status } = ServiceHealth::of_stack(snapshot, services)?;
     Some(StackRow {
         name: name.to_owned(),
         kind: if services.iter().any(|service| service.spec.is_swarm()) { "stack" } else { "project" },
-        health: worst.health,
-        status: worst.status,
+        health,
+        status,
         service_count: services.len(),
-        running: summaries.iter().map(|service| service.running).sum(),
-        desired: summaries.iter().map(|service| service.desired).sum(),
+        running,
+        desired,
+        completed,
         endpoints: Endpoints::of(services),
-        updated_at: summaries.iter().filter_map(|service| service.updated_at).max(),
+        updated_at: services.iter().filter_map(|service| millis(service.meta.updated_at)).max(),
     })
 }
 

@@ -6,11 +6,11 @@ use api::client::Connection;
 use api::node::{ListVolumesRequest, Volume};
 use explain::volumes::ClusterVolumes;
 use explain::why::Explainer;
-use model::{ClusterVolume, MovePhase, Standby, Timestamp, VolumeMove, VolumeUser};
+use model::{ClusterVolume, MovePhase, Timestamp, VolumeMove, VolumeUser};
 use serde::Serialize;
 
 use super::per_node::{self, ask_nodes};
-use super::rows::millis;
+use super::rows::{Health, millis};
 use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::Result;
@@ -36,9 +36,13 @@ struct CopyRow {
     name: String,
     node_id: String,
     node: String,
-    #[cfg_attr(test, ts(type = "'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed'"))]
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
+    health: Health,
+    #[cfg_attr(
+        test,
+        ts(type = "'available' | 'moving' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed'")
+    )]
     status: &'static str,
-    moving: bool,
     standby: Option<String>,
     standby_problem: Option<String>,
     backed_up_at: Option<i64>,
@@ -63,7 +67,9 @@ struct MoveRow {
     volumes: String,
     source: String,
     target: String,
-    #[cfg_attr(test, ts(type = "'moving' | 'complete' | 'failed'"))]
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
+    health: Health,
+    #[cfg_attr(test, ts(type = "'moving' | 'complete' | 'cancelled' | 'failed'"))]
     state: &'static str,
     /// The number of the current step, from 1 to 5.
     step: u8,
@@ -102,33 +108,24 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
     };
     let explainer = Explainer::new(&snapshot.state, snapshot.now);
     let repositories = || snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
+    let (health, status) = volumes.health(copy);
 
     CopyRow {
         name: copy.name.clone(),
         node_id: copy.node.to_string(),
         node: copy.hostname.clone(),
-        status: volumes.status(copy),
-        moving: volumes.move_of(copy).is_some(),
+        health,
+        status,
         standby: volumes.standby_of(copy).map(|standby| volumes.describe_standby(standby)),
-        standby_problem: volumes.standby_of(copy).and_then(|standby| standby_problem(standby, volumes.now)),
+        standby_problem: volumes.standby_problem(copy).map(str::to_owned),
         backed_up_at: repositories().filter_map(|it| millis(it.last_good()?.at)).max(),
         has_backup_problem: repositories().any(|it| !explainer.backup_problems(it).is_empty()),
         users: volumes.users(copy).map(user).collect(),
     }
 }
 
-fn standby_problem(standby: &Standby, now: Timestamp) -> Option<String> {
-    let stale = standby.is_stale(now).then_some("no copy is newer than `max_loss`");
-    standby.error().or(stale).map(str::to_owned)
-}
-
 fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
-    let (state, message) = match moving.phase {
-        MovePhase::Complete => ("complete", moving.warning().unwrap_or_default()),
-        MovePhase::Failed => ("failed", moving.error.clone()),
-        _ => ("moving", volumes.describe_move(moving)),
-    };
-
+    let (health, state, message) = volumes.move_health(moving);
     let step = match moving.phase {
         MovePhase::Copying => 1,
         MovePhase::Stopping => 2,
@@ -138,7 +135,7 @@ fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
     };
 
     let [source, target] = [moving.source, moving.target].map(|id| volumes.node_name(id));
-    MoveRow { id: moving.id.to_string(), volumes: moving.names(), source, target, state, step, message }
+    MoveRow { id: moving.id.to_string(), volumes: moving.names(), source, target, health, state, step, message }
 }
 
 /// Lists all volumes of one node. Driver options are left out, because they can contain passwords.

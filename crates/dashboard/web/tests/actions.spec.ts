@@ -1,18 +1,8 @@
 import type { Locator, Page } from "@playwright/test";
 import { type Cluster, expect, expectAccessible, IDLE, IMAGE, test } from "./support";
+import { button, composeFile, confirm, open } from "./support/actions";
 
-const button = (scope: Page | Locator, name: string) => scope.getByRole("button", { name, exact: true });
 const tasks = (dialog: Locator) => dialog.getByRole("list", { name: "Affected tasks" }).getByRole("listitem");
-
-async function open(page: Page, name: string): Promise<Locator> {
-  await button(page, name).click();
-  return page.getByRole("dialog");
-}
-
-async function confirm(dialog: Locator, name: string) {
-  await button(dialog, name).click();
-  await expect(dialog).toBeHidden();
-}
 
 async function inspect(cluster: Cluster, service: string, field: string): Promise<string> {
   return (await cluster.orca("service", "inspect", "--format", `{{${field}}}`, service)).trim();
@@ -30,13 +20,6 @@ async function placement(cluster: Cluster, service: string): Promise<string> {
     "--format={{.Node}} {{.CurrentState}}",
     service,
   );
-}
-
-function composeFile(services: Record<string, object>): string {
-  const base = { image: IMAGE, command: IDLE, stop_grace_period: "1s" };
-  return JSON.stringify({
-    services: Object.fromEntries(Object.entries(services).map(([key, it]) => [key, { ...base, ...it }])),
-  });
 }
 
 /** Sends a request that the page has no button for. */
@@ -114,6 +97,8 @@ test("a service restarts and rolls back", async ({ page, cluster, unique }) => {
   await open(page, "Roll back");
   await expect(dialog).toContainText("environment.MODE");
   await expect(dialog).not.toContainText("hunter2");
+  await button(dialog, "Reveal values").click();
+  await expect(dialog).toContainText("hunter2");
   await confirm(dialog, "Roll back");
   expect(await environment(cluster, name)).toBe("[MODE=first]");
 });
@@ -161,6 +146,104 @@ test("a stack rolls back to a release", async ({ page, cluster, unique }) => {
   await confirm(dialog, "Roll back");
   expect(await environment(cluster, `${name}_web`)).toBe("[MODE=first]");
   await expect.poll(() => cluster.orca("stack", "services", name)).not.toContain("extra");
+});
+
+test("restarts and rollbacks name their release, or refuse with the way out", async ({
+  page,
+  cluster,
+  unique,
+  defer,
+}) => {
+  const stack = unique("release");
+  const web = `${stack}_web`;
+  const update_config = { order: "start-first", failure_action: "pause", monitor: "1s" };
+  const settings = {
+    placement: { constraints: ["node.hostname==host1"] },
+    update_config,
+    rollback_config: { monitor: "1s" },
+  };
+  const deploy = (image: string, command = IDLE) => {
+    const file = composeFile({ web: { image, command, deploy: settings } });
+    return cluster.host(1).orcaWithInput(file, "stack", "deploy", "--detach=false", "-c", "-", stack);
+  };
+  const rollout = () => inspect(cluster, web, ".UpdateStatus.State");
+  const notifications = page.getByRole("region", { name: "Notifications" });
+  defer(() => cluster.remove("stack", stack));
+
+  await deploy("shop/web:1.4.0");
+  await expect(deploy("shop/web:1.5.0", ["false"])).rejects.toThrow();
+  await page.goto(`/services/${web}`);
+  await expect(page.locator('dt:text-is("Image") + dd')).toHaveText("shop/web:1.4.0");
+  const dialog = await open(page, "Restart");
+  await expect(dialog.getByRole("alert")).toContainText("only try image shop/web:1.5.0 (release 2) again");
+  await expect(dialog.getByRole("alert")).toContainText(`orca service rollback ${web}`);
+  await expect(button(dialog, "Restart")).toBeDisabled();
+  await page.keyboard.press("Escape");
+
+  await open(page, "Roll back");
+  await expect(dialog).toContainText("will run image shop/web:1.4.0 (release 1) in place of shop/web:1.5.0");
+  await confirm(dialog, "Roll back");
+  await expect(notifications).toContainText("will run image shop/web:1.4.0 (release 1) in place of");
+  await expect.poll(rollout).toBe("rollback_completed");
+
+  await confirm(await open(page, "Restart"), "Restart");
+  await expect(notifications).toContainText(
+    `Restarting ${web}. Service ${web} will run image shop/web:1.4.0 (release 1).`,
+  );
+  await expect.poll(rollout).toBe("completed");
+  await open(page, "Roll back");
+  await expect(dialog.getByRole("alert")).toContainText("was a restart");
+  await expect(dialog.getByRole("alert")).toContainText(`orca stack history ${stack}`);
+  await expect(button(dialog, "Roll back")).toBeDisabled();
+  await page.keyboard.press("Escape");
+
+  await deploy("shop/api:2.1.3");
+  await cluster.orca("stack", "rollback", "--detach=false", stack, "1");
+  await open(page, "Roll back");
+  await expect(dialog).toContainText("will run image shop/api:2.1.3 (release 3)");
+  await expect(dialog).toContainText("goes forward to the version that it abandoned");
+
+  await page.goto(`/stacks/${stack}/releases`);
+  await expect(await open(page, "Roll back to release 2")).toContainText("Release 2 failed when it was deployed");
+});
+
+test("scaling warns of replicas that get an empty volume", async ({ page, cluster, unique, defer }) => {
+  const name = unique("split");
+  defer(() => cluster.remove("volume", name));
+  await cluster.createService(name, [`--mount=src=${name},dst=/data`, "--constraint=node.hostname==host1"]);
+  await cluster.waitForReplicas(name, 1);
+  await cluster.orca("service", "update", "--detach", "--constraint-rm=node.hostname==host1", name);
+
+  await page.goto(`/services/${name}`);
+  const dialog = await open(page, "Scale");
+  await dialog.getByLabel("Replicas").fill("3");
+  await expect(dialog).toContainText(`Each node has its own copy of volume ${name}. Replicas on host2, host3 start`);
+});
+
+test("a volume that a container uses does not begin to move", async ({ page, cluster, unique, defer }) => {
+  const project = unique("user");
+  const standalone = unique("solo");
+  const file = composeFile({ db: { volumes: ["data:/data"] } }, { volumes: { data: {} } });
+  defer(() => cluster.orca("compose", "-p", project, "down", "--volumes"));
+  await cluster.host(1).orcaWithInput(file, "compose", "-p", project, "-f", "-", "up", "-d");
+  defer(() => cluster.remove("volume", standalone, 2));
+  defer(() => cluster.host(2).orca("rm", "-f", standalone));
+  await cluster.host(2).orca("run", "-d", "--name", standalone, "-v", `${standalone}:/data`, IMAGE, ...IDLE);
+
+  for (const [volume, container] of [
+    [`${project}_data`, `${project}-db-1`],
+    [standalone, standalone],
+  ] as const) {
+    const refusal = `annot move volume ${volume}: container ${container} uses it`;
+    await page.goto(`/volumes?q=${volume}`);
+    const dialog = await open(page, `Move ${volume}`);
+    await dialog.getByLabel("Target node").selectOption({ label: "host3" });
+    await expect(dialog.getByRole("alert")).toContainText(refusal);
+    await expect(button(dialog, "Move")).toBeDisabled();
+
+    // With `--detach`, the command would succeed if the move began.
+    await expect(cluster.orca("volume", "move", "--detach", "--to=host3", volume)).rejects.toThrow(refusal);
+  }
 });
 
 test("a canary is aborted, and the next one promoted", async ({ page, cluster, unique }) => {
@@ -242,10 +325,10 @@ test("a volume's move is cancelled by an admin only, and the next one completes"
   defer(() => viewer.close());
   await (await startDashboard({ role: "viewer" })).signIn(viewer);
   const request = { action: "cancelMove", volume: name, node: await nodeId(cluster, source.name) };
-  const { revision } = await send(viewer, "preview", request);
-  expect((await send(viewer, "confirm", { request, revision })).message).toContain("requires the admin role");
+  expect((await send(viewer, "preview", request)).status).toBe(403);
 
   await confirm(await open(page, `Cancel move of ${name}`), "Cancel move");
+  await expect(page.getByRole("table", { name: "Recent moves" }).getByRole("row", { name })).toContainText("Cancelled");
   await release();
   await expect.poll(() => placement(cluster, name)).toContain(`${source.name} Running`);
   await move();
@@ -298,6 +381,18 @@ for (const role of ["viewer", "deployer"] as const) {
 
 test.describe("deployer", () => {
   test.use({ role: "tenant" });
+
+  test("cannot preview the end of an admin's maintenance", async ({ page, cluster, unique }) => {
+    const name = unique("sandbox_web");
+    const flags = ["--replicas=0", "--label=com.docker.stack.namespace=sandbox", `--route=${unique("held")}.test:80`];
+    await cluster.createService(name, flags);
+    await cluster.orca("route", "maintenance", "on", name);
+
+    await page.goto(`/services/${name}`);
+    const dialog = await open(page, "End maintenance");
+    await expect(dialog.getByRole("alert")).toContainText("only an admin can change or end it");
+    await expect(button(dialog, "End maintenance")).toBeDisabled();
+  });
 
   test("scales a service of its own stack", async ({ page, cluster, unique }) => {
     const name = unique("sandbox_web");

@@ -41,6 +41,10 @@ test.describe("failures", { tag: "@disruptive" }, () => {
     await cluster.waitForManagers();
     await cluster.createService(created, ["--constraint=node.labels.missing==true"]);
     await expect(problem(page, created)).toBeVisible();
+
+    await page.reload();
+    await expect(problem(page, created)).toBeVisible();
+    expect(await region(page, "Notifications").textContent()).not.toContain("Reconnected");
   });
 
   test("a new leader and a lost quorum are announced", async ({ page, cluster, startDashboard }) => {
@@ -61,6 +65,8 @@ test.describe("failures", { tag: "@disruptive" }, () => {
 
     await third.killDaemon();
     await expect(region(page, "Connection")).toContainText("1 of 3 managers can be reached, and 2 are needed");
+    await expect(region(page, "Connection")).toContainText("This page shows the last known state.");
+    await expect(page.getByRole("link", { name: /^Managers/ })).toContainText(/Unknown.*No leader/);
 
     await third.startDaemon();
     await leader.startDaemon();

@@ -29,6 +29,8 @@ pub enum Target<'a> {
     RootCa,
     Node(&'a Node),
     Service(&'a Service),
+    /// The maintenance of this service, which hides none of its other problems.
+    Maintenance(&'a Service),
     /// The certificate of this host.
     Certificate(&'a str),
     Repository(&'a BackupRepository),
@@ -62,6 +64,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     found.extend(snapshot.nodes().filter_map(|node| rules::disk(snapshot, node)));
     found.extend(snapshot.services().filter_map(|service| rules::service(snapshot, service)));
     found.extend(snapshot.services().filter_map(|service| rules::rollback(snapshot, service)));
+    found.extend(snapshot.services().filter_map(rules::maintenance));
     found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
     found.extend(data::all(snapshot));
 
@@ -75,7 +78,7 @@ impl Target<'_> {
         match self {
             Self::Quorum | Self::RootCa => String::new(),
             Self::Node(node) => node.id.to_string(),
-            Self::Service(service) => service.spec.name.clone(),
+            Self::Service(service) | Self::Maintenance(service) => service.spec.name.clone(),
             Self::Certificate(host) => host.to_owned(),
             Self::Repository(repository) => repository.id.to_string(),
             Self::Storage(name) => format!("target:{name}"),
@@ -94,7 +97,7 @@ impl Finding<'_> {
         let (order, name): (u8, &str) = match self.target {
             Target::Quorum | Target::RootCa => (0, ""),
             Target::Node(node) => (1, &node.description.hostname),
-            Target::Service(service) => (2, &service.spec.name),
+            Target::Service(service) | Target::Maintenance(service) => (2, &service.spec.name),
             Target::Certificate(host) => (3, host),
             Target::Standby(_) | Target::Failover(_) => (4, &self.title),
             Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => (5, &self.title),
@@ -110,7 +113,7 @@ impl Finding<'_> {
 
         let of_lines = |lines| Explanation { lines, ..Explanation::default() };
         let explanation = match self.target {
-            Target::Quorum | Target::RootCa | Target::Certificate(_) => Explanation::default(),
+            Target::Quorum | Target::RootCa | Target::Certificate(_) | Target::Maintenance(_) => Explanation::default(),
             Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => {
                 Explanation::default()
             }

@@ -12,7 +12,9 @@ use crate::conflicts::port_conflicts;
 use crate::health::{
     Health, ServiceHealth, awaits_promotion, has_failed_run, is_job_of_failed_release, is_left_by_failed_release,
 };
+use crate::node_health::is_draining;
 use crate::snapshot::Snapshot;
+use crate::why::routes::describe_maintenance;
 
 /// How long before its expiry a certificate is reported, unless it will be renewed in time.
 const EXPIRY_WARNING: Duration = Duration::from_secs(21 * 24 * 3600);
@@ -69,6 +71,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
         _ if conditions.cloned => (Warning, "has a clone"),
         _ if conditions.memory_pressure => (Warning, "is low on memory"),
         _ if !notes.is_empty() => (Warning, "reports an error"),
+        _ if is_draining(snapshot, node) => (Info, "is draining"),
         _ => return None,
     };
 
@@ -144,6 +147,20 @@ pub fn rollback<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding
 fn was_changed_by_user(snapshot: &Snapshot, service: &Service, since: Timestamp) -> bool {
     let id = service.id.to_string();
     snapshot.events().any(|event| event.at > since.0 && event.id == id && !event.actor.is_empty())
+}
+
+/// Reports a service in maintenance. Users are not served, but that is deliberate, so it is never critical.
+pub fn maintenance(service: &Service) -> Option<Finding<'_>> {
+    let name = &service.spec.name;
+    let effect = describe_maintenance(service)?;
+
+    Some(Finding {
+        kind: AlertKind::Service,
+        severity: Warning,
+        target: Target::Maintenance(service),
+        title: format!("Service {name} is in maintenance"),
+        notes: vec![effect, format!("End it with `orca route maintenance off {name}`.")],
+    })
 }
 
 /// Reports the certificate of a route if it is missing, expires soon or cannot be renewed.

@@ -9,6 +9,7 @@ use model::{Availability, Node, NodeState, Task, Timestamp};
 
 use super::{Explainer, Explanation};
 use crate::conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address};
+use crate::node_health::{active_tasks, is_draining};
 
 /// The number of tasks to list when a resource is nearly exhausted, largest reservation first.
 const TOP_TASKS: usize = 3;
@@ -16,11 +17,12 @@ const TOP_TASKS: usize = 3;
 impl Explainer<'_> {
     /// Explains the state of a node from its current and former tasks and the audit log.
     pub fn node(&self, node: &Node) -> Explanation {
-        let tasks = || self.state.tasks_on(node.id);
-        let remaining: Vec<&Task> = tasks().filter(|task| task.is_live() && !task.status.state.is_terminal()).collect();
-        // Several former tasks of a slot have the same successor.
-        let mut listed = BTreeSet::new();
-        let moved = tasks().filter_map(|task| {
+        let active = active_tasks(self.state, node);
+        let remaining = Vec::from_iter(active.iter().filter_map(|task| Some((task.id, self.remaining(node, task)?))));
+
+        // Several former tasks of a slot have the same successor, which has not taken over while one of them runs.
+        let mut listed = BTreeSet::from_iter(active.iter().filter_map(|task| Some(self.successor(task)?.id)));
+        let moved = self.state.tasks_on(node.id).filter_map(|task| {
             let next = self.successor(task).filter(|next| listed.insert(next.id))?;
             let text = match self.state.node_of(next) {
                 Some(to) => format!("{} moved to {} {}", short_name(task), to.name(), self.ago(next.meta.created_at)),
@@ -29,19 +31,29 @@ impl Explainer<'_> {
             Some((next.id, text))
         });
 
-        let stranded = remaining.iter().filter(|_| node.state == NodeState::Down).map(|task| {
-            let text = match self.state.waiting(task.id) {
-                Some(reason) => format!("{} has not moved yet: {reason}", short_name(task)),
-                None => format!("{} is pinned to this node and waits for it to return", short_name(task)),
-            };
-            (task.id, text)
-        });
-
-        let mut all = stranded.chain(moved);
+        let mut all = remaining.into_iter().chain(moved);
         let items = all.by_ref().take(self.limit).collect();
         let omitted = all.count();
         let lines = [self.describe_node(node), self.describe_lost_volumes(node)].concat();
-        Explanation { lines, items, omitted, notes: describe_reservations(node, &remaining) }
+        Explanation { lines, items, omitted, notes: describe_reservations(node, &active) }
+    }
+
+    /// Explains why an active task has not left `node` yet. Returns `None` if it need not.
+    fn remaining(&self, node: &Node, task: &Task) -> Option<String> {
+        let is_evicted = node.spec.availability == Availability::Drain && !task.is_compose_container();
+        let destination = || self.state.node_of(self.successor(task)?);
+
+        let what = match self.state.waiting(task.id) {
+            _ if !task.is_live() => match destination() {
+                Some(to) => format!("is still stopping, and is moving to {}", to.name()),
+                None => "is still stopping".to_owned(),
+            },
+            _ if node.state != NodeState::Down && !is_evicted => return None,
+            Some(reason) => format!("has not moved yet: {reason}"),
+            None if node.state == NodeState::Down => "is pinned to this node and waits for it to return".to_owned(),
+            None => "runs until its replacement is ready, or until it completes".to_owned(),
+        };
+        Some(format!("{} {what}", short_name(task)))
     }
 
     fn describe_node(&self, node: &Node) -> Vec<String> {
@@ -84,6 +96,9 @@ impl Explainer<'_> {
         let what = match node.spec.availability {
             Availability::Active => return lines,
             Availability::Pause => "accepts no new tasks: it was paused",
+            Availability::Drain if is_draining(self.state, node) => {
+                "is draining, and still runs tasks: the drain was started"
+            }
             Availability::Drain => "accepts no tasks: it was drained",
         };
 
@@ -125,8 +140,9 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
     let used_cpus = sum(&cpus);
     let used_memory = sum(&memory);
     let in_cpus = |nano: u64| format!("{:.2}", nano as f64 / 1e9);
+    let subject = if tasks.len() == 1 { "task on this node reserves" } else { "tasks on this node reserve" };
     let mut lines = vec![format!(
-        "{} tasks on this node reserve {} of {} CPUs and {} of {} of memory.",
+        "{} {subject} {} of {} CPUs and {} of {} of memory.",
         tasks.len(),
         in_cpus(used_cpus),
         in_cpus(all_cpus),
@@ -193,6 +209,27 @@ mod tests {
         let text = explain(&other);
         assert!(text.contains("memory is reserved: web.1 950B."), "{text}");
         assert!(!text.contains("also advertises"), "{text}");
+    }
+
+    #[test]
+    fn stopping_task_has_not_moved_even_if_an_earlier_one_has_ended() {
+        let mut drained = node(1, "host1");
+        drained.spec.availability = Availability::Drain;
+        let other = node(2, "host2");
+
+        let mut ended = Task { desired: TaskState::Shutdown, ..task(1, 1, Some(drained.id)) };
+        ended.status.state = TaskState::Failed;
+        let stopping = Task { desired: TaskState::Shutdown, ..task(2, 1, Some(drained.id)) };
+        let mut next = task(3, 1, Some(other.id));
+        next.meta.created_at = Timestamp(2);
+
+        let tasks = vec![ended, stopping, next];
+        let state = Objects { nodes: vec![drained.clone(), other], tasks, ..Objects::default() }.into_state();
+        let text = Explainer::new(&state, Timestamp(10)).node(&drained).to_string();
+
+        assert!(text.contains("The node is draining"), "{text}");
+        assert!(text.contains("- web.1 is still stopping, and is moving to host2\n1 task on this node"), "{text}");
+        assert!(!text.contains("moved to"), "{text}");
     }
 
     #[test]

@@ -4,6 +4,9 @@ use client::routes::{RouteStatus, RouteTable};
 use docker_types::convert::human;
 use model::{RouteSpec, Service, Timestamp};
 
+use crate::health::is_in_maintenance;
+use crate::names::list;
+use crate::route_health::Answer;
 use crate::text::single_line;
 
 /// Returns whether `name` is the host, or the `HOST/PATH`, of a route of `service`.
@@ -18,16 +21,28 @@ pub fn explain(table: &RouteTable, now: Timestamp) -> Vec<String> {
     table.routes.iter().map(|route| explain_route(route, now)).chain(problems).collect()
 }
 
+/// Says which requests get the maintenance page, if the service is in maintenance.
+pub fn describe_maintenance(service: &Service) -> Option<String> {
+    let allowed = &service.maintenance.as_ref().filter(|_| is_in_maintenance(service))?.allow;
+    let routes = list(service.served_routes().map(RouteSpec::name).collect());
+    let effect = format!("Requests for {routes} get 503 and the maintenance page");
+
+    if allowed.is_empty() {
+        return Some(format!("{effect}."));
+    }
+    Some(format!("{effect}, except those from {}.", list(allowed.iter().map(ToString::to_string).collect())))
+}
+
 fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
-    let state = match (&route.spec.redirect, route.ready_backends(), route.backends.len()) {
-        _ if route.spec.is_closed() => "is closed, and responds with 403".to_owned(),
-        _ if route.maintenance.is_some() => "responds with 503 and the maintenance page".to_owned(),
-        _ if route.missing_auth_service.is_some() => "responds with 503, because it cannot authenticate".to_owned(),
-        (Some(url), ..) => format!("redirects to {url}"),
-        (None, 0, _) if route.is_idle => "holds the next request until a task has started".to_owned(),
-        (None, _, 0) => "responds with 503, because the service has no tasks".to_owned(),
-        (None, 0, _) => "responds with 503, because no task is ready for its requests".to_owned(),
-        (None, ready, all) => format!("forwards to port {} of {ready}/{all} tasks", route.spec.target),
+    let state = match Answer::of(route) {
+        Answer::Closed => "is closed, and responds with 403".to_owned(),
+        Answer::Maintenance => "responds with 503 and the maintenance page".to_owned(),
+        Answer::NoAuthentication => "responds with 503, because it cannot authenticate".to_owned(),
+        Answer::Redirect(url) => format!("redirects to {url}"),
+        Answer::Idle => "holds the next request until a task has started".to_owned(),
+        Answer::Forward { tasks: 0, .. } => "responds with 503, because the service has no tasks".to_owned(),
+        Answer::Forward { ready: 0, .. } => "responds with 503, because no task is ready for its requests".to_owned(),
+        Answer::Forward { ready, tasks } => format!("forwards to port {} of {ready}/{tasks} tasks", route.spec.target),
     };
 
     let certificate = match &route.certificate {

@@ -102,7 +102,9 @@ impl Explainer<'_> {
         if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {
             let at = self.ago(Timestamp(event.at));
             let keys = event.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
-            lines.push(format!("{} {}d the service {at}{keys}.", event.actor, event.action));
+            let is_run = event.attributes.contains_key("run.new");
+            let what = if is_run { "requested a run".into() } else { format!("{}d the service", event.action) };
+            lines.push(format!("{} {what} {at}{keys}.", event.actor));
         }
 
         if let Some(update) = &service.update {

@@ -69,12 +69,12 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
 
     Overview {
         swarm: snapshot.is_swarm,
-        leader: snapshot.leader.and_then(|id| snapshot.node(id)).map(Node::name),
+        leader: snapshot.current_leader().and_then(|id| snapshot.node(id)).map(Node::name),
         omitted_problems: found.len().saturating_sub(PROBLEMS_MAX),
         problems: found.into_iter().take(PROBLEMS_MAX).map(|finding| Problem::new(snapshot, finding)).collect(),
         nodes: nodes.iter().map(|node| node.state == NodeState::Ready).collect(),
         managers: managers.map(|node| !snapshot.unreachable.contains(&node.id)).collect(),
-        services: services.iter().map(|service| !service.health.needs_attention()).collect(),
+        services: services.iter().map(|service| service.health.is_ok()).collect(),
         tasks: Count {
             ok: active().map(|service| service.running).sum(),
             total: active().map(|service| service.desired.max(service.running)).sum(),

@@ -14,7 +14,10 @@ pub struct Problem {
     pub key: String,
     #[cfg_attr(test, ts(as = "crate::test_bindings::Severity"))]
     pub severity: Severity,
-    #[cfg_attr(test, ts(type = "'quorum' | 'node' | 'service' | 'certificate' | 'backup' | 'standby'"))]
+    #[cfg_attr(
+        test,
+        ts(type = "'quorum' | 'node' | 'service' | 'maintenance' | 'certificate' | 'backup' | 'standby'")
+    )]
     pub kind: &'static str,
     /// The name of the service, the ID of the node, or the host of the certificate. Empty for the quorum.
     pub target: String,
@@ -30,6 +33,7 @@ impl Problem {
             Target::RootCa | Target::Certificate(_) => "certificate",
             Target::Node(_) => "node",
             Target::Service(_) => "service",
+            Target::Maintenance(_) => "maintenance",
             Target::Repository(_)
             | Target::Storage(_)
             | Target::Hold(_)

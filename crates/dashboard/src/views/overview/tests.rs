@@ -91,6 +91,23 @@ fn reports_a_rollback_unless_a_user_requested_it() {
 }
 
 #[test]
+fn maintenance_is_a_warning_that_hides_no_outage() {
+    let mut snapshot = cluster();
+    let mut web = Service { maintenance: Some(model::Maintenance::default()), ..service(1) };
+    web.spec.routes.push(model::RouteSpec::named("a.test"));
+    snapshot.state.put_service(web);
+    assert_eq!(overview(&snapshot).services, Count { ok: 0, total: 1 });
+
+    (1..=2).for_each(|slot| snapshot.state.put_task(pending_task(1, slot), Some("no node".into())));
+    assert_eq!(titles(&snapshot), ["Service web1 is pending", "Service web1 is in maintenance"]);
+
+    let alerts = explain::alerts::find(&snapshot);
+    let keys = Vec::from_iter(alerts.iter().map(|alert| (alert.key.as_str(), alert.is_critical)));
+    assert_eq!(keys, [("service/web1", true), ("service/maintenance:web1", false)]);
+    assert!(!explain::alerts::may_persist(&snapshot, &alerts[1]));
+}
+
+#[test]
 fn reports_a_failed_run_until_another_succeeds() {
     let mut snapshot = cluster();
     let mut job = service(2);

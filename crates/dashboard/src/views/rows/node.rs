@@ -1,6 +1,7 @@
-//! The health of a node, and its row in lists. Pure.
+//! The row of a node in lists. Pure.
 
-use model::{Availability, Node, NodeRole, NodeState, Task};
+use explain::node_health::{NodeHealth, active_tasks};
+use model::{Availability, Node, NodeRole, NodeState};
 use serde::Serialize;
 
 use super::Health;
@@ -22,12 +23,16 @@ pub struct NodeSummary {
     pub manager: Option<&'static str>,
     #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     pub health: Health,
+    /// The most urgent fact, such as `down`, the name of a condition, `draining` or `ready`.
+    pub status: &'static str,
+    /// `paused`, `draining` or `drained`, unless the node accepts tasks.
+    pub restriction: Option<&'static str>,
     pub conditions: Vec<Condition>,
     pub address: String,
     pub version: String,
     /// Whether the dashboard is connected to this node.
     pub local: bool,
-    /// The number of tasks that run or are about to.
+    /// The number of tasks that are starting, running or stopping.
     pub tasks: usize,
     pub cpu: Reserved,
     pub memory: Reserved,
@@ -60,8 +65,9 @@ impl NodeSummary {
     pub fn new(snapshot: &Snapshot, node: &Node) -> Self {
         let conditions = snapshot.conditions(node);
         let is_unreachable = snapshot.unreachable.contains(&node.id);
-        let is_active = |task: &&Task| task.is_live() && !task.status.state.is_terminal();
-        let tasks: Vec<&Task> = snapshot.tasks_on(node.id).filter(is_active).collect();
+        let NodeHealth { health, status, restriction } = NodeHealth::new(snapshot, node);
+
+        let tasks = active_tasks(snapshot, node);
         let reservations = tasks.iter().filter_map(|task| task.reservations());
         let (nano_cpus, memory) =
             reservations.fold((0.0, 0.0), |sum, it| (sum.0 + it.nano_cpus as f64, sum.1 + it.memory as f64));
@@ -73,17 +79,13 @@ impl NodeSummary {
             state: node.shown_state(),
             availability: node.spec.availability,
             manager: node.manager.as_ref().map(|_| match is_unreachable {
-                _ if snapshot.leader == Some(node.id) => "leader",
+                _ if snapshot.current_leader() == Some(node.id) => "leader",
                 true => "unreachable",
                 false => "reachable",
             }),
-            health: match node.state {
-                NodeState::Down => Health::Failing,
-                _ if is_unreachable || !conditions.is_empty() => Health::Degraded,
-                NodeState::Unknown => Health::Starting,
-                NodeState::Ready if node.spec.availability == Availability::Drain => Health::Stopped,
-                NodeState::Ready => Health::Healthy,
-            },
+            health,
+            status,
+            restriction,
             conditions: conditions.active().map(|it| Condition { name: it.name, message: it.message }).collect(),
             address: node.address.clone(),
             version: node.description.engine_version.clone(),

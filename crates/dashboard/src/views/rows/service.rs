@@ -1,7 +1,10 @@
-//! The health of a service, and its row in lists. Pure.
+//! The row of a service in lists. Pure.
+
+use std::collections::BTreeSet;
 
 use docker_types::convert::human::display_name;
-use explain::health::ServiceHealth;
+use explain::health::{ServiceHealth, running_images};
+use explain::why::routes::describe_maintenance;
 use model::Service;
 use serde::Serialize;
 
@@ -18,32 +21,39 @@ pub struct ServiceSummary {
     pub stack: Option<String>,
     #[cfg_attr(test, ts(type = "'replicated' | 'global' | 'replicated-job' | 'global-job'"))]
     pub mode: &'static str,
+    /// The images of the running replicas, separated by commas.
     pub image: String,
     pub running: usize,
     pub desired: usize,
+    pub completed: usize,
     #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     pub health: Health,
     /// A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
     pub status: &'static str,
+    /// Which requests get the maintenance page, if any do.
+    pub maintenance: Option<String>,
     pub updated_at: Option<i64>,
 }
 
 impl ServiceSummary {
-    /// Describes `service`. The counts are those of `orca service ls`.
+    /// Describes `service`.
     pub fn new(snapshot: &Snapshot, service: &Service) -> Self {
         let spec = &service.spec;
-        let ServiceHealth { running, desired, health, status } = ServiceHealth::new(snapshot, service);
+        let ServiceHealth { running, desired, completed, health, status } = ServiceHealth::new(snapshot, service);
+        let images = BTreeSet::from_iter(running_images(snapshot, service).into_iter().map(display_name));
 
         Self {
             id: service.id.to_string(),
             name: spec.name.clone(),
             stack: spec.owning_stack().map(str::to_owned),
             mode: spec.mode.as_str(),
-            image: display_name(&spec.container.image).to_owned(),
+            image: Vec::from_iter(images).join(", "),
             running,
             desired,
+            completed,
             health,
             status,
+            maintenance: describe_maintenance(service),
             updated_at: millis(service.meta.updated_at),
         }
     }
@@ -80,6 +90,23 @@ mod tests {
         assert_eq!(summary(2, |task| *task = pending_task(1, task.slot)), (Health::Starting, "starting"));
         assert_eq!(summary(2, |task| task.intent.stopped = true), (Health::Stopped, "stopped"));
         assert_eq!(summary(2, |task| task.status.state = TaskState::Complete), (Health::Complete, "complete"));
+    }
+
+    #[test]
+    fn exit_completes_a_migration_but_fails_a_server() {
+        let mut snapshot = cluster();
+        for mut task in (1..=2).map(|slot| running_task(1, slot)) {
+            task.status.state = TaskState::Complete;
+            snapshot.state.put_task(task, None);
+        }
+        let migration = ServiceSummary::new(&snapshot, &service(1));
+        assert_eq!((migration.health, migration.desired, migration.completed), (Health::Complete, 0, 2));
+
+        let mut server = service(1);
+        server.spec.routes.push(model::RouteSpec::named("a.test"));
+        snapshot.state.put_service(server.clone());
+        let server = ServiceSummary::new(&snapshot, &server);
+        assert_eq!((server.health, server.desired, server.completed), (Health::Failing, 2, 0));
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! The health of a task, and its row in lists. Pure.
+//! The row of a task in lists. Pure.
 
 use docker_types::convert::human::display_name;
+use explain::node_health::is_stopping;
 use model::{Node, Service, Task};
 use serde::Serialize;
 
@@ -26,8 +27,10 @@ pub struct TaskRow {
     /// The task's state, or a more specific word such as `restarting`, `unhealthy` or `node down`.
     pub state: String,
     pub desired: String,
-    /// False for a task that is only kept as history.
+    /// False for a task that has been told to stop.
     pub live: bool,
+    /// Whether the task is only kept as history.
+    pub ended: bool,
     pub canary: bool,
     /// Whether the task runs another spec than the service's current one.
     pub outdated: bool,
@@ -60,6 +63,7 @@ impl TaskRow {
             state: state.into_owned(),
             desired: task.desired.to_string(),
             live: task.is_live(),
+            ended: !task.is_live() && !is_stopping(snapshot, task),
             canary: task.is_canary(),
             outdated: service.is_some_and(|service| is_outdated(service, task)),
             message: task.status.error.as_deref().or(snapshot.waiting(task.id)).map(str::to_owned),

@@ -1,6 +1,6 @@
 //! The addresses, ports and routes at which services are reachable.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use model::{NetworkId, PortSpec, Protocol, PublishMode, RouteSpec, Service};
 use serde::Serialize;
@@ -24,14 +24,19 @@ impl Endpoints {
     /// Summarizes the endpoints of `services`, routes first.
     pub fn of(services: &[&Service]) -> Self {
         let routes = || services.iter().flat_map(|service| service.served_routes());
-        let published = || {
-            let all = services.iter().flat_map(|service| ports(service));
-            all.filter_map(|port| Some((port.published?, port.protocol)))
-        };
-        let names =
-            routes().map(RouteSpec::name).chain(published().map(|(port, protocol)| format!("{port}/{protocol}")));
+        let published = || services.iter().flat_map(|service| ports(service)).filter_map(published_name);
+        let names = routes().map(RouteSpec::name).chain(published());
         Self { endpoints: names.take(LISTED).collect(), endpoint_count: routes().count() + published().count() }
     }
+}
+
+/// Names a published port, with its address unless it listens on all.
+fn published_name(port: &PortSpec) -> Option<String> {
+    let number = port.published?;
+    Some(match port.host_ip.filter(|address| !address.is_unspecified()) {
+        Some(address) => format!("{}/{}", SocketAddr::new(address, number), port.protocol),
+        None => format!("{number}/{}", port.protocol),
+    })
 }
 
 /// An address on a network. The managers do not know the names of node-local networks.
@@ -60,6 +65,8 @@ pub(super) struct Port {
     protocol: Protocol,
     /// Whether every node accepts connections, rather than only the nodes of the tasks.
     ingress: bool,
+    /// Whether a node accepts connections only from itself.
+    loopback: bool,
 }
 
 impl Port {
@@ -71,6 +78,7 @@ impl Port {
             target,
             protocol,
             ingress: is_balanced && mode == PublishMode::Ingress,
+            loopback: host_ip.is_some_and(|address| address.is_loopback()),
         };
         ports(service).iter().map(port).collect()
     }

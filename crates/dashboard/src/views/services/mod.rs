@@ -9,6 +9,7 @@ mod tests;
 
 use std::cmp::Reverse;
 
+use explain::health::running_images;
 use model::{Service, Task};
 use serde::Serialize;
 
@@ -55,8 +56,8 @@ impl ServiceRow {
 pub struct ServiceDetail {
     #[serde(flatten)]
     summary: ServiceSummary,
-    /// The image with its digest, if it is pinned.
-    image_reference: String,
+    /// The images of the running replicas, each with its digest if it is pinned.
+    image_references: Vec<String>,
     created_at: Option<i64>,
     virtual_ips: Vec<Address>,
     ports: Vec<Port>,
@@ -96,7 +97,7 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
     let vips = service.endpoint.own_vips().filter(|vip| Some(vip.network) != bridge);
     Ok(ServiceDetail {
         summary: ServiceSummary::new(snapshot, service),
-        image_reference: service.spec.container.image.clone(),
+        image_references: running_images(snapshot, service).into_iter().map(str::to_owned).collect(),
         created_at: millis(service.meta.created_at),
         virtual_ips: vips.map(|vip| Address::new(snapshot, vip.network, vip.address)).collect(),
         ports: Port::list(service),

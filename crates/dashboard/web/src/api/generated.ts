@@ -68,7 +68,7 @@ export type Canary = { phase: "starting" | "observing" | "waiting" | "inconclusi
  */
 trial: Trial | null, evidence: [Evidence, Evidence], };
 
-export type Certificate = { state: 'valid' | 'pending' | 'failed' | 'expired' | 'needs attention', source: 'acme' | 'local' | 'secrets', issuer: string, expiresAt: number | null, nextAttempt: number | null, };
+export type Certificate = { health: Health, state: string, source: 'acme' | 'local' | 'secrets', issuer: string, expiresAt: number | null, nextAttempt: number | null, };
 
 /**
  * A setting that differs between two specs. A value is `None` where the setting has its default.
@@ -119,7 +119,11 @@ export type ContainerDetail = { command: string, user: string | null, startedAt:
 /**
  * The names of the environment variables. Their values often contain credentials.
  */
-variables: Array<string>, labels: { [key in string]: string }, networks: Array<Network>, mounts: Array<Mount>, id: string, name: string, node: NodeTarget, image: string, state: string, health: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
+variables: Array<string>, labels: { [key in string]: string }, networks: Array<Network>, mounts: Array<Mount>, id: string, name: string, node: NodeTarget, image: string, state: string, healthCheck: string, health: Health,
+/**
+ * The state, or a more specific word such as `unhealthy`.
+ */
+status: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
 
 /**
  * The containers of one node, or of all nodes.
@@ -130,9 +134,13 @@ export type ContainerList = { nodes: Array<NodeTarget>,
  */
 selected: string | null, canListAll: boolean, containers: Array<ContainerRow>, missing: Array<MissingNode>, };
 
-export type ContainerRow = { id: string, name: string, node: NodeTarget, image: string, state: string, health: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
+export type ContainerRow = { id: string, name: string, node: NodeTarget, image: string, state: string, healthCheck: string, health: Health,
+/**
+ * The state, or a more specific word such as `unhealthy`.
+ */
+status: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
 
-export type CopyRow = { name: string, nodeId: string, node: string, status: 'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', moving: boolean, standby: string | null, standbyProblem: string | null, backedUpAt: number | null, hasBackupProblem: boolean,
+export type CopyRow = { name: string, nodeId: string, node: string, health: Health, status: 'available' | 'moving' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', standby: string | null, standbyProblem: string | null, backedUpAt: number | null, hasBackupProblem: boolean,
 /**
  * The slots whose data this is. `service` is `None` if the service was removed.
  */
@@ -190,7 +198,7 @@ export type GrantRow = { kind: string, allowed: string, used: string, };
 /**
  * How an object is doing, from the least to the most urgent.
  */
-export type Health = "stopped" | "complete" | "healthy" | "starting" | "degraded" | "failing";
+export type Health = "stopped" | "complete" | "healthy" | "starting" | "maintenance" | "degraded" | "failing";
 
 /**
  * An image, without its configuration.
@@ -312,7 +320,7 @@ export type MissingNode = { node: string, reason: string, };
 
 export type Mount = { kind: string, source: string, target: string, readOnly: boolean, };
 
-export type MoveRow = { id: string, volumes: string, source: string, target: string, state: 'moving' | 'complete' | 'failed',
+export type MoveRow = { id: string, volumes: string, source: string, target: string, health: Health, state: 'moving' | 'complete' | 'cancelled' | 'failed',
 /**
  * The number of the current step, from 1 to 5.
  */
@@ -361,26 +369,42 @@ truncated: boolean, };
 /**
  * A node and the labels that admins gave it.
  */
-export type NodeRow = { labels: { [key in string]: string }, id: string, name: string, role: "worker" | "manager", state: "unknown" | "ready" | "down", availability: "active" | "pause" | "drain", manager: 'leader' | 'reachable' | 'unreachable' | null, health: Health, conditions: Array<Condition>, address: string, version: string,
+export type NodeRow = { labels: { [key in string]: string }, id: string, name: string, role: "worker" | "manager", state: "unknown" | "ready" | "down", availability: "active" | "pause" | "drain", manager: 'leader' | 'reachable' | 'unreachable' | null, health: Health,
+/**
+ * The most urgent fact, such as `down`, the name of a condition, `draining` or `ready`.
+ */
+status: string,
+/**
+ * `paused`, `draining` or `drained`, unless the node accepts tasks.
+ */
+restriction: string | null, conditions: Array<Condition>, address: string, version: string,
 /**
  * Whether the dashboard is connected to this node.
  */
 local: boolean,
 /**
- * The number of tasks that run or are about to.
+ * The number of tasks that are starting, running or stopping.
  */
 tasks: number, cpu: Reserved, memory: Reserved, };
 
 /**
  * A node in a list.
  */
-export type NodeSummary = { id: string, name: string, role: "worker" | "manager", state: "unknown" | "ready" | "down", availability: "active" | "pause" | "drain", manager: 'leader' | 'reachable' | 'unreachable' | null, health: Health, conditions: Array<Condition>, address: string, version: string,
+export type NodeSummary = { id: string, name: string, role: "worker" | "manager", state: "unknown" | "ready" | "down", availability: "active" | "pause" | "drain", manager: 'leader' | 'reachable' | 'unreachable' | null, health: Health,
+/**
+ * The most urgent fact, such as `down`, the name of a condition, `draining` or `ready`.
+ */
+status: string,
+/**
+ * `paused`, `draining` or `drained`, unless the node accepts tasks.
+ */
+restriction: string | null, conditions: Array<Condition>, address: string, version: string,
 /**
  * Whether the dashboard is connected to this node.
  */
 local: boolean,
 /**
- * The number of tasks that run or are about to.
+ * The number of tasks that are starting, running or stopping.
  */
 tasks: number, cpu: Reserved, memory: Reserved, };
 
@@ -450,7 +474,11 @@ export type Port = { hostIp: string | null, published: number | null, target: nu
 /**
  * Whether every node accepts connections, rather than only the nodes of the tasks.
  */
-ingress: boolean, };
+ingress: boolean,
+/**
+ * Whether a node accepts connections only from itself.
+ */
+loopback: boolean, };
 
 /**
  * Identifies a line. The default is the position before the first line.
@@ -474,6 +502,10 @@ revision: string,
  */
 command: string, notes: Array<string>,
 /**
+ * A sentence that says which version will run. The notification repeats it.
+ */
+outcome: string | null, warnings: Array<string>,
+/**
  * The services that would have no running task at some point.
  */
 interrupted: Array<string>, diffs: Array<ObjectDiff>,
@@ -493,7 +525,7 @@ export type Problem = {
 /**
  * Stays the same for as long as the object needs attention.
  */
-key: string, severity: Severity, kind: 'quorum' | 'node' | 'service' | 'certificate' | 'backup' | 'standby',
+key: string, severity: Severity, kind: 'quorum' | 'node' | 'service' | 'maintenance' | 'certificate' | 'backup' | 'standby',
 /**
  * The name of the service, the ID of the node, or the host of the certificate. Empty for the quorum.
  */
@@ -540,7 +572,11 @@ updated: number, total: number,
  */
 replicas: Array<Replica>, };
 
-export type Route = { url: string, service: string, target: number, redirect: string | null, ready: number, backends: number,
+export type Route = { url: string, service: string, target: number, redirect: string | null, health: Health,
+/**
+ * A few words, such as `2 of 3 ready`, `idle` or `maintenance`.
+ */
+status: string,
 /**
  * `None` if the route does not use TLS.
  */
@@ -604,9 +640,9 @@ export type ServiceChange = { service: string, action: DiffAction, keys: Array<s
  */
 export type ServiceDetail = {
 /**
- * The image with its digest, if it is pinned.
+ * The images of the running replicas, each with its digest if it is pinned.
  */
-imageReference: string, createdAt: number | null, virtualIps: Array<Address>, ports: Array<Port>, hasRoutes: boolean,
+imageReferences: Array<string>, createdAt: number | null, virtualIps: Array<Address>, ports: Array<Port>, hasRoutes: boolean,
 /**
  * The first few current tasks, starting with those that need attention.
  */
@@ -614,20 +650,36 @@ tasks: Array<TaskRow>,
 /**
  * Includes ended tasks.
  */
-taskCount: number, rollout: Rollout | null, canary: Canary | null, schedule: Schedule | null, id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job', image: string, running: number, desired: number, health: Health,
+taskCount: number, rollout: Rollout | null, canary: Canary | null, schedule: Schedule | null, id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job',
+/**
+ * The images of the running replicas, separated by commas.
+ */
+image: string, running: number, desired: number, completed: number, health: Health,
 /**
  * A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
  */
-status: string, updatedAt: number | null, };
+status: string,
+/**
+ * Which requests get the maintenance page, if any do.
+ */
+maintenance: string | null, updatedAt: number | null, };
 
 /**
  * A row of a table of services.
  */
-export type ServiceRow = { nextRun: number | null, id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job', image: string, running: number, desired: number, health: Health,
+export type ServiceRow = { nextRun: number | null, id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job',
+/**
+ * The images of the running replicas, separated by commas.
+ */
+image: string, running: number, desired: number, completed: number, health: Health,
 /**
  * A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
  */
-status: string, updatedAt: number | null,
+status: string,
+/**
+ * Which requests get the maintenance page, if any do.
+ */
+maintenance: string | null, updatedAt: number | null,
 /**
  * The first few routes and published ports.
  */
@@ -636,11 +688,19 @@ endpoints: Array<string>, endpointCount: number, };
 /**
  * A service in a list.
  */
-export type ServiceSummary = { id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job', image: string, running: number, desired: number, health: Health,
+export type ServiceSummary = { id: string, name: string, stack: string | null, mode: 'replicated' | 'global' | 'replicated-job' | 'global-job',
+/**
+ * The images of the running replicas, separated by commas.
+ */
+image: string, running: number, desired: number, completed: number, health: Health,
 /**
  * A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
  */
-status: string, updatedAt: number | null, };
+status: string,
+/**
+ * Which requests get the maintenance page, if any do.
+ */
+maintenance: string | null, updatedAt: number | null, };
 
 /**
  * The context of `orca dashboard`, and the identity that it has.
@@ -711,7 +771,7 @@ kind: 'stack' | 'project',
 /**
  * The health and the status are those of the least healthy service.
  */
-health: Health, status: string, serviceCount: number, running: number, desired: number, updatedAt: number | null,
+health: Health, status: string, serviceCount: number, running: number, desired: number, completed: number, updatedAt: number | null,
 /**
  * The first few routes and published ports.
  */
@@ -728,7 +788,7 @@ kind: 'stack' | 'project',
 /**
  * The health and the status are those of the least healthy service.
  */
-health: Health, status: string, serviceCount: number, running: number, desired: number, updatedAt: number | null,
+health: Health, status: string, serviceCount: number, running: number, desired: number, completed: number, updatedAt: number | null,
 /**
  * The first few routes and published ports.
  */
@@ -769,9 +829,13 @@ name: string, serviceId: string, service: string, nodeId: string | null, node: s
  */
 state: string, desired: string,
 /**
- * False for a task that is only kept as history.
+ * False for a task that has been told to stop.
  */
-live: boolean, canary: boolean,
+live: boolean,
+/**
+ * Whether the task is only kept as history.
+ */
+ended: boolean, canary: boolean,
 /**
  * Whether the task runs another spec than the service's current one.
  */
@@ -798,9 +862,13 @@ name: string, serviceId: string, service: string, nodeId: string | null, node: s
  */
 state: string, desired: string,
 /**
- * False for a task that is only kept as history.
+ * False for a task that has been told to stop.
  */
-live: boolean, canary: boolean,
+live: boolean,
+/**
+ * Whether the task is only kept as history.
+ */
+ended: boolean, canary: boolean,
 /**
  * Whether the task runs another spec than the service's current one.
  */

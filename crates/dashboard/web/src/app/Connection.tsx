@@ -1,7 +1,7 @@
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { reconnect, useConnection, useView } from "../api";
 import type { ConnectionStatus } from "../api/generated";
-import { Button, Callout, capitalize, type Tone, toast } from "../components";
+import { Button, Callout, capitalize, Prose, type Tone, toast } from "../components";
 
 /** Returns the state of both links: from the browser to `orca dashboard`, and from there to the daemon. */
 function useStatus() {
@@ -33,9 +33,13 @@ export function LiveIndicator() {
 export function ConnectionBanner() {
   const { offline, status } = useStatus();
   const notice = status?.notice;
+  // The first status may have a notice from before the page was loaded.
+  const seenAt = useRef<number | undefined>(undefined);
   useEffect(() => {
-    if (notice?.at) toast(notice.message, "info");
-  }, [notice?.at, notice?.message]);
+    if (!status) return;
+    if (notice && notice.at > (seenAt.current ?? notice.at)) toast(notice.message, "info");
+    seenAt.current = notice?.at ?? seenAt.current ?? 0;
+  }, [status, notice]);
 
   return (
     <section class="connection-banner" aria-label="Connection" aria-live="polite">
@@ -55,7 +59,10 @@ export function ConnectionBanner() {
       )}
       {!offline && status && status.state !== "connected" && status.state !== "connecting" && (
         <Callout tone={status.state === "worker" ? "info" : "warn"} title={status.title}>
-          {capitalize(status.message)}
+          <Prose text={capitalize(status.message)} />
+          {(status.state === "noLeader" || status.state === "unreachable") && (
+            <p>This page shows the last known state.</p>
+          )}
         </Callout>
       )}
     </section>

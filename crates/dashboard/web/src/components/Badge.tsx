@@ -19,6 +19,7 @@ export const HEALTH_TONES: Record<Health, Tone> = {
   complete: "neutral",
   healthy: "ok",
   starting: "info",
+  maintenance: "warn",
   degraded: "warn",
   failing: "danger",
 };
@@ -57,7 +58,7 @@ export function Status({ tone = "neutral", busy, title, children }: BadgeProps &
   );
 }
 
-export function HealthBadge({ health, label = health }: { health: Health; label?: string }) {
+export function HealthBadge({ health, label = health, title }: { health: Health; label?: string; title?: string }) {
   const text = capitalize(safeText(label));
   if (health === "complete")
     return (
@@ -67,7 +68,7 @@ export function HealthBadge({ health, label = health }: { health: Health; label?
       </Badge>
     );
   return (
-    <Status tone={HEALTH_TONES[health]} busy={health === "starting"}>
+    <Status tone={HEALTH_TONES[health]} busy={health === "starting"} title={title}>
       {text}
     </Status>
   );

@@ -29,7 +29,8 @@ function failureTitle(error: unknown): string {
 
 /** Previews an action and asks for confirmation. */
 export function ActionDialog({ title, verb, done, request, onClose, children }: Props) {
-  const { key, preview, error, refresh } = usePreview(request);
+  const [revealed, setRevealed] = useState(false);
+  const { key, preview, error, refresh } = usePreview(request, revealed);
   const [busy, setBusy] = useState(false);
   const [rejection, setRejection] = useState<{ key: string; error: unknown }>();
   const failure = rejection?.key === key ? rejection : undefined;
@@ -46,7 +47,7 @@ export function ActionDialog({ title, verb, done, request, onClose, children }: 
     setBusy(true);
     try {
       await post("/api/actions/confirm", { request, revision: preview.revision });
-      toast(done);
+      toast(preview.outcome ? `${done} ${preview.outcome}` : done);
       if (open.current) onClose();
     } catch (error) {
       if (open.current) setRejection({ key, error });
@@ -92,7 +93,7 @@ export function ActionDialog({ title, verb, done, request, onClose, children }: 
           </Callout>
         )}
         {request && !preview && !error && <Loading label="Planning the change" rows={4} />}
-        {preview && !failure && <PreviewDetails preview={preview} />}
+        {preview && !failure && <PreviewDetails preview={preview} revealed={revealed} onReveal={setRevealed} />}
       </div>
     </Dialog>
   );

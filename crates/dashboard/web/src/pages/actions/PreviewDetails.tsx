@@ -11,6 +11,7 @@ import {
   safeText,
   type Tone,
 } from "../../components";
+import { RevealButton } from "../services/Reveal";
 
 const TONES: Record<Effect, Tone> = {
   pending: "warn",
@@ -21,15 +22,28 @@ const TONES: Record<Effect, Tone> = {
   stop: "danger",
 };
 
-export function PreviewDetails({ preview }: { preview: Preview }) {
-  const { notes, interrupted, counts, diffs, tasks, command } = preview;
+interface Props {
+  preview: Preview;
+  revealed: boolean;
+  onReveal: (revealed: boolean) => void;
+}
+
+export function PreviewDetails({ preview, revealed, onReveal }: Props) {
+  const { outcome, notes, warnings, interrupted, counts, diffs, tasks, command } = preview;
+  const hasHiddenValues = diffs.some(({ changes }) => changes.some((change) => change.hidden));
   return (
     <>
+      {outcome && <Callout title={outcome} />}
       {notes.length > 0 && (
         <div>
           <Prose text={notes.join(" ")} />
         </div>
       )}
+      {warnings.map((warning) => (
+        <Callout key={warning} tone="warn">
+          {capitalize(warning)}
+        </Callout>
+      ))}
       {interrupted.length > 0 && (
         <Callout
           tone="warn"
@@ -40,6 +54,11 @@ export function PreviewDetails({ preview }: { preview: Preview }) {
       {diffs.map((diff) => (
         <SpecChanges key={diff.name} diff={diff} />
       ))}
+      {(hasHiddenValues || revealed) && (
+        <div>
+          <RevealButton revealed={revealed} onChange={onReveal} />
+        </div>
+      )}
       {tasks.length > 0 && <Tasks preview={preview} />}
       <section>
         <h3>Equivalent command</h3>

@@ -24,7 +24,8 @@ const WORDING = {
   endMaintenance: { icon: Wrench, verb: "End maintenance", title: "End maintenance of", done: "Ended maintenance of" },
 };
 
-function wording(action: ServiceAction, service: string) {
+/** Returns the texts of an action's dialog. */
+export function wording(action: ServiceAction, service: string) {
   const { verb, title, done } = WORDING[action];
   return { verb, title: `${title} ${service}`, done: `${done} ${service}.` };
 }

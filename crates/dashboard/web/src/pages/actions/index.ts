@@ -1,3 +1,4 @@
+export { EndMaintenance } from "./EndMaintenance";
 export { NodeActions } from "./NodeActions";
 export { ServiceActions } from "./ServiceActions";
 export { StackRollback } from "./StackRollback";

@@ -14,13 +14,13 @@ interface Answer {
 }
 
 /** Fetches the preview of `request`. Never returns that of an earlier request. `key` identifies the attempt. */
-export function usePreview(request: Action | null): Answer & { refresh: () => void } {
+export function usePreview(request: Action | null, reveal: boolean): Answer & { refresh: () => void } {
   const [attempt, setAttempt] = useState(0);
   const [answer, setAnswer] = useState<Answer>();
-  const key = JSON.stringify([request, attempt]);
+  const key = JSON.stringify([request && { ...request, reveal }, attempt]);
 
   useEffect(() => {
-    const [body] = JSON.parse(key) as [Action | null];
+    const [body] = JSON.parse(key) as [object | null];
     if (!body) return;
     let current = true;
     const timer = setTimeout(() => {

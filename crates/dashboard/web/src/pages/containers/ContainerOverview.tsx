@@ -43,7 +43,7 @@ export function ContainerOverview({ container }: { container: ContainerDetail })
         </Callout>
       )}
       {container.oomKilled && <Callout tone="danger" title="The container ran out of memory and was killed" />}
-      {state === "running" && container.health === "unhealthy" && (
+      {state === "running" && container.healthCheck === "unhealthy" && (
         <Callout tone="danger" title="The health check is failing">
           {container.healthOutput}
         </Callout>

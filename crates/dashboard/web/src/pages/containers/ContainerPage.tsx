@@ -2,11 +2,10 @@ import { SquareTerminal } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
 import type { ContainerDetail } from "../../api/generated";
-import { EmptyState, Page, paths, Tabs, View } from "../../components";
+import { EmptyState, HealthBadge, Page, paths, Tabs, View } from "../../components";
 import { LogView } from "../logs/LogView";
 import { Shell } from "../shell/Shell";
 import { ContainerOverview } from "./ContainerOverview";
-import { ContainerState } from "./ContainerState";
 
 const CRUMBS = [{ label: "Containers", href: "/containers" }];
 
@@ -24,7 +23,7 @@ export function ContainerPage({ node, id, tab }: { node: string; id: string; tab
         <Page
           title={container.name}
           crumbs={CRUMBS}
-          status={<ContainerState container={container} />}
+          status={<HealthBadge health={container.health} label={container.status} />}
           tabs={<Tabs base={paths.container(node, id)} tabs={tabs} />}
           fill={fill}
         >

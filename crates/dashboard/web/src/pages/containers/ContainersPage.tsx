@@ -8,6 +8,7 @@ import {
   type Column,
   capitalize,
   EmptyState,
+  HealthBadge,
   Name,
   Page,
   paths,
@@ -18,7 +19,6 @@ import {
   useQueryParam,
   View,
 } from "../../components";
-import { ContainerState } from "./ContainerState";
 
 const COLUMNS: Column<ContainerRow>[] = [
   {
@@ -31,7 +31,7 @@ const COLUMNS: Column<ContainerRow>[] = [
     id: "state",
     header: "State",
     sort: (row) => `${row.state === "running" ? 0 : 1} ${row.state} ${row.name}`,
-    cell: (row) => <ContainerState container={row} />,
+    cell: (row) => <HealthBadge health={row.health} label={row.status} />,
   },
   {
     id: "node",

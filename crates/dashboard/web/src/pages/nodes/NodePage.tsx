@@ -74,7 +74,7 @@ function Capacity({ node: { id, tasks, cpu, memory }, volumes }: NodeDetail) {
   const inSwarm = useInSwarm();
   return (
     <Stats>
-      <Stat icon={Box} label="Tasks" value={tasks} hint="Running or starting" />
+      <Stat icon={Box} label="Tasks" value={tasks} hint="Starting, running or stopping" />
       {inSwarm && (
         <Stat
           icon={HardDrive}
@@ -101,7 +101,7 @@ function Capacity({ node: { id, tasks, cpu, memory }, volumes }: NodeDetail) {
 
 function Tasks({ tasks }: { tasks: TaskRow[] }) {
   const [ended, setEnded] = useQueryParam("ended");
-  const shown = tasks.filter((task) => ended || task.live).sort((a, b) => compareText(a.name, b.name));
+  const shown = tasks.filter((task) => ended || !task.ended).sort((a, b) => compareText(a.name, b.name));
   return (
     <Card
       title="Tasks"

@@ -1,20 +1,25 @@
 import type { NodeSummary } from "../../api/generated";
-import { Badge, capitalize, Status } from "../../components";
+import { Badge, capitalize, HealthBadge, Status } from "../../components";
 
-const TONES = { ready: "ok", down: "danger", unknown: "warn" } as const;
+/** The most urgent fact about a node. */
+export function NodeBadge({ node: { health, status, conditions } }: { node: NodeSummary }) {
+  return <HealthBadge health={health} label={status} title={conditions.find(({ name }) => name === status)?.message} />;
+}
 
+/** All facts about a node, the most urgent first. */
 export function NodeStatus({ node }: { node: NodeSummary }) {
+  const { status, restriction, conditions } = node;
   return (
     <span class="row">
-      <Status tone={TONES[node.state]}>{capitalize(node.state)}</Status>
-      {node.availability !== "active" && (
-        <Badge tone="warn">{node.availability === "drain" ? "Drained" : "Paused"}</Badge>
-      )}
-      {node.conditions.map(({ name, message }) => (
-        <Status key={name} tone="warn" title={message}>
-          {name}
-        </Status>
-      ))}
+      <NodeBadge node={node} />
+      {restriction && restriction !== status && <Badge>{capitalize(restriction)}</Badge>}
+      {conditions
+        .filter(({ name }) => name !== status)
+        .map(({ name, message }) => (
+          <Status key={name} tone="warn" title={message}>
+            {name}
+          </Status>
+        ))}
     </span>
   );
 }

@@ -88,7 +88,7 @@ function Totals({ overview }: { overview: Overview }) {
           icon={Crown}
           href="/nodes"
           hint={leader ? `Leader: ${leader}` : "No leader"}
-          {...ratio(managers)}
+          {...(leader ? ratio(managers) : { value: "Unknown", tone: "warn" as const })}
         />
       )}
     </Stats>

@@ -15,6 +15,7 @@ import {
   ToneIcon,
   WhyText,
 } from "../../components";
+import { EndMaintenance } from "../actions";
 
 const COLLAPSED_COUNT = 8;
 
@@ -22,6 +23,7 @@ const TONES: Record<Problem["severity"], Tone> = { critical: "danger", warning: 
 
 const LINKS: Record<Problem["kind"], (target: string) => string> = {
   service: paths.service,
+  maintenance: paths.service,
   node: paths.node,
   backup: () => "/backups",
   standby: () => "/volumes",
@@ -80,6 +82,7 @@ function ProblemItem({ problem: { severity, kind, target, title, why } }: { prob
           Logs
         </LinkButton>
       )}
+      {kind === "maintenance" && <EndMaintenance service={target} />}
       <WhyText why={why} />
     </li>
   );

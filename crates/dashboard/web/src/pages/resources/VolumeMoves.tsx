@@ -1,9 +1,7 @@
 import type { MoveRow } from "../../api/generated";
-import { Card, type Column, capitalize, Meter, Name, Prose, Status, Table } from "../../components";
+import { Card, type Column, capitalize, HealthBadge, Meter, Name, Prose, Table } from "../../components";
 
 const MOVE_STEPS = 5;
-
-const TONES = { moving: "info", complete: "ok", failed: "danger" } as const;
 
 function progress({ state, step, message }: MoveRow) {
   return (
@@ -39,11 +37,7 @@ const COLUMNS: Column<MoveRow>[] = [
   {
     id: "state",
     header: "State",
-    cell: ({ state }) => (
-      <Status tone={TONES[state]} busy={state === "moving"}>
-        {capitalize(state)}
-      </Status>
-    ),
+    cell: ({ health, state }) => <HealthBadge health={health} label={state} />,
   },
   { id: "details", header: "Details", cell: progress, wrap: true },
 ];

@@ -7,6 +7,7 @@ import {
   capitalize,
   EmptyState,
   formatBytes,
+  HealthBadge,
   Name,
   Page,
   Prose,
@@ -60,16 +61,6 @@ function sizeColumn<T>(lookUp: (row: T) => number | undefined): Column<T> {
   return { id: "size", header: "Size", cell, sort, align: "right" };
 }
 
-function CopyStatus({ status, moving }: CopyRow) {
-  if (moving)
-    return (
-      <Status tone="info" busy>
-        Moving
-      </Status>
-    );
-  return <Status tone={status === "available" ? "ok" : "danger"}>{capitalize(status)}</Status>;
-}
-
 function standbyCell({ standby, standbyProblem }: CopyRow) {
   if (!standby || !standbyProblem) return standby;
   return (
@@ -113,7 +104,12 @@ function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSize
       ),
       sort: (copy) => copy.node,
     },
-    { id: "status", header: "Status", cell: (copy) => <CopyStatus {...copy} />, sort: (copy) => copy.status },
+    {
+      id: "status",
+      header: "Status",
+      cell: (copy) => <HealthBadge health={copy.health} label={copy.status} />,
+      sort: (copy) => copy.status,
+    },
     sizeColumn((copy) => sizes[copy.nodeId]?.[copy.name]),
     { id: "users", header: "Used by", cell: (copy) => <Slots {...copy} /> },
     { id: "standby", header: "Standby", cell: standbyCell, wrap: copies.some((copy) => copy.standbyProblem) },
@@ -123,7 +119,7 @@ function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSize
       header: "Actions",
       hideHeader: true,
       align: "right",
-      cell: (copy) => <VolumeActions volume={copy.name} node={copy.nodeId} moving={copy.moving} />,
+      cell: (copy) => <VolumeActions volume={copy.name} node={copy.nodeId} moving={copy.status === "moving"} />,
     },
   ];
   return (
@@ -135,7 +131,7 @@ function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSize
       defaultSort="name"
       pageSize={20}
       search={(copy) => [copy.name, copy.node, ...copy.users.map((user) => user.name)].join(" ")}
-      filters={[{ id: "status", label: "Status", value: (copy) => (copy.moving ? "moving" : copy.status) }]}
+      filters={[{ id: "status", label: "Status", value: (copy) => copy.status }]}
       empty={
         <EmptyState icon={HardDrive} title="No named volumes" command="orca volume create data">
           A volume keeps its data when a container is replaced.

@@ -1,30 +1,23 @@
 import { useView } from "../../api";
-import type { Certificate, Route } from "../../api/generated";
+import type { Route } from "../../api/generated";
 import {
   Callout,
   Card,
   type Column,
-  capitalize,
+  HealthBadge,
   Name,
   Prose,
   paths,
-  Status,
   safeText,
   Table,
   Time,
-  type Tone,
   View,
 } from "../../components";
+import { EndMaintenance } from "../actions";
+import { urgency } from "../services/cells";
 
 const MAX_PROBLEMS = 5;
 const SOURCES = { acme: "ACME", local: "Local CA", secrets: "From secrets" };
-const TONES: Record<Certificate["state"], Tone> = {
-  valid: "ok",
-  pending: "info",
-  failed: "danger",
-  expired: "danger",
-  "needs attention": "warn",
-};
 
 function RouteLink({ url }: Route) {
   // A wildcard host is not an address that a browser can open.
@@ -36,23 +29,21 @@ function RouteLink({ url }: Route) {
   );
 }
 
-function Backends({ ready, backends }: Route) {
-  const tone = ready === 0 ? "danger" : ready < backends ? "warn" : "ok";
+function RouteStatus({ health, status, service }: Route) {
   return (
-    <Status tone={tone}>
-      {ready} of {backends} ready
-    </Status>
+    <span class="row">
+      <HealthBadge health={health} label={status} />
+      {health === "maintenance" && <EndMaintenance service={service} />}
+    </span>
   );
 }
 
 function CertificateState({ certificate }: Route) {
   if (!certificate) return <span class="muted">No TLS</span>;
-  const { state, source, issuer, nextAttempt } = certificate;
+  const { health, state, source, issuer, nextAttempt } = certificate;
   return (
     <span class="row">
-      <Status tone={TONES[state]} busy={state === "pending"}>
-        {capitalize(state)}
-      </Status>
+      <HealthBadge health={health} label={state} />
       <span class="muted" title={safeText(issuer)}>
         {SOURCES[source]}
         {nextAttempt && (
@@ -85,12 +76,7 @@ export const ROUTE_COLUMNS: Column<Route>[] = [
     header: "Target",
     cell: (route) => (route.redirect ? <Name value={`Redirect to ${route.redirect}`} /> : `Port ${route.target}`),
   },
-  {
-    id: "backends",
-    header: "Backends",
-    cell: (route) => !route.redirect && <Backends {...route} />,
-    sort: (route) => route.ready,
-  },
+  { id: "status", header: "Status", cell: (route) => <RouteStatus {...route} />, sort: urgency },
   { id: "certificate", header: "Certificate", cell: (route) => <CertificateState {...route} /> },
   {
     id: "expires",

@@ -2,6 +2,11 @@ import { useView } from "../../api";
 import type { Port, ServiceDetail, TaskRow } from "../../api/generated";
 import { Card, type Column, Name, Table } from "../../components";
 
+function reach({ ingress, loopback }: Port): string {
+  const nodes = ingress ? "Every node" : "Nodes that run a task";
+  return loopback ? `${nodes}, only locally` : nodes;
+}
+
 export function PortsCard({ service }: { service: ServiceDetail }) {
   const running = service.tasks.filter((task) => ["running", "unhealthy"].includes(task.state));
   const chosen = (port: Port) =>
@@ -12,7 +17,7 @@ export function PortsCard({ service }: { service: ServiceDetail }) {
     { id: "published", header: "Published port", cell: (port) => port.published ?? chosen(port) },
     { id: "target", header: "Container port", cell: (port) => `${port.target}/${port.protocol}` },
     { id: "address", header: "Address", cell: (port) => port.hostIp ?? "All addresses" },
-    { id: "mode", header: "Reachable on", cell: (port) => (port.ingress ? "Every node" : "Nodes that run a task") },
+    { id: "mode", header: "Reachable on", cell: reach },
   ];
   return (
     <Card title="Ports" flush>

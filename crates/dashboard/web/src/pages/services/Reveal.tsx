@@ -14,6 +14,11 @@ export function Reveal({ stack, revealed, onChange }: Props) {
   if (!mayChange(useSession(), stack)) {
     return <span class="muted small">Your role cannot read or compare environment values.</span>;
   }
+  return <RevealButton revealed={revealed} onChange={onChange} />;
+}
+
+/** The button alone, for a user who is known to have access. */
+export function RevealButton({ revealed, onChange }: Omit<Props, "stack">) {
   return (
     <Button icon={revealed ? EyeOff : Eye} onClick={() => onChange(!revealed)}>
       {revealed ? "Hide values" : "Reveal values"}

@@ -1,5 +1,5 @@
 import type { ServiceDetail } from "../../api/generated";
-import { Card, capitalize, Explanation, Facts, Id, LinkButton, Name, paths, Time } from "../../components";
+import { Callout, Card, capitalize, Explanation, Facts, Id, LinkButton, Name, paths, Time } from "../../components";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { RoutesCard } from "../routes/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
@@ -14,6 +14,11 @@ export function ServiceOverview({ service }: { service: ServiceDetail }) {
   const source = { kind: "service", id: name } as const;
   return (
     <>
+      {service.maintenance && (
+        <Callout tone="warn" title="In maintenance">
+          {service.maintenance}
+        </Callout>
+      )}
       {isUnhealthy(service) && (
         <Card title="Why it needs attention">
           <Explanation kind="service" id={service.id} />
@@ -50,16 +55,26 @@ export function ServiceOverview({ service }: { service: ServiceDetail }) {
 
 function Details({ service }: { service: ServiceDetail }) {
   const { rollout, virtualIps } = service;
-  const digest = service.imageReference.split("@sha256:")[1];
+  const digests = service.imageReferences.flatMap((reference) => reference.split("@sha256:")[1] ?? []);
   return (
     <Card title="Details">
       <Facts
         wide
         items={[
-          (service.desired > 0 || !service.mode.endsWith("job")) && ["Replicas", <Replicas {...service} />],
+          (service.desired + service.completed > 0 || !service.mode.endsWith("job")) && [
+            "Replicas",
+            <Replicas {...service} />,
+          ],
           ["Mode", capitalize(service.mode.replace("-", " "))],
           ["Image", <Name value={service.image} mono />],
-          digest !== undefined && ["Digest", <Id value={digest} />],
+          digests.length > 0 && [
+            "Digest",
+            <span class="row">
+              {digests.map((digest) => (
+                <Id key={digest} value={digest} />
+              ))}
+            </span>,
+          ],
           virtualIps.length > 0 && ["Virtual IPs", <Addresses addresses={virtualIps} />],
           ["ID", <Id value={service.id} />],
           ["Created", <Time value={service.createdAt} />],

@@ -1,10 +1,10 @@
 // Small parts that the pages of stacks, services and tasks share.
 
 import type { Address, Health } from "../../api/generated";
-import { Badge, Name, safeText } from "../../components";
+import { Badge, Name } from "../../components";
 import "./services.css";
 
-const BY_URGENCY: Health[] = ["failing", "degraded", "starting", "healthy", "complete", "stopped"];
+const BY_URGENCY: Health[] = ["failing", "degraded", "maintenance", "starting", "healthy", "complete", "stopped"];
 
 /** A sort key that puts problems first. */
 export function urgency({ health }: { health: Health }): number {
@@ -15,7 +15,8 @@ export function isUnhealthy({ health }: { health: Health }): boolean {
   return health === "failing" || health === "degraded";
 }
 
-export function Replicas({ running, desired }: { running: number; desired: number }) {
+export function Replicas({ running, desired, completed }: { running: number; desired: number; completed: number }) {
+  if (desired === 0 && completed > 0) return <span class="muted">{completed} completed</span>;
   const share = desired === 0 ? 0 : Math.min(running / desired, 1);
   return (
     <span class="replicas">
@@ -29,9 +30,11 @@ export function Replicas({ running, desired }: { running: number; desired: numbe
 
 export function Endpoints({ endpoints, endpointCount }: { endpoints: string[]; endpointCount: number }) {
   return (
-    <span class="row">
+    <span class="row endpoints">
       {endpoints.map((endpoint) => (
-        <Badge key={endpoint}>{safeText(endpoint)}</Badge>
+        <Badge key={endpoint}>
+          <Name value={endpoint} />
+        </Badge>
       ))}
       {endpointCount > endpoints.length && <span class="muted small">+{endpointCount - endpoints.length}</span>}
     </span>

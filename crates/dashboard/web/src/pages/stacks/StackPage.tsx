@@ -1,6 +1,7 @@
 import { useView } from "../../api";
 import type { StackDetail } from "../../api/generated";
-import { Card, capitalize, Explanation, HealthBadge, Page, paths, plural, Tabs, View } from "../../components";
+import { Callout, Card, capitalize, Explanation, HealthBadge, Page, paths, plural, Tabs, View } from "../../components";
+import { EndMaintenance } from "../actions";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { LogView } from "../logs/LogView";
 import { RoutesCard } from "../routes/RouteTable";
@@ -60,6 +61,19 @@ function Overview({ stack }: { stack: StackDetail }) {
   const unhealthy = stack.services.filter(isUnhealthy).sort((a, b) => urgency(a) - urgency(b));
   return (
     <>
+      {stack.services.map(
+        ({ id, name, maintenance }) =>
+          maintenance && (
+            <Callout
+              key={id}
+              tone="warn"
+              title={`${name} is in maintenance`}
+              action={<EndMaintenance service={name} />}
+            >
+              {maintenance}
+            </Callout>
+          ),
+      )}
       <StackServiceTable services={stack.services} />
       {unhealthy.slice(0, MAX_EXPLANATIONS).map(({ id, name }) => (
         <Card key={id} title={`Why ${name} needs attention`}>

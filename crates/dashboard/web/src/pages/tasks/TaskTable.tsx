@@ -20,7 +20,7 @@ function TaskName(task: TaskRow) {
       <Name value={task.name} href={paths.task(task.id)} />
       {task.run !== null && <Badge>Run {task.run}</Badge>}
       {task.live && task.canary && <Badge tone="info">Canary</Badge>}
-      {!task.live && <Badge>Ended</Badge>}
+      {task.ended && <Badge>Ended</Badge>}
     </span>
   );
 }

@@ -29,7 +29,9 @@ export function ServiceLegend({ services, selected, onSelect }: ServiceLegendPro
         >
           <Name value={service.name} swatch />
           {service.desired > 0 && <span class="muted">{`${service.running}/${service.desired}`}</span>}
-          {hasProblem(service) && <ToneIcon tone={HEALTH_TONES[service.health]} size={12} />}
+          {(hasProblem(service) || service.health === "maintenance") && (
+            <ToneIcon tone={HEALTH_TONES[service.health]} size={12} />
+          )}
           {service.health === "starting" && <Spinner size={12} />}
         </Button>
       ))}

@@ -1,7 +1,8 @@
 import { CircleDashed, Crown, Server } from "lucide-preact";
 import { Component } from "preact";
 import type { NodeSummary, Reserved } from "../../api/generated";
-import { capitalize, formatPercent, Meter, Name, paths, plural, Status, safeText } from "../../components";
+import { capitalize, formatPercent, Meter, Name, paths, plural, safeText } from "../../components";
+import { NodeBadge } from "../nodes/NodeStatus";
 import { TaskList, type TaskListProps } from "./TaskList";
 
 interface NodeCardProps extends TaskListProps {
@@ -53,26 +54,10 @@ function NodeHeader({ node, count }: { node: NodeSummary; count: string }) {
       <h2>
         <Name value={node.name} href={paths.node(node.id)} />
       </h2>
-      <NodeStatus node={node} />
+      <NodeBadge node={node} />
       <p class="muted small">{`${isLeader ? "Leader" : capitalize(node.role)} · ${count}`}</p>
     </header>
   );
-}
-
-/** The most urgent fact about a node. */
-function NodeStatus({ node }: { node: NodeSummary }) {
-  const condition = node.conditions[0];
-  if (node.state === "down") return <Status tone="danger">Down</Status>;
-  if (node.manager === "unreachable") return <Status tone="warn">Unreachable</Status>;
-  if (node.state === "unknown") return <Status tone="warn">Unknown</Status>;
-  if (condition)
-    return (
-      <Status tone="warn" title={condition.message}>
-        {capitalize(safeText(condition.name))}
-      </Status>
-    );
-  if (node.availability !== "active") return <Status>{node.availability === "drain" ? "Drained" : "Paused"}</Status>;
-  return <Status tone="ok">Ready</Status>;
 }
 
 function Reservation({ label, amount: { reserved, total } }: { label: string; amount: Reserved }) {
