@@ -1,12 +1,19 @@
 //! Judges the first revision of a service. It is stable from the start, and so has no rollout that would.
 
-use model::{ErrorText, FailureAction, Service, SlotKey, Task, TaskState, Timestamp};
+use std::time::Duration;
+
+use model::{ContainerPhase, ErrorText, FailureAction, Service, SlotKey, Task, TaskState, Timestamp};
 
 use super::dependencies::{self, DependencyStatus};
 use super::slots::DesiredSlots;
-use super::task::{is_available, is_failing, progressed_at};
+use super::task::{has_failed_before, is_available, is_failing, progressed_at};
 use super::{Plan, latest, progress, update};
 use crate::state::{Command, State};
+
+/// The number of crashes with which a task fails the first release of its stack.
+const CRASHES_MAX: u32 = 3;
+/// How long after its start a neighbour may still be the reason for those crashes.
+const NEIGHBOUR_WARM_UP: Duration = Duration::from_secs(30);
 
 /// Records the success of a new service, once all its replicas have been ready for the monitoring period.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) {
@@ -51,6 +58,45 @@ pub fn task_failure(state: &State, service: &Service) -> Option<ErrorText> {
     let failed = Vec::from_iter(replicas.iter().copied().filter(has_failed));
     update::excess_failure(&config, &failed, replicas.len())
         .filter(|_| config.failure_action != FailureAction::Continue)
+}
+
+/// Returns why a task of a stack's first release keeps crashing. With nothing to return to, it may restart until the
+/// other services are up.
+pub fn crash_loop(state: &State, service: &Service, stack: &str) -> Option<ErrorText> {
+    let config = service.active_config();
+    let is_looping = |task: &&Task| {
+        task.status.containers().any(|container| container.phase == ContainerPhase::Restarting)
+            && task.status.restart_count().saturating_add(task.failed_attempts) >= CRASHES_MAX
+    };
+
+    let replicas = Vec::from_iter(state.replicas_of(service, service.spec_version));
+    let mut failed = Vec::from_iter(replicas.iter().copied().filter(is_looping));
+    if failed.is_empty() || config.tolerate_restarts || config.failure_action == FailureAction::Continue {
+        return None;
+    }
+
+    let up_at = neighbours_up_at(state, service, stack)?;
+    failed.retain(|task| task.meta.updated_at > up_at);
+    update::excess_failure(&config, &failed, replicas.len())
+}
+
+/// Returns from when the other services of the stack count as up, or `None` while one is starting or a job runs. Tasks
+/// that have failed, or that wait for a node or a dependency, do not count: they may never start.
+fn neighbours_up_at(state: &State, service: &Service, stack: &str) -> Option<Timestamp> {
+    let is_awaited = |task: &&Task| task.desired == TaskState::Running && task.node.is_some();
+    let mut up_at = Timestamp::NEVER;
+
+    for other in state.services_of_stack(stack).filter(|other| other.id != service.id && !other.is_scheduled()) {
+        for task in state.tasks_of(other.id).filter(is_awaited) {
+            let is_serving = task.status.is_serving() && !state.is_one_off(other);
+            if task.status.state == TaskState::Complete || is_serving && !has_failed_before(task) {
+                up_at = up_at.max(task.meta.updated_at.plus(NEIGHBOUR_WARM_UP));
+            } else if !has_failed_before(task) {
+                return None;
+            }
+        }
+    }
+    Some(up_at)
 }
 
 /// Returns why the new service cannot succeed any more: a dependency has failed, or it has made no progress `since`

@@ -1,6 +1,6 @@
 //! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
 
-use model::{ErrorText, Node, Service, Task, Timestamp, UpdateState};
+use model::{ErrorText, Health, Node, Service, Task, Timestamp, UpdateState};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -142,5 +142,9 @@ pub fn task_blocker(state: &State, task: &Task) -> String {
 fn not_serving_reason(task: &Task) -> String {
     let status = &task.status;
     let reason = format!("task {} is {}, but does not serve", task.name, status.state);
-    if status.has_detail() { format!("{reason}: {}", status.message) } else { reason }
+    match &status.container {
+        _ if status.has_detail() => format!("{reason}: {}", status.message),
+        Some(container) if container.health == Health::Starting => format!("{reason}: its health check has not passed"),
+        _ => reason,
+    }
 }

@@ -184,8 +184,10 @@ fn outcome(
     } else if service.has_unfinished_rollout() {
         Outcome::Pending
     } else if service.is_new {
-        // With nothing to return to, a task may as well restart until its neighbours are up.
-        let crash = state.last_good_release(&release.stack).and_then(|_| first_revision::task_failure(state, service));
+        let crash = match state.last_good_release(&release.stack) {
+            Some(_) => first_revision::task_failure(state, service),
+            None => first_revision::crash_loop(state, service, &release.stack),
+        };
         let failure = crash.or_else(|| first_revision::final_failure(state, service, release.at, now, plan));
         failure.map_or(Outcome::Pending, Outcome::Failed)
     } else {

@@ -166,5 +166,7 @@ pub fn replicas_among<'a>(
 /// Returns whether a task must stay in the history when its slot is given up: to show where the slot's data is if it
 /// comes back, or for the logs of a failed release.
 fn must_remember(service: &Service, task: &Task) -> bool {
-    task.home.is_some() || service.retiring
+    let rollback = service.update.as_ref().filter(|update| update.state.is_rollback());
+    let is_blamed = rollback.and_then(|it| it.reason.as_deref()).is_some_and(|it| it.contains(&task.id.to_string()));
+    task.home.is_some() || service.retiring || is_blamed
 }

@@ -289,9 +289,10 @@ pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: 
         || first_attempt.is_some_and(|task| !plan.has_elapsed(task.meta.updated_at, service.active_config().delay, now))
 }
 
-/// Describes why a task failed.
+/// Describes why a task failed. `explain::failure` reads these words, and those of [`excess_failure`].
 pub fn failure_reason(task: &Task) -> ErrorText {
     task.status.error.clone().or_else(|| member_failure(task)).unwrap_or_else(|| match &task.status.container {
+        Some(container) if container.oom_killed => "it ran out of memory and was killed (OOM)".into(),
         Some(container) if container.health == Health::Unhealthy && !task.spec.container.probes.is_empty() => {
             "its startup or liveness probe failed".into()
         }
@@ -312,6 +313,7 @@ pub fn failure_reason(task: &Task) -> ErrorText {
 fn member_failure(task: &Task) -> Option<ErrorText> {
     let (member, status) = task.failing_member()?;
     let what = match status.exit_code {
+        _ if status.oom_killed => "ran out of memory and was killed (OOM)".to_owned(),
         _ if status.health == Health::Unhealthy => "failed its health check".to_owned(),
         Some(code) if code != 0 || status.phase == ContainerPhase::Restarting => {
             format!("exited with code {code}")

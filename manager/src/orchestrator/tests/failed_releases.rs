@@ -1,6 +1,8 @@
 //! Tests that a release succeeds or fails as one change.
 
-use model::{FailureAction, Release, ReleaseStatus, ServiceSpec, TaskState, UpdateOrder};
+use std::time::Duration;
+
+use model::{ContainerPhase, FailureAction, Release, ReleaseStatus, ServiceSpec, TaskState, UpdateOrder};
 
 use super::revisions::{end_migration, images, migrating, wait_briefly};
 use crate::test_fixture::{STACK, TestCluster, hourly, rolling, stack};
@@ -130,6 +132,30 @@ fn first_release_that_fails_stays_for_inspection() {
     world.finish();
     assert_eq!(newest(&world).status, ReleaseStatus::Paused);
     assert_eq!(image(&world, "worker"), "v1");
+}
+
+#[test]
+fn first_release_fails_at_the_third_crash_once_its_neighbours_are_up() {
+    let restart = |world: &mut TestCluster, count| {
+        world.report(&world.live("web")[0], TaskState::Running, |status| {
+            let container = status.container.as_mut().unwrap();
+            container.phase = ContainerPhase::Restarting;
+            container.restart_count = count;
+        });
+        world.converge();
+        newest(world).status
+    };
+
+    let mut alone = TestCluster::new(1);
+    start(&mut alone, [app("web", "v1")]);
+    assert_eq!(restart(&mut alone, 2), ReleaseStatus::Running);
+    assert_eq!(restart(&mut alone, 3), ReleaseStatus::Paused);
+
+    let mut world = TestCluster::new(1);
+    start(&mut world, [app("web", "v1"), app("db", "v1")]);
+    assert_eq!(restart(&mut world, 3), ReleaseStatus::Running);
+    world.now = world.now.plus(Duration::from_secs(31));
+    assert_eq!(restart(&mut world, 4), ReleaseStatus::Paused);
 }
 
 #[test]
