@@ -6,10 +6,14 @@ use model::{
     Alert, AlertKind, Availability, BackupOperation, BackupOwner, Node, NodeId, NodeState, Service, Task, TaskState,
 };
 
+use crate::failure::FailureReport;
 use crate::findings::{self, Finding, Severity, Target, data, rules};
 use crate::health::{ServiceHealth, task_health};
 use crate::names::list;
 use crate::snapshot::Snapshot;
+
+/// The most bytes of an alert's text that the report on a failed release takes, unless its log is already short.
+const REPORT_MAX: usize = 1400;
 
 /// Returns the current problems. Of those with the same key, the most urgent comes first.
 pub fn find(snapshot: &Snapshot) -> Vec<Alert> {
@@ -54,6 +58,18 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
 
     let service = snapshot.find_service(&alert.service).filter(|_| alert.kind == AlertKind::Service);
     service.is_some_and(|service| ServiceHealth::new(snapshot, service).health.needs_attention())
+}
+
+/// Returns the report on the failed release that `alert` is about, if the alert's own service has caused it.
+pub fn failure_of(snapshot: &Snapshot, alert: &Alert) -> Option<FailureReport> {
+    let is_about_service = matches!(alert.kind, AlertKind::Release | AlertKind::Service) && alert.node_id().is_none();
+    FailureReport::of_service(snapshot, snapshot.find_service(&alert.service).filter(|_| is_about_service)?)
+}
+
+/// Puts `report` before the text of `alert`, because a long text is truncated.
+pub fn add_failure(alert: &mut Alert, mut report: FailureReport) {
+    report.shorten(|text| text.len() <= REPORT_MAX);
+    alert.text = format!("{report}\n\n{}", alert.text);
 }
 
 fn is_lost(node: &Node) -> bool {

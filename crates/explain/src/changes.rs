@@ -85,7 +85,11 @@ pub fn rollback(service: &Service, releases: &[Release]) -> Result<Forecast, Str
 /// Warns against a return to `release` if it has failed.
 pub fn failure_of(release: &Release) -> Option<String> {
     let failure = release.failure.as_ref().filter(|_| !release.has_succeeded())?;
-    Some(format!("Release {} failed when it was deployed: {}.", release.number, single_line(&failure.to_string())))
+    Some(format!(
+        "Release {} failed when it was deployed: {}.",
+        release.number,
+        single_line(&crate::failure::plain(failure))
+    ))
 }
 
 /// Warns about each volume of `service` that has data on another node, but that new replicas on `nodes` would create.

@@ -67,6 +67,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
         _ if check == Some(model::Health::Unready) => (Health::Failing, "unready"),
         _ if status.is_serving() => (Health::Healthy, "running"),
         _ if status.error.is_some() || task.failed_attempts > 0 => (Health::Failing, "retrying"),
+        TaskState::Running if is_past_deadline(snapshot, task) => (Health::Failing, "not ready"),
         TaskState::Running => (Health::Starting, "starting"),
         _ if snapshot.now.since(task.meta.updated_at) > SLOW_START => return as_reported(Health::Degraded),
         _ => return as_reported(Health::Starting),
@@ -96,6 +97,12 @@ pub fn running_images<'a>(snapshot: &'a Snapshot, service: &'a Service) -> BTree
 
     let images = BTreeSet::from_iter(running.map(|task| task.spec.container.image.as_str()));
     if images.is_empty() { [service.spec.container.image.as_str()].into() } else { images }
+}
+
+/// Returns whether a new service's task has reached the progress deadline, for which no update records a failure.
+fn is_past_deadline(snapshot: &Snapshot, task: &Task) -> bool {
+    let service = snapshot.service(task.service).filter(|service| service.is_new);
+    service.is_some_and(|it| snapshot.now.since(task.meta.updated_at) > it.active_config().progress_deadline)
 }
 
 /// Returns the live tasks of a service, the least healthy first.

@@ -7,6 +7,7 @@
 //! - [`health`], [`findings`]: how objects are doing, and what needs attention
 //! - [`node_health`], [`route_health`], [`container_health`]: the health of objects other than services and tasks
 //! - [`changes`]: what a service would run after a restart, a rollback or scaling
+//! - [`failure`]: why a release has failed, and what to do next
 //! - [`alerts`]: the findings that are sent to operators
 //! - [`causes`]: what a viewer learns about a failed backup or standby
 //! - [`why`]: the explanations of `orca why`
@@ -24,6 +25,7 @@ pub mod causes;
 pub mod changes;
 mod conflicts;
 pub mod container_health;
+pub mod failure;
 pub mod findings;
 pub mod group;
 pub mod health;

@@ -127,18 +127,15 @@ impl Finding<'_> {
     }
 }
 
-/// Returns the tasks that need attention or, if there are none, the last task that failed in the last run or update.
+/// Returns the tasks that need attention or, if there are none, the last task that failed in a job's last run.
 fn evidence<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
     let is_troubled = |task: &&Task| task_health(snapshot, task).0.needs_attention();
     let mut tasks = worst_first(snapshot, service);
     tasks.retain(is_troubled);
-    if tasks.is_empty() {
-        let run = service.runs.last_finished().map(|run| run.number);
-        let is_relevant = |task: &&Task| task.spec_version == service.newest_version() && task.run == run;
-        // A task that crashed and was then rolled back ends as `shutdown`.
-        let has_crashed = |task: &Task| task.status.containers().any(|it| it.restart_count > 0);
-        let has_failed = |task: &&Task| is_troubled(task) || has_crashed(task) || task.status.error.is_some();
-        let failed = snapshot.tasks_of(service.id).filter(is_relevant).filter(has_failed);
+    if let Some(run) = service.runs.last_finished().filter(|_| tasks.is_empty()) {
+        let has_failed =
+            |task: &&Task| is_troubled(task) || task.status.restart_count() > 0 || task.status.error.is_some();
+        let failed = snapshot.tasks_of(service.id).filter(|task| task.run == Some(run.number)).filter(has_failed);
         tasks.extend(failed.max_by_key(|task| task.meta.created_at));
     }
     tasks

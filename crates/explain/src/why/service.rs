@@ -6,6 +6,7 @@ use model::{Node, RouteSpec, Service, SlotKey, Task, Timestamp};
 
 use super::{Explainer, Explanation};
 use crate::conflicts::port_conflicts;
+use crate::failure::plain;
 use crate::health::is_job_of_failed_release;
 use crate::names::list;
 use crate::{canary, schedule};
@@ -109,11 +110,11 @@ impl Explainer<'_> {
 
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
-            lines.push(format!("Update status ({}): {}.", self.ago(at), update.message));
+            lines.push(format!("Update status ({}): {}.", self.ago(at), plain(&update.message)));
 
             let is_failure = update.state.is_paused() || update.state.is_rollback();
             let reason = update.reason.as_ref().filter(|it| is_failure && !update.message.contains(&it.to_string()));
-            lines.extend(reason.map(|reason| format!("Cause: {reason}.")));
+            lines.extend(reason.map(|reason| format!("Cause: {}.", plain(reason))));
         }
 
         lines.extend(describe_revisions(service));

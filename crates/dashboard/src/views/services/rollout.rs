@@ -49,7 +49,7 @@ impl Rollout {
 
         Some(Self {
             state: update.state,
-            message: update.message.to_string(),
+            message: explain::failure::plain(&update.message),
             started_at: millis(update.started_at),
             completed_at: millis(update.completed_at),
             updated: slots.values().filter(is_updated).count(),
