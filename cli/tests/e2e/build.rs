@@ -242,6 +242,10 @@ fn build_errors_report_dockerfile_line() {
         ],
     );
 
+    // The error is longer than an HTTP/2 header may be.
+    let long_lines = format!("true {}; \\\n", "x".repeat(2000)).repeat(15);
+    fails(&format!("FROM busybox\nRUN {long_lines}exit 42\n"), &["bytes omitted", "exit code: 42"]);
+
     fails("FROM busybox\nCOPY missing /\n", &["Dockerfile:2", "\"/missing\": not found"]);
     fails("FROM busybox\nCOPY ../../etc/passwd /\n", &["\"/../../etc/passwd\": not found"]);
     fails(

@@ -21,4 +21,5 @@ mod service;
 mod solve;
 
 use build_client as client;
+pub use build_client::failure::LAYOUT_KEY as FAILURE_LAYOUT_KEY;
 pub use service::BuilderService;

@@ -32,6 +32,7 @@ mod error;
 mod grpc;
 pub mod host_check;
 mod late_address;
+mod long_status;
 mod metrics;
 mod node;
 mod policy;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use api::client::{NOT_A_MANAGER, PROJECTS_HEADER};
+use api::client::{NOT_A_MANAGER, PROJECTS_HEADER, Transport};
 use api::missing::Missing;
 use http::{Request, Response};
 use manager::middleware::{self, Actor, AuthProxyLayer};
@@ -15,12 +15,14 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
+use tower::ServiceExt;
+use tower::util::BoxCloneSyncService;
 use tower_service::Service;
 use tracing::Instrument;
 
 use crate::audit::Recorder;
 use crate::call_limits::CallLimits;
-use crate::{policy, start_reserve};
+use crate::{long_status, policy, start_reserve};
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
@@ -101,9 +103,33 @@ impl Router {
         policy::authorize_route(&self.audit, principal, route, name)
     }
 
+    /// Returns a transport for requests that this daemon makes as `principal`.
+    pub fn transport(&self, principal: Principal) -> Transport {
+        let identify = move |mut request: Request<Body>| {
+            request.extensions_mut().insert(principal.clone());
+            request.extensions_mut().insert(policy::InProcess);
+            request
+        };
+        Transport::InProcess(BoxCloneSyncService::new(self.clone().map_request(identify)))
+    }
+
     /// Returns the limits of viewers and deployers.
     pub fn limits(&self) -> CallLimits {
         self.limits.clone()
+    }
+
+    async fn serve(self, mut request: Request<Body>) -> Response<Body> {
+        // The manager authenticates cluster nodes.
+        if self.node_services.is_none() {
+            return self.route(request).await;
+        }
+        let Some(principal) = request.extensions().get::<Principal>().cloned() else {
+            return Status::unauthenticated("the connection has no authenticated client").into_http();
+        };
+        request.extensions_mut().insert(Actor(principal.name.clone()));
+
+        let span = tracing::info_span!("request", method = request.uri().path(), user = %principal.name);
+        self.serve_client(principal, request).instrument(span).await
     }
 
     async fn serve_client(self, principal: Principal, request: Request<Body>) -> Response<Body> {
@@ -185,20 +211,12 @@ impl Service<Request<Body>> for Router {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
         let router = self.clone();
+        let is_in_process = request.extensions().get::<policy::InProcess>().is_some();
         Box::pin(async move {
-            // The manager authenticates cluster nodes.
-            if router.node_services.is_none() {
-                return Ok(router.route(request).await);
-            }
-            let Some(principal) = request.extensions().get::<Principal>().cloned() else {
-                return Ok(Status::unauthenticated("the connection has no authenticated client").into_http());
-            };
-            request.extensions_mut().insert(Actor(principal.name.clone()));
-
-            let span = tracing::info_span!("request", method = request.uri().path(), user = %principal.name);
-            Ok(router.serve_client(principal, request).instrument(span).await)
+            let response = router.serve(request).await;
+            Ok(if is_in_process { response } else { long_status::shorten(response) })
         })
     }
 }

@@ -170,7 +170,6 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
 
     reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune && !safe_mode);
-    let _alerting = crate::alerts::spawn(cluster.clone(), agent.node().conditions.subscribe());
     let tcp = match &remote {
         Some(remote) => Some(remote.bind(agent.node()).await),
         None => None,
@@ -216,7 +215,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let builder = BuilderService::new(images.clone()).into_server();
     let proxied_routes = proxied_routes.add_service(images.clone().into_server()).add_service(builder.clone());
     let proxied_routes = proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server());
-    agent.set_tunnel_services(name_containers(proxied_routes, &agent.node().containers));
+    let proxied_routes = name_containers(proxied_routes, &agent.node().containers);
+    agent.set_tunnel_services(crate::long_status::shorten_all(proxied_routes));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
         .add_service(daemon_api.server())
         .add_service(node.files_server())
@@ -226,8 +226,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         .add_service(images.into_server());
     let services = name_containers(services, &agent.node().containers);
     let registries = agent.node().image_sources.registries().clone();
-    let clients =
-        ApiServer::start(cluster.client_router(services, audit.clone()), registries, &data_dir, &mut servers)?;
+    let router = cluster.client_router(services, audit.clone());
+    let _alerting = crate::alerts::spawn(cluster.clone(), &router, agent.node().conditions.subscribe());
+    let clients = ApiServer::start(router, registries, &data_dir, &mut servers)?;
     servers.spawn_listener(clients.clone().serve_containers(container_sockets));
     servers.spawn_listener(clients.clone().serve_local(listener));
     if let Some(tcp) = tcp {

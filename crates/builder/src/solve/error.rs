@@ -6,6 +6,9 @@ use tonic::{Code, Status};
 
 use crate::dockerfile::{ParseError, Span, excerpt};
 
+/// The most bytes of a failed command to quote. The rest of a status is better spent on the command's output.
+const COMMAND_MAX: usize = 512;
+
 /// The reason a build failed.
 #[derive(Debug, Clone)]
 pub struct BuildError {
@@ -41,6 +44,10 @@ impl BuildError {
 
     /// Creates an error for a `RUN` process that failed.
     pub fn process_failed(command: &str, code: i32, output: String) -> BuildError {
+        let command = match command.floor_char_boundary(COMMAND_MAX) {
+            end if end < command.len() => format!("{}...", &command[..end]),
+            _ => command.to_owned(),
+        };
         let prefix = "process \"";
         let position = prefix.len()..prefix.len() + command.len();
 

@@ -9,6 +9,7 @@ use manager::Manager;
 use manager::raft::Leadership;
 use manager::state::Command;
 use manager::store::now;
+use model::access::{Principal, Role};
 use model::{Alert, AlertKind, AlertLog, Alerts, NodeConditions};
 use registry::Proxies;
 use tokio::sync::watch;
@@ -17,11 +18,13 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tower::util::BoxCloneSyncService;
 
+use super::failures;
 use super::observer::Observer;
 use super::outbox::Outbox;
 use super::projects::Projects;
 use super::tracker::Round;
 use crate::node::ClusterNode;
+use crate::router::Router;
 
 /// The longest time between two rounds. A container that has crashed counts as failing for twice as long.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -32,7 +35,8 @@ const ELECTION_TIME: Duration = Duration::from_secs(10);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends alerts whenever this node runs a manager that has targets, until the result is dropped.
-pub fn spawn(cluster: Arc<ClusterNode>, conditions: watch::Receiver<NodeConditions>) -> JoinSet<()> {
+pub fn spawn(cluster: Arc<ClusterNode>, router: &Router, conditions: watch::Receiver<NodeConditions>) -> JoinSet<()> {
+    let viewer = Connection::new(router.transport(Principal::new("alerts", Role::Viewer)), true);
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         let mut managers = cluster.manager_services();
@@ -42,7 +46,7 @@ pub fn spawn(cluster: Arc<ClusterNode>, conditions: watch::Receiver<NodeConditio
         loop {
             tokio::select! {
                 _ = managers.changed() => {}
-                Some(()) = serve(&cluster, &conditions, &mut quorum) => {}
+                Some(()) = serve(&cluster, &viewer, &conditions, &mut quorum) => {}
             }
         }
     });
@@ -50,7 +54,12 @@ pub fn spawn(cluster: Arc<ClusterNode>, conditions: watch::Receiver<NodeConditio
 }
 
 /// Waits for the first target, and sends alerts until the last one is removed. Returns `None` if there is no manager.
-async fn serve(cluster: &ClusterNode, conditions: &watch::Receiver<NodeConditions>, quorum: &mut Outbox) -> Option<()> {
+async fn serve(
+    cluster: &ClusterNode,
+    viewer: &Connection,
+    conditions: &watch::Receiver<NodeConditions>,
+    quorum: &mut Outbox,
+) -> Option<()> {
     let manager = cluster.manager().await?;
     let mut changes = manager.store().watch();
     while manager.store().snapshot().alerts.targets.is_empty() {
@@ -61,6 +70,7 @@ async fn serve(cluster: &ClusterNode, conditions: &watch::Receiver<NodeCondition
     let mut sender = Sender {
         manager,
         connection: Connection::new(Transport::InProcess(BoxCloneSyncService::new(services)), false),
+        viewer: viewer.clone(),
         proxies: cluster.proxies(),
         conditions: conditions.clone(),
         outbox: Outbox::default(),
@@ -77,6 +87,8 @@ async fn serve(cluster: &ClusterNode, conditions: &watch::Receiver<NodeCondition
 struct Sender {
     manager: Arc<Manager>,
     connection: Connection,
+    /// Reads what goes into an alert.
+    viewer: Connection,
     proxies: Proxies,
     conditions: watch::Receiver<NodeConditions>,
     outbox: Outbox,
@@ -147,6 +159,7 @@ impl Sender {
         let local = *self.conditions.borrow();
         let observer = self.observer.take().unwrap_or_else(|| Observer::new(self.manager.cluster_reader()));
         let (observer, mut found) = observer.find(local).await?;
+        failures::add_reports(&self.viewer, &observer.snapshot, &mut found, &self.outbox.tracker.log).await;
         self.projects.refresh(&observer.snapshot, &self.connection, interval(round.settings));
         self.projects.store_names(&mut self.outbox.tracker.log);
         self.projects.add_to(&mut found, &self.outbox.tracker.log);

@@ -8,10 +8,7 @@ use axum::response::Response;
 use futures::future::BoxFuture;
 use model::access::{Principal, Role};
 use tonic::Status;
-use tower::ServiceExt;
-use tower::util::BoxCloneSyncService;
 
-use crate::policy::InProcess;
 use crate::router::Router;
 
 /// A client of the Engine API.
@@ -27,13 +24,7 @@ impl docker_api::http::Caller for RestCaller {
     }
 
     fn transport(&self) -> Transport {
-        let principal = self.principal.clone();
-        let identify = move |mut request: http::Request<tonic::body::Body>| {
-            request.extensions_mut().insert(Principal::clone(&principal));
-            request.extensions_mut().insert(InProcess);
-            request
-        };
-        Transport::InProcess(BoxCloneSyncService::new(self.router.clone().map_request(identify)))
+        self.router.transport(Principal::clone(&self.principal))
     }
 
     fn authorize(&self, route: &str, name: &str) -> Result<(), Status> {

@@ -27,7 +27,7 @@ use self::rule::Rule;
 use self::size::Limit;
 use crate::audit::Recorder;
 
-/// The extension of a request whose response this daemon decodes, because an Engine API handler made it.
+/// The extension of a request whose response this daemon decodes, because it has made the request itself.
 #[derive(Clone, Copy)]
 pub struct InProcess;
 
