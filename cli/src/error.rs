@@ -159,6 +159,9 @@ pub enum Error {
         /// exit with any code.
         outcome: &'static str,
     },
+    /// Like `WaitFailed`, for a stack, with the report on what has failed or is still awaited.
+    #[error("{summary}\n{report}")]
+    ReleaseFailed { summary: String, report: Box<explain::failure::FailureReport>, code: u8, outcome: &'static str },
     /// A `--format` template failed to parse or execute.
     #[error("template parsing error: {source}")]
     Template {
@@ -223,7 +226,10 @@ impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
         let code =
             status.metadata().get(api::client::EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
-        let message = api::client::status_message(&status);
+        let message = match api::client::status_message(&status) {
+            message if message.trim().is_empty() => format!("the daemon gave no reason ({:?})", status.code()),
+            message => message,
+        };
         Self::Daemon { message, code, missing: status.code() == tonic::Code::NotFound }
     }
 }
@@ -307,6 +313,7 @@ impl Error {
         match self {
             Self::Exit(code) | Self::Template { code, .. } | Self::WaitFailed { code, .. } => *code,
             Self::Daemon { code: Some(code), .. } | Self::WithExitCode { code, .. } => *code,
+            Self::ReleaseFailed { code, .. } => *code,
             _ => default,
         }
     }

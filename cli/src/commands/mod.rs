@@ -396,6 +396,7 @@ pub fn main() -> ExitCode {
     }
 
     let choice = ConnectionOptions { host, context, config, tls, ..ConnectionOptions::default() }.with_environment();
+    crate::context::advice::remember(&choice);
     // These commands do not connect to a daemon.
     let command = match command {
         #[cfg(feature = "daemon")]

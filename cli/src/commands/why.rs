@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use api::control::ListTasksRequest;
 use client::routes::RouteTable;
+use explain::failure::FailureReport;
 use explain::volumes::ClusterVolumes;
 use explain::why::{Explainer, container, routes};
-use explain::{ClusterState, pulls};
+use explain::{ClusterState, Snapshot, pulls};
 use model::{Service, ServiceId, Task};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
+use crate::context;
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -143,8 +145,30 @@ async fn print_services(
         }
         explanation.notes.extend(backups.err().map(|error| format!("Its backups cannot be listed here: {error}")));
         format::write(&explanation.to_string())?;
+
+        if let Some(report) = failure(client, state, service).await? {
+            format::write(&format!("\n{report}\n"))?;
+        }
     }
     Ok(())
+}
+
+/// Returns the report on the failed release or update, if `service` has caused it.
+async fn failure(client: &mut Client, state: &ClusterState, service: &Service) -> Result<Option<FailureReport>> {
+    let mut snapshot = Snapshot { state: state.clone(), now: clock::now(), ..Snapshot::default() };
+    if FailureReport::of_service(&snapshot, service).is_none() {
+        return Ok(None);
+    }
+
+    if let Some(stack) = service.spec.owning_stack() {
+        let request = ListTasksRequest { stack: Some(stack.to_owned()), ..Default::default() };
+        add_tasks(client, &mut snapshot.state, request).await?;
+    }
+    let Some(mut report) = FailureReport::of_service(&snapshot, service) else { return Ok(None) };
+
+    report.fetch_details(client, &snapshot).await;
+    report.select_daemon(context::advice::flags());
+    Ok(Some(report))
 }
 
 /// Returns whether `name` identifies the task: by its full name, by a prefix of its ID, or, for a live task, as

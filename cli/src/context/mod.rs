@@ -1,5 +1,6 @@
 //! Named daemon endpoints, and the choice of the endpoint that commands connect to.
 
+pub mod advice;
 pub mod archive;
 pub mod resolve;
 pub mod store;

@@ -45,6 +45,24 @@ pub struct TlsOptions {
     tlskey: Option<PathBuf>,
 }
 
+impl ConnectionOptions {
+    /// Returns the global flags that the user has given, as arguments.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let values = [
+            ("config", path(&self.config)),
+            ("context", self.context.clone()),
+            ("host", self.host.clone()),
+            ("tlscacert", path(&self.tls.tlscacert)),
+            ("tlscert", path(&self.tls.tlscert)),
+            ("tlskey", path(&self.tls.tlskey)),
+        ];
+
+        let given = values.into_iter().filter_map(|(name, value)| Some([format!("--{name}"), value?])).flatten();
+        given.chain(self.tls.tlsverify.then(|| "--tlsverify".to_owned())).collect()
+    }
+}
+
 /// Environment variables in order of precedence: Orca's first, then Docker's.
 const HOST_VARS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
 

@@ -210,8 +210,11 @@ fn format_warning(kind: ProgressMode, message: &str) -> String {
 /// exit code alone is ambiguous: it may be the exit code of a job's container.
 fn error_json(error: &Error, code: u8) -> serde_json::Value {
     let mut object = serde_json::json!({ "error": true, "message": error.to_string(), "code": code });
-    if let Error::WaitFailed { outcome, .. } = error {
+    if let Error::WaitFailed { outcome, .. } | Error::ReleaseFailed { outcome, .. } = error {
         object["outcome"] = (*outcome).into();
+    }
+    if let Error::ReleaseFailed { report, .. } = error {
+        object["failure"] = serde_json::json!(report);
     }
     object
 }

@@ -1,7 +1,7 @@
 //! Tests that alerts reach their targets.
 
 mod managers;
-mod receivers;
+pub mod receivers;
 mod targets;
 
 use self::receivers::{Inbox, Security};
@@ -14,7 +14,7 @@ fn words(command: &str) -> Vec<&str> {
 }
 
 /// Adds the target `ops`, with the shortest delay.
-fn add_webhook(node: &Node) -> Inbox {
+pub fn add_webhook(node: &Node) -> Inbox {
     let inbox = Inbox::webhook(&node.netns_path());
     let url = node.file("url", &format!("http://127.0.0.1:{}/hunter2\n", inbox.port));
     node.ok(&words("alert delay 1s"));

@@ -91,7 +91,7 @@ fn services_work_on_standalone_node() {
     let (exit, error) =
         exit_code_and_stderr(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
     assert!(exit == Some(122), "{exit:?} {error}");
-    assert!(error.contains("update paused due to failure"), "{exit:?} {error}");
+    assert!(error.contains("service web: update paused: "), "{exit:?} {error}");
     assert_eq!(running_nodes(host, "web").len(), 1, "the old task keeps running until the new one starts");
 
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];

@@ -98,7 +98,7 @@ fn only_a_changed_source_that_builds_makes_a_release() {
     run(first, "v4-bad", deploy, 1);
     let error = run(first, "v4-bad", deploy, 1);
     let tasks = first.ok(&["service", "ps", "-q", "shop_migrate"]);
-    assert!(tasks.lines().any(|id| error.contains(&format!("retried as task {id}"))), "{error}");
+    assert!(tasks.lines().any(|id| error.contains(&format!("service logs {id:.12}"))), "{error}");
     run(second, "v2", deploy, 0);
     assert_eq!(image(first), serving);
 

@@ -2,6 +2,7 @@
 
 mod args;
 mod create;
+mod failure;
 pub mod inspect;
 mod list;
 mod logs;

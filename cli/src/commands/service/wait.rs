@@ -27,6 +27,12 @@ const INTERRUPTED: u8 = 130;
 /// The value of the `outcome` field in JSON output if the managers did not respond.
 const UNANSWERED: &str = "unanswered";
 
+/// The value of `outcome` if `--timeout` expired.
+pub(super) const EXPIRED: &str = "timed_out";
+
+/// The values of `outcome` for a change that has failed.
+pub(super) const FAILURES: [&str; 3] = ["failed", "rolled_back", "job_failed"];
+
 /// Flags of commands that wait for convergence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct WaitFlags {
@@ -65,6 +71,11 @@ impl WaitFlags {
     /// Returns whether the command should display progress.
     pub fn shows_progress(&self) -> bool {
         !self.quiet
+    }
+
+    /// Returns the value of `--timeout`.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout
     }
 
     /// Runs the given future until it completes, `--timeout` expires or the user presses Ctrl-C. Returns `None` on
@@ -135,7 +146,7 @@ impl WaitError {
                 let message = format!(
                     "not converged within {after:?}{why}. The operation continues in the background: {status_command}"
                 );
-                (message, TIMED_OUT, "timed_out")
+                (message, TIMED_OUT, EXPIRED)
             }
             Self::Interrupted => {
                 (format!("Operation continuing in background: {status_command}"), INTERRUPTED, "interrupted")
@@ -146,7 +157,7 @@ impl WaitError {
                 UNANSWERED,
             ),
         };
-        Error::WaitFailed { reason, code, outcome }
+        Error::WaitFailed { reason: explain::failure::plain(&reason), code, outcome }
     }
 }
 

@@ -63,7 +63,7 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
         "DeployedAt": Timestamp(release.at).to_rfc3339(),
         "By": release.actor,
         "Status": model::ReleaseStatus::from(release.status()).as_str(),
-        "Failure": release.failure,
+        "Failure": explain::failure::plain(&release.failure),
         "Kept": release.kept.join(", "),
         "Changes": changes.join(", "),
     });

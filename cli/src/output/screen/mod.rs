@@ -236,6 +236,13 @@ pub fn columns() -> usize {
     Stream::Stderr.window().width()
 }
 
+/// Returns whether all of `text` stays visible above the next prompt. It always does if standard error is no terminal.
+pub fn fits(text: &str) -> bool {
+    let window = Stream::Stderr.window();
+    let rows: usize = text.lines().map(|line| width(line).div_ceil(window.columns).max(1)).sum();
+    rows < window.rows || !terminal::stderr_is_terminal()
+}
+
 /// Prints a permanent row to standard error, at its full length.
 pub fn print_row(row: &Row) {
     row.render(usize::MAX, options::is_coloured(true)).push("\n").eprint();

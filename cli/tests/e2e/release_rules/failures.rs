@@ -1,7 +1,5 @@
 //! Tests that the managers undo a failed release as a whole.
 
-use std::net::TcpListener;
-
 use serde_json::json;
 
 use super::{assert_contains, deploy, deploy_with, history, service, service_that_needs, wait_for_version};
@@ -32,17 +30,12 @@ fn failed_release_is_undone_as_a_whole_and_keeps_its_logs() {
     assert_contains(&node.ok(&["stack", "rollback", "shop"]), "already rolled back to release 1");
     assert_eq!(history(&node), "2 rolled back, 1 succeeded");
 
-    // Without a client, an alert reports the failure.
-    let listen = || Ok(TcpListener::bind("127.0.0.1:0").unwrap());
-    let webhook = net::netlink::netns::within(&node.netns_path(), listen).unwrap();
-    node.ok(&["alert", "target", "create", "hook", "--no-test", &format!("http://{}/", webhook.local_addr().unwrap())]);
-
+    // The managers need no client.
     deploy_with(&node, &release(3), &["--detach"], 0);
     node.wait_for("the release is undone", || history(&node).starts_with("3 rolled back"));
     wait_for_version(&node, "web", 1);
     wait_for_version(&node, "worker", 1);
     assert_contains(&logs(&node, "shop_web"), "cannot start 3");
-    node.wait_for("an alert is raised", || node.ok(&["alert", "ls"]).contains("rolled back"));
 
     // A service that the failed release added stays until the next success.
     let mut extended = release(1);

@@ -1,6 +1,7 @@
 //! Tests for the rules of `docs/guides/releases.md`, with the stack `shop` on one node.
 
 mod failures;
+mod reports;
 mod rollbacks;
 mod routes;
 mod storage;

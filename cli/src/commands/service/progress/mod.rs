@@ -159,7 +159,8 @@ pub async fn wait_for_stack(
     let is_affected = |it: &Service| change.operation != Operation::Rollback || it.is_scheduled() || !is_job(it);
     let ids = Vec::from_iter(view.services.iter().filter(|it| is_selected(it) && is_affected(it)).map(|it| it.id));
     let display = has_stack_display(flags).then(|| StackDisplay::new(client, &ids, change, planned));
-    wait_for_change(client, &ids, change, display, flags).await
+    let result = wait_for_change(client, &ids, change, display, flags).await;
+    super::failure::with_report(client, change, flags, result).await
 }
 
 /// Watches the services until they converge or fail. Returns `None` if they converged, and the failure otherwise. On
@@ -239,7 +240,7 @@ async fn converge(
         wait_for_proxies(client, view).await;
 
         for service in view.services.iter().filter(|service| tracker.scales_stable_revision(service)) {
-            let reason = service.update.as_ref().map_or("", |update| &update.message);
+            let reason = explain::failure::plain(service.update.as_ref().map_or("", |update| &update.message));
             let name = &service.spec.name;
             options::warn(&format!("service {name} was scaled, and its new tasks have the stable revision: {reason}"));
         }

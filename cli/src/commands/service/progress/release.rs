@@ -1,14 +1,12 @@
 //! Takes the result of a stack's deployment from its release. The managers decide it, and do any rollback.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{GetReleaseRequest, ReleaseSummary};
 use api::types::ReleaseStatus;
 use client::projects::ProjectState;
-use model::route_lookup::{find_route, loses_protection};
-use model::{Release, Service, Task, TaskState, UpdateState};
+use model::{Release, Service, ServiceSpec, Task, TaskState, UpdateState};
 
 use super::StackChange;
 use super::canary::awaits_promotion;
@@ -74,8 +72,14 @@ impl ReleaseWait {
                 self.summary.stack
             )),
 
-            // A first release is not rolled back, so report the task's failure, which includes a job's exit code.
-            (ReleaseStatus::Running | ReleaseStatus::Paused, failed @ Convergence::Failed(_)) if is_first => failed,
+            // A first release is not rolled back, so report the task's failure, with the exit code of a migration.
+            (ReleaseStatus::Running | ReleaseStatus::Paused, Convergence::Failed(error)) if is_first => {
+                let specs = Vec::from_iter(view.services.iter().map(|service| service.spec.clone()));
+                Convergence::Failed(match (error, failed_job_code(&specs, view)) {
+                    (WaitError::Failed(reason), Some(code)) => WaitError::JobFailed(reason, code),
+                    (error, _) => error,
+                })
+            }
             (ReleaseStatus::Paused, _) if is_first && now < self.deadline(now, LAG) => {
                 Convergence::Pending(Some(self.deadline(now, LAG)))
             }
@@ -111,50 +115,31 @@ impl ReleaseWait {
         format!("release {} of stack {}", self.summary.number, self.summary.stack)
     }
 
-    /// Describes the failed release, and the state in which it has left the stack. `view` holds the whole stack.
+    /// Returns the error for the failed release, with its exit code. `view` holds the whole stack.
     pub async fn report(&self, client: &Connection, view: &ProjectState) -> WaitError {
-        // The failure matters more than the list of rules.
+        // The failure matters more than the exit code of a job.
         let request = GetReleaseRequest { stack: self.summary.stack.clone(), number: self.summary.number };
         let reply = client.control.clone().get_release(request).await;
         let release = reply.ok().and_then(|reply| Release::try_from(reply.into_inner()).ok());
-        self.describe(&release.unwrap_or_default(), view)
-    }
 
-    fn describe(&self, release: &Release, view: &ProjectState) -> WaitError {
-        let ReleaseSummary { stack, failure, kept, .. } = &self.summary;
-        let is_undone = self.summary.status() == ReleaseStatus::RolledBack;
-        let result = if is_undone { "was rolled back" } else { "is paused" };
-        let mut lines = vec![format!("{} failed and {result}: {failure}", self.name())];
+        let is_stuck =
+            |service: &Service| service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackPaused);
+        let is_undone = self.summary.status() == ReleaseStatus::RolledBack && !view.services.iter().any(is_stuck);
+        let message = format!("{} failed: {}", self.name(), self.summary.failure);
 
-        for name in kept {
-            lines.push(format!("service {name} stays on the new version, because that may have changed its data"));
-        }
-        for name in rules_not_in_force(release, &view.services) {
-            lines.push(format!("the new access rules of route {name} are not in force"));
-        }
-
-        let updates = view.services.iter().filter_map(|service| Some((&service.spec.name, service.update.as_ref()?)));
-        let stuck = Vec::from_iter(updates.filter(|(_, update)| update.state == UpdateState::RollbackPaused));
-        for (name, update) in &stuck {
-            lines.push(format!("service {name} has not returned: {}", update.message));
-        }
-
-        if let Some(good) = self.last_good.filter(|_| !is_undone) {
-            lines.push(format!("Deploy a fix, or return to release {good} with `orca stack rollback {stack} {good}`"));
-        }
-        match failed_job_code(release, view) {
-            Some(code) => WaitError::JobFailed(lines.join("\n"), code),
-            None if is_undone && stuck.is_empty() => WaitError::RolledBack(lines.join("\n"), None),
-            None => WaitError::Failed(lines.join("\n")),
+        match failed_job_code(&release.unwrap_or_default().services, view) {
+            Some(code) => WaitError::JobFailed(message, code),
+            None if is_undone => WaitError::RolledBack(message, None),
+            None => WaitError::Failed(message),
         }
     }
 }
 
-/// Returns the exit code with which a job or migration of `release` has failed.
-fn failed_job_code(release: &Release, view: &ProjectState) -> Option<u8> {
+/// Returns the exit code with which a job or migration among `specs` has failed.
+fn failed_job_code(specs: &[ServiceSpec], view: &ProjectState) -> Option<u8> {
     let is_job = |service: &&Service| {
-        let spec = release.service(&service.spec.name).filter(|spec| spec.schedule.is_none());
-        spec.is_some_and(|spec| spec.mode.is_job() || spec.is_awaited(release.services.iter()))
+        let spec = specs.iter().find(|spec| spec.name == service.spec.name && spec.schedule.is_none());
+        spec.is_some_and(|spec| spec.mode.is_job() || spec.is_awaited(specs.iter()))
     };
     let has_failed = |task: &&Task| {
         let has_ended = task.status.state.is_terminal() || task.status.restart_count() > 0;
@@ -174,21 +159,8 @@ pub fn is_returning(service: &Service) -> bool {
     state == Some(UpdateState::RollbackStarted) && !service.removing && !service.retiring
 }
 
-/// Returns the names of the protected routes of `release` whose requests `services` answer without those rules.
-fn rules_not_in_force(release: &Release, services: &[Service]) -> Vec<String> {
-    let served = services.iter().filter(|service| !service.removing).flat_map(Service::served_routes);
-    let served = BTreeMap::from_iter(served.map(|route| (route.name(), route)));
-
-    let declared = release.services.iter().flat_map(|spec| &spec.routes);
-    let lacking =
-        declared.filter(|route| find_route(&served, &route.name()).is_some_and(|it| loses_protection(route, it)));
-    lacking.map(model::RouteSpec::name).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use model::{Meta, ServiceId, ServiceSpec};
-
     use super::*;
 
     fn release(status: ReleaseStatus, last_good: Option<u64>) -> ReleaseWait {
@@ -197,7 +169,6 @@ mod tests {
             number: 3,
             status: status.into(),
             failure: "web crashed".into(),
-            kept: vec!["shop_db".into()],
             ..ReleaseSummary::default()
         };
         ReleaseWait { summary, last_good, disagrees_since: None, has_failed: false }
@@ -225,28 +196,5 @@ mod tests {
             };
             assert_eq!(found, expected, "{status:?} {last_good:?}");
         }
-    }
-
-    #[test]
-    fn report_names_what_stays_and_the_way_out() {
-        let open = ServiceSpec { routes: vec!["a.test:80".parse().unwrap()], ..ServiceSpec::default() };
-        let mut protected = open.clone();
-        protected.routes[0].allow.push("10.0.0.0/8".parse().unwrap());
-
-        let failed = Release { services: vec![protected], ..Release::default() };
-        let services = vec![Service::new(ServiceId::from_random(1), Meta::default(), open, false)];
-        let view = ProjectState { services, ..ProjectState::default() };
-
-        let WaitError::RolledBack(text, _) = release(ReleaseStatus::RolledBack, Some(2)).describe(&failed, &view)
-        else {
-            panic!("not rolled back")
-        };
-        assert!(text.contains("service shop_db stays"), "{text}");
-        assert!(text.contains("route a.test are not in force"), "{text}");
-
-        let WaitError::Failed(text) = release(ReleaseStatus::Paused, Some(2)).describe(&failed, &view) else {
-            panic!("not paused")
-        };
-        assert!(text.contains("`orca stack rollback shop 2`"), "{text}");
     }
 }

@@ -169,6 +169,9 @@ fn exit_reason(task: &Task) -> String {
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
     let member = || explain::group::problem(task).filter(|_| code.is_none());
     task.status.error.as_deref().map(str::to_owned).or_else(member).unwrap_or_else(|| match code {
+        Some(_) if task.status.containers().any(|it| it.oom_killed) => {
+            "it ran out of memory and was killed (OOM)".into()
+        }
         Some(code) => format!("container exited with code {code}"),
         None => "task failed".into(),
     })
