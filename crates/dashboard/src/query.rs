@@ -7,8 +7,8 @@ use serde::Deserialize;
 use crate::app::App;
 use crate::feed::{self, Feed};
 use crate::views::{
-    alerts, audit, backups, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases,
-    routes, secrets, services, stacks, tasks, topology, volumes, why,
+    alerts, audit, backups, containers, failure, grants, images, log_sources, networks, nodes, overview, per_node,
+    releases, routes, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, metrics};
 
@@ -26,6 +26,7 @@ pub enum Query {
     Overview,
     Topology,
     Why { kind: why::Subject, id: String },
+    Failure { service: String },
     // Stacks, services and tasks.
     Stacks,
     Stack { name: String },
@@ -75,6 +76,7 @@ impl Query {
             Self::Overview => feed::derived(app, |snapshot| Ok(overview::overview(snapshot.require()?))),
             Self::Topology => feed::derived(app, |snapshot| Ok(topology::topology(snapshot.require()?))),
             Self::Why { kind, id } => feed::streamed(why::watch(app.clone(), kind, id)),
+            Self::Failure { service } => feed::polled(app, INVENTORY, move |app| failure::report(app, service.clone())),
             // Stacks, services and tasks.
             Self::Stacks => feed::derived(app, stacks::list),
             Self::Stack { name } => feed::derived(app, move |snapshot| stacks::detail(snapshot, &name)),

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use ts_rs::{Config, TS, TypeVisitor};
 
 use crate::views::{
-    alerts, audit, backups, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases,
-    routes, rows, secrets, services, stacks, tasks, topology, volumes, why,
+    alerts, audit, backups, containers, failure, grants, images, log_sources, networks, nodes, overview, per_node,
+    releases, routes, rows, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, cluster, logs, metrics, query, shell, spec};
 
@@ -25,6 +25,7 @@ struct Views {
     overview: overview::Overview,
     topology: topology::Topology,
     why: why::Why,
+    failure: Option<failure::Failure>,
     stacks: Vec<stacks::StackRow>,
     stack: stacks::StackDetail,
     grants: Vec<grants::GrantRow>,

@@ -4,6 +4,7 @@ pub mod alerts;
 pub mod audit;
 pub mod backups;
 pub mod containers;
+pub mod failure;
 pub mod grants;
 pub mod images;
 pub mod log_sources;

@@ -68,7 +68,7 @@ fn rows(releases: Vec<ReleaseSummary>) -> Vec<ReleaseRow> {
         number: release.number,
         at: millis(Timestamp(release.at)),
         status: ReleaseStatus::from(release.status()).as_str(),
-        failure: Some(release.failure).filter(|failure| !failure.is_empty()),
+        failure: Some(explain::failure::plain(&release.failure)).filter(|failure| !failure.is_empty()),
         kept: release.kept,
         actor: release.actor,
         rollback_of: (release.rollback_of > 0).then_some(release.rollback_of),

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use explain::failure::FailureReport;
 use explain::health::worst_first;
 use explain::why::{Explainer, Explanation, routes};
 use futures::Stream;
-use model::{Task, TaskId, TaskState};
+use model::{Service, Task, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -39,6 +40,24 @@ pub struct Why {
     pub items: Vec<Item>,
     /// The number of items that were left out.
     pub omitted: usize,
+    /// Set if the object is a service that has caused a release to fail. The view `failure` has the report.
+    pub failed: Option<Failed>,
+}
+
+/// The origin of a failed release.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct Failed {
+    pub service: String,
+    pub task: Option<String>,
+}
+
+impl Why {
+    /// Adds whether `service` has caused a release to fail.
+    pub fn with_failure_of(self, snapshot: &Snapshot, service: &Service) -> Self {
+        let origin = |it: FailureReport| Failed { service: it.service, task: it.task.map(|id| id.to_string()) };
+        Self { failed: FailureReport::of_service(snapshot, service).map(origin), ..self }
+    }
 }
 
 /// A sentence about one task.
@@ -59,7 +78,7 @@ impl From<Explanation> for Why {
         // The page links to the task, so its name does not need the ID.
         let item =
             |(id, text): (TaskId, String)| Item { text: text.replacen(&format!(".{id}"), "", 1), task: id.to_string() };
-        Self { lines, items: items.into_iter().map(item).collect(), omitted }
+        Self { lines, items: items.into_iter().map(item).collect(), omitted, failed: None }
     }
 }
 
@@ -113,21 +132,22 @@ impl Subscription {
         (explainer.pulls, explainer.limit) = (self.pulls.clone(), ITEMS_MAX);
         let missing = |kind: &str| ApiError::not_found(format!("no such {kind}: {id}"));
 
-        Ok(Why::from(match self.subject {
+        Ok(match self.subject {
             Subject::Service => {
                 let service = snapshot.find_service(id).ok_or_else(|| missing("service"))?;
                 let notes = routes::explain(&snapshot.route_table([service].into_iter()), snapshot.now);
-                Explanation { notes, ..explainer.service(service, &worst_first(snapshot, service)) }
+                let explanation = Explanation { notes, ..explainer.service(service, &worst_first(snapshot, service)) };
+                Why::from(explanation).with_failure_of(snapshot, service)
             }
             Subject::Task => {
                 let task = snapshot.find_task(id).ok_or_else(|| missing("task"))?;
-                Explanation { lines: vec![explainer.task(task)], ..Explanation::default() }
+                Explanation { lines: vec![explainer.task(task)], ..Explanation::default() }.into()
             }
             Subject::Node => {
                 let mut node = snapshot.find_node(id).ok_or_else(|| missing("node"))?.clone();
                 node.spec.role = snapshot.role_of(&node);
-                explainer.node(&node)
+                explainer.node(&node).into()
             }
-        }))
+        })
     }
 }

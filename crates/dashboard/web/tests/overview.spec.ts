@@ -1,6 +1,7 @@
 import type { Page } from "@playwright/test";
 import type { Overview } from "../src/api/generated";
 import { expect, expectAccessible, test } from "./support";
+import { IMAGE } from "./support/cluster";
 import { rewriteView } from "./support/views";
 
 function problem(page: Page, name: string) {
@@ -35,6 +36,35 @@ test("shows a new problem and its event, and removes the problem once it is solv
 
   await cluster.orca("service", "update", "--detach", "--constraint-rm", "node.labels.zone==moon", name);
   await expect(problem(page, name)).toHaveCount(0);
+});
+
+test("explains a release that crashed and was rolled back", async ({ page, cluster, unique }) => {
+  const stack = unique("crash");
+  const file = (script: string) =>
+    JSON.stringify({
+      services: {
+        web: {
+          image: IMAGE,
+          init: true,
+          command: ["sh", "-c", script],
+          deploy: { update_config: { order: "start-first", failure_action: "rollback", monitor: "3s" } },
+        },
+      },
+    });
+  await cluster.deploy(stack, file("exec sleep 999"));
+  const history = () => cluster.orca("stack", "history", "--format={{.Status}}", stack);
+  await expect.poll(history, { timeout: 60_000 }).toContain("succeeded");
+  await cluster.deploy(stack, file("echo '<b>KeyError</b>: DATABASE_URL' >&2; exit 3"));
+
+  const rollback = problem(page, `The update of ${stack}_web failed and was rolled back`);
+  await expect(rollback).toContainText(`service ${stack}_web failed: it exited with code 3`);
+  await expect(rollback).toContainText("<b>KeyError</b>: DATABASE_URL");
+  await expect(rollback.getByRole("row", { name: `${stack}_web` })).toContainText(/1 of 1 serving\s*release 1/);
+  await expectAccessible(page);
+
+  await rollback.getByRole("link", { name: "Output of the failed task" }).click();
+  await expect(page).toHaveURL(/\/tasks\/\w{25}\/logs$/);
+  await expect(page.getByText("<b>KeyError</b>: DATABASE_URL").first()).toBeVisible();
 });
 
 test("suggests a first command on an empty node", async ({ page }) => {

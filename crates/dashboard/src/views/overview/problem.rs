@@ -42,7 +42,10 @@ impl Problem {
             Target::Standby(_) | Target::Failover(_) => "standby",
         };
         let target = finding.target.id();
-        let why = finding.explain(snapshot).into();
+        let mut why = Why::from(finding.explain(snapshot));
+        if let Target::Service(service) = finding.target {
+            why = why.with_failure_of(snapshot, service);
+        }
 
         Self { key: format!("{kind}/{target}"), severity: finding.severity, kind, target, title: finding.title, why }
     }

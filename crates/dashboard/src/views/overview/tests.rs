@@ -7,7 +7,7 @@ use model::{
 };
 
 use super::*;
-use crate::cluster::test_fixture::{NOW, cluster, node, node_id, pending_task, running_task, service};
+use crate::cluster::test_fixture::{NOW, cluster, node, node_id, pending_task, service};
 
 fn titles(snapshot: &Snapshot) -> Vec<String> {
     overview(snapshot).problems.into_iter().map(|problem| problem.title).collect()
@@ -74,12 +74,6 @@ fn reports_a_rollback_unless_a_user_requested_it() {
 
     let mut snapshot = with_update(UpdateStatus { reason: Some("a task failed".into()), ..requested });
     assert_eq!(titles(&snapshot), ["The update of web1 failed and was rolled back"]);
-
-    let mut crashed = running_task(1, 3);
-    (crashed.desired, crashed.status.state) = (model::TaskState::Shutdown, model::TaskState::Shutdown);
-    crashed.status.container.as_mut().unwrap().restart_count = 1;
-    snapshot.state.put_task(crashed, None);
-    assert!(overview(&snapshot).problems[0].why.items[0].text.contains("restarted 1 time"));
 
     snapshot.state.push_event(AuditEvent {
         at: NOW.0 + 1,

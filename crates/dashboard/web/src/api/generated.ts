@@ -191,6 +191,16 @@ detail: string, };
 export type Evidence = { version: 'stable' | 'canary', requests: number, errors: number, errorRate: number, clientErrors: number, clientErrorRate: number, mean: string, p95: string, };
 
 /**
+ * The origin of a failed release.
+ */
+export type Failed = { service: string, task: string | null, };
+
+/**
+ * A [`FailureReport`] as the browser receives it.
+ */
+export type Failure = { cause: string, task: string | null, healthCheck: string | null, log: Array<string>, services: Array<Running>, omittedServices: number, notes: Array<string>, nextStep: string, nextCommand: string, };
+
+/**
  * A line of `orca stack grant`.
  */
 export type GrantRow = { kind: string, allowed: string, used: string, };
@@ -534,7 +544,7 @@ target: string, title: string, why: Why, };
 /**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, range: MetricsRange, } | { "view": "traffic", source: MetricsSource, range: MetricsRange, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "failure", service: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, range: MetricsRange, } | { "view": "traffic", source: MetricsSource, range: MetricsRange, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -600,6 +610,11 @@ export type Run = { number: number, state: 'queued' | 'running' | 'succeeded' | 
  * The task whose logs best explain the result.
  */
 task: string | null, };
+
+/**
+ * What a service runs after a failed release.
+ */
+export type Running = { name: string, state: string, release: number | null, image: string, };
 
 export type Schedule = { expression: string, overlap: string, paused: boolean, nextRun: number | null, lastSuccess: number | null, missed: number, skipped: number,
 /**
@@ -930,7 +945,7 @@ service: string | null, };
 /**
  * The data that the server sends for each variant of `Query`.
  */
-export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, backups: Backups, alerts: Alerts, audit: Array<EventRow>, nodeAudit: NodeAudit, };
+export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, failure: Failure | null, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, backups: Backups, alerts: Alerts, audit: Array<EventRow>, nodeAudit: NodeAudit, };
 
 /**
  * The named volumes of all nodes.
@@ -952,4 +967,8 @@ items: Array<Item>,
 /**
  * The number of items that were left out.
  */
-omitted: number, };
+omitted: number,
+/**
+ * Set if the object is a service that has caused a release to fail. The view `failure` has the report.
+ */
+failed: Failed | null, };

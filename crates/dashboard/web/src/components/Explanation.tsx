@@ -1,5 +1,6 @@
 import { useView } from "../api";
 import type { Why } from "../api/generated";
+import { FailureReport } from "./FailureReport";
 import { plural } from "./format";
 import { Prose } from "./Text";
 import { paths } from "./url";
@@ -16,14 +17,16 @@ export function Explanation({ kind, id }: { kind: "service" | "task" | "node"; i
   );
 }
 
+/** The report on a failed release comes first. The other sentences mostly repeat it, so they are then folded. */
 export function WhyText({ why }: { why: Why }) {
+  const lines = why.lines.map((line, index) => (
+    <p key={index} class={line.includes("\n") ? "mono" : undefined}>
+      <Prose text={line} />
+    </p>
+  ));
   return (
     <div class="why">
-      {why.lines.map((line, index) => (
-        <p key={index} class={line.includes("\n") ? "mono" : undefined}>
-          <Prose text={line} />
-        </p>
-      ))}
+      {why.failed ? <FailureReport service={why.failed.service} /> : lines}
       {why.items.length > 0 && (
         <ul>
           {why.items.map(({ task, text }) => (
@@ -33,6 +36,12 @@ export function WhyText({ why }: { why: Why }) {
           ))}
           {why.omitted > 0 && <li class="muted">and {plural(why.omitted, "more task")}</li>}
         </ul>
+      )}
+      {why.failed && (
+        <details>
+          <summary>More about the service</summary>
+          {lines}
+        </details>
       )}
     </div>
   );

@@ -69,6 +69,7 @@ export function Problems({ problems, omitted }: { problems: Problem[]; omitted: 
 }
 
 function ProblemItem({ problem: { severity, kind, target, title, why } }: { problem: Problem }) {
+  const logs = why.failed?.task ? paths.task(why.failed.task, "logs") : paths.service(target, "logs");
   return (
     <li class="overview-problem">
       <span class="overview-severity" data-tone={TONES[severity]} role="img" aria-label={severity}>
@@ -78,7 +79,7 @@ function ProblemItem({ problem: { severity, kind, target, title, why } }: { prob
         <a href={LINKS[kind](target)}>{safeText(title)}</a>
       </h3>
       {kind === "service" && (
-        <LinkButton small icon={ScrollText} href={paths.service(target, "logs")} aria-label={`Logs of ${target}`}>
+        <LinkButton small icon={ScrollText} href={logs} aria-label={`Logs of ${target}`}>
           Logs
         </LinkButton>
       )}
