@@ -62,6 +62,8 @@ pub struct Facts {
     /// The name prefix of the node's interfaces. `None` until a daemon has started for the first time.
     pub device_prefix: Option<String>,
     pub firewall: Fact<ForwardPolicy>,
+    /// The numbers of the [`ports`](Self::ports) for which the host's input chains have a rule.
+    pub ports_with_rule: BTreeSet<u16>,
     pub ports: Vec<Port>,
     pub subnets: Fact<Subnets>,
 }
@@ -125,6 +127,14 @@ pub fn gather(settings: &Settings) -> Facts {
     // Before the first start, nothing on the host is Orca's, so any ID will do.
     let id = stored_id.clone().map(|id| id.unwrap_or_else(|| NodeId::from_random(0)));
 
+    let ports = ports(settings, &stored_id);
+    let firewall = id.clone().and_then(|id| firewall(&NodeKey::from_node_id(id), is_nftables_unloaded));
+    let denies_input = firewall.as_ref().is_ok_and(|policy| !policy.default_deny_input.is_empty());
+    let input_rules = match &id {
+        Ok(id) if denies_input => nft::input_rules(&NodeKey::from_node_id(*id)).unwrap_or_default(),
+        _ => Default::default(),
+    };
+
     let (cgroup_access, controllers) = agent::cgroups_of_new_daemon();
     Facts {
         kernel: host.kernel,
@@ -142,8 +152,9 @@ pub fn gather(settings: &Settings) -> Facts {
         is_pasta_outdated: settings.rootless.is_some() && net::netd::is_pasta_outdated(),
         is_root_private: is_root_private(&MountTable::read().unwrap_or_default()),
         is_clock_synchronized: is_clock_synchronized(),
-        firewall: id.clone().and_then(|id| firewall(&NodeKey::from_node_id(id), is_nftables_unloaded)),
-        ports: ports(settings, &stored_id),
+        firewall,
+        ports_with_rule: ports.iter().map(|port| port.number).filter(|number| input_rules.name_port(*number)).collect(),
+        ports,
         subnets: id.and_then(|id| subnets(settings, id)),
         device_prefix: stored_id.ok().flatten().map(|id| NodeKey::from_node_id(id).device_prefix()),
     }

@@ -371,12 +371,21 @@ fn firewall(facts: &Facts) -> Vec<Check> {
         all.push(Topic("firewall", "forward rules").problem(Level::Error, message, conflict.remedy()));
     }
 
+    let without_rule = facts.ports.iter().filter(|port| !facts.ports_with_rule.contains(&port.number));
+    let closed = Vec::from_iter(without_rule.map(|port| format!("{}/{}", port.number, port.protocol)));
     for chain in &policy.default_deny_input {
-        all.push(Topic("firewall", chain).problem(
-            Level::Warning,
-            "rejects incoming traffic by default, including to published ports",
-            "allow each published port, and the proxy and cluster ports that you use, for example with `ufw allow 80/tcp` or `firewall-cmd --add-port=80/tcp`",
-        ));
+        let topic = Topic("firewall", chain);
+        all.push(match closed.first() {
+            None => topic.ok("has rules for Orca's ports; each port that you publish needs one too"),
+            Some(first) => topic.problem(
+                Level::Warning,
+                format!("rejects incoming traffic by default, and has no rule for {}", closed.join(", ")),
+                format!(
+                    "allow those that you use, and each published port, for example with `ufw allow {first}` or \
+                     `firewall-cmd --add-port={first}`"
+                ),
+            ),
+        });
     }
 
     if all.is_empty() {

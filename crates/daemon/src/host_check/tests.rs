@@ -45,6 +45,7 @@ fn healthy() -> Facts {
         is_clock_synchronized: Ok(true),
         device_prefix: None,
         firewall: Ok(ForwardPolicy::default()),
+        ports_with_rule: Default::default(),
         ports: vec![Port {
             usage: PortUse::Proxy,
             protocol: Protocol::Tcp,
@@ -142,6 +143,18 @@ fn blocking_firewall_is_an_error_once_it_can_be_fixed() {
     };
     assert_eq!(with(None), [Warning]);
     assert_eq!(with(Some("oabcdef")), [Error]);
+}
+
+#[test]
+fn default_denial_is_a_warning_only_while_a_port_has_no_rule() {
+    let with_rule_for = |number: u16| {
+        problems(|_, facts| {
+            facts.firewall.as_mut().unwrap().default_deny_input.insert("ip filter INPUT".into());
+            facts.ports_with_rule.insert(number);
+        })
+    };
+    assert_eq!(with_rule_for(22), [Warning]);
+    assert!(with_rule_for(80).is_empty());
 }
 
 #[test]
