@@ -46,7 +46,9 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
         return print_services(host, &mut client, &mut state, &[found]).await;
     }
 
-    if let Some(node) = state.find_node(&args.name).cloned() {
+    if state.find_node(&args.name).is_some() {
+        // Several nodes can have one hostname.
+        let node = docker_types::select::node(&Vec::from_iter(state.nodes().cloned()), &args.name)?.clone();
         let request = ListTasksRequest { nodes: vec![node.id.to_string()], whole_slots: true, ..Default::default() };
         add_tasks(&mut client, &mut state, request).await?;
         return format::write(&Explainer::new(&state, clock::now()).node(&node).to_string());
