@@ -1,5 +1,6 @@
 //! Sends cluster commands to another manager while the context's own is unavailable.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -23,12 +24,15 @@ const HEAD_START: Duration = Duration::from_secs(3);
 static CHOSEN: OnceLock<String> = OnceLock::new();
 
 /// The cluster of a context.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct KnownCluster {
     pub id: String,
     /// The addresses of the other managers.
     pub managers: Vec<String>,
+    /// The ID of the node at each known address, including those of workers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub nodes: BTreeMap<String, String>,
 }
 
 /// Opens a channel to the first manager that responds, and returns its address too.

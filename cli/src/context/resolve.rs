@@ -277,7 +277,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let current = ConnectionOptions { config: Some(dir.path().into()), ..ConnectionOptions::default() };
         let store = Store::open(current.config.clone());
-        let cluster = Some(KnownCluster { id: "id".into(), managers: Vec::new() });
+        let cluster = Some(KnownCluster { id: "id".into(), ..KnownCluster::default() });
         store.add(&Context { cluster, ..Context::new("prod", "ssh://one") }).unwrap();
         store.add(&Context::new("far", "ssh://far")).unwrap();
         let check = |options: &ConnectionOptions| check_project_target(options, &resolve(options).unwrap());

@@ -114,23 +114,29 @@ async fn connect_to_cluster(host: &DaemonTarget, is_named: bool) -> Result<Optio
         Ok(None) if is_named => format!("{address} is not in a cluster; run `orca swarm init` there"),
         Ok(client) => return Ok(client),
         Err(_) if is_ignored => return Ok(None),
-        Err(error) => format!("cannot reach the cluster of the context {}: {error}", host.context),
+        Err(error) if is_named => format!("cannot reach the cluster at {address}: {error}"),
+        Err(error) => format!(
+            "cannot reach the cluster of the context {0}: {error}. If its servers are gone or were reinstalled, run \
+             `orca context rm --force {0}` first",
+            host.context
+        ),
     };
     Err(Error::Precondition(format!("{reason}. For a separate cluster, use --cluster with a new name")))
 }
 
 fn with_managers(mut context: Context, added: &Added) -> Context {
     let known = context.cluster.take().filter(|known| known.id == added.cluster);
-    let mut managers = known.map(|known| known.managers).unwrap_or_default();
+    let KnownCluster { mut managers, mut nodes, .. } = known.unwrap_or_default();
+    nodes.extend(added.nodes.iter().map(|(target, node)| (format!("ssh://{target}"), node.to_string())));
     for address in added.managers.iter().map(|target| format!("ssh://{target}")) {
         if address != context.host && !managers.contains(&address) {
             managers.push(address);
         }
     }
-    Context { cluster: Some(KnownCluster { id: added.cluster.clone(), managers }), ..context }
+    Context { cluster: Some(KnownCluster { id: added.cluster.clone(), managers, nodes }), ..context }
 }
 
-/// Adds the new managers to an SSH context. Any other context has a role, which SSH would bypass.
+/// Adds the new servers to an SSH context. Any other context has a role, which SSH would bypass.
 fn remember_managers(store: &Store, name: &str, added: &Added) -> Result<()> {
     let context = store.get(name)?;
     if context.host.starts_with("ssh://") {
@@ -218,6 +224,11 @@ impl Frontend for Console {
         last.clone()
     }
 
+    fn wrong_password(&self, server: &str) {
+        self.password.take();
+        eprintln!("The password for sudo on {server} is wrong.");
+    }
+
     fn step(&self, server: &str, text: &str) {
         self.unfinished.borrow_mut().insert(server.to_owned());
         self.progress.borrow_mut().set(server, text, StepStatus::Working);
@@ -249,7 +260,8 @@ mod tests {
     fn context_is_reused_only_for_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(Some(dir.path().into()));
-        let added = Added { cluster: "a".into(), managers: vec!["one".into(), "two".into()] };
+        let added =
+            Added { cluster: "a".into(), managers: vec!["one".into(), "two".into()], nodes: Default::default() };
         let context = with_managers(Context::new(&context_name(&store, "a"), "ssh://one"), &added);
         store.add(&context).unwrap();
 

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 
 use api::client::Connection;
 use futures::future::join_all;
-use model::{IpSubnet, NodeRole};
+use model::{IpSubnet, NodeId, NodeRole};
 
 use crate::binaries;
 use cluster::Cluster;
@@ -26,6 +26,7 @@ use ports::{Address, PortCheck};
 pub use rebuild::{Rebuilt, check_rebuild, rebuild};
 use server::Server;
 use ssh::Ssh;
+pub use ssh::hostname_of;
 
 /// The servers to add, and how.
 pub struct Request {
@@ -48,6 +49,8 @@ pub struct Added {
     pub cluster: String,
     /// The targets that are managers.
     pub managers: Vec<String>,
+    /// The node of each target.
+    pub nodes: BTreeMap<String, NodeId>,
 }
 
 /// What [`add`] needs from its caller.
@@ -56,6 +59,8 @@ pub trait Frontend {
     fn connecting(&self, server: &str);
     /// Asks for the SSH user's password.
     fn sudo_password(&self, server: &str) -> Option<String>;
+    /// Reports that `sudo` has rejected the last password.
+    fn wrong_password(&self, server: &str);
     /// Reports the start of a step.
     fn step(&self, server: &str, text: &str);
     /// Reports progress within a step.
@@ -190,7 +195,10 @@ async fn find_cluster(servers: &[Server], request: &Request) -> Result<Option<Cl
 /// Checks that every server can be a member of `cluster`, in the requested role.
 fn check_members(servers: &[Server], cluster: Option<&Cluster>, role: Option<NodeRole>) -> Result<(), Failures> {
     let facts: Vec<&plan::Facts> = servers.iter().map(|server| &server.facts).collect();
-    let obstacles = plan::obstacles(&facts, cluster.map(|cluster| cluster.id.as_str()));
+    let mut obstacles = plan::obstacles(&facts, cluster.map(|cluster| cluster.id.as_str()));
+    if obstacles.is_empty() {
+        obstacles = plan::namesakes(&facts, cluster.map_or(&[], |cluster| &cluster.nodes));
+    }
     if !obstacles.is_empty() {
         return Err(Failures(obstacles));
     }
@@ -279,6 +287,7 @@ async fn finish(servers: &[Server], cluster: Cluster, frontend: &impl Frontend) 
     }
     check_firewalls(servers.iter()).await?;
 
+    let ids = servers.iter().zip(&nodes).map(|(server, node)| (server.name().to_owned(), node.id)).collect();
     let mut managers = Vec::new();
     for (server, node) in servers.iter().zip(nodes) {
         frontend.done(server.name(), &format!("Ready: {} {} at {}", node.spec.role, node.name(), node.address));
@@ -290,7 +299,7 @@ async fn finish(servers: &[Server], cluster: Cluster, frontend: &impl Frontend) 
     if let Ok(now) = Cluster::read(cluster.manager).await {
         advise(&now, frontend);
     }
-    Ok(Added { cluster: cluster.id, managers })
+    Ok(Added { cluster: cluster.id, managers, nodes: ids })
 }
 
 /// Joins the managers one at a time and then the workers. A later run relies on this order to assign the same roles.

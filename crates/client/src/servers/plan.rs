@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use model::NodeRole;
+use model::{Node, NodeRole, NodeState};
 
 use super::Failure;
 
@@ -104,6 +104,29 @@ pub fn obstacles(servers: &[&Facts], selected: Option<&str>) -> Vec<Failure> {
     failures
 }
 
+/// Returns the new servers whose hostname one of the `nodes` or an earlier server has. Commands and constraints name
+/// nodes by it.
+pub fn namesakes(servers: &[&Facts], nodes: &[Node]) -> Vec<Failure> {
+    let rename = "give it another one with `hostnamectl set-hostname NAME`, and restart its daemon if it has one";
+    let mut failures = Vec::new();
+    for (index, server) in servers.iter().enumerate().filter(|(_, server)| server.membership().is_none()) {
+        let name = &server.hostname;
+        let node = nodes.iter().find(|node| node.description.hostname == *name);
+        let reason = match (node, servers[..index].iter().find(|other| other.hostname == *name)) {
+            (Some(Node { id, state: NodeState::Down, .. }), _) => format!(
+                "node {id}, which is down, has the same hostname {name}. If this server replaces it, first run \
+                 `orca node retire {id}`. If it is that server and still has its volumes, first run \
+                 `orca node rm --keep-volumes {id}`. Otherwise {rename}"
+            ),
+            (Some(node), _) => format!("node {} has the same hostname {name}; {rename}", node.id),
+            (None, Some(other)) => format!("{} has the same hostname {name}; {rename}", other.name),
+            (None, None) => continue,
+        };
+        failures.push(Failure::new(&server.name, "check", reason));
+    }
+    failures
+}
+
 /// Returns how many of `new` servers become managers of a cluster that has `managers`.
 ///
 /// A worker is never promoted, because it may be a worker to keep the cluster's secrets away from it.
@@ -194,6 +217,24 @@ mod tests {
             assert!(message.starts_with("two: "), "{message}");
             assert!(message.contains(words), "{message}");
         }
+    }
+
+    #[test]
+    fn hostname_of_a_node_or_of_another_server_is_refused() {
+        let named = |name: &str, hostname: &str| Facts { hostname: hostname.into(), ..blank(name) };
+        let node = |state| {
+            let description = model::NodeDescription { hostname: "web".into(), ..Default::default() };
+            Node::new(model::NodeId::from_random(1), model::Meta::default(), description, state)
+        };
+        let message = |servers: &[&Facts], nodes: &[Node]| namesakes(servers, nodes)[0].to_string();
+
+        let new = named("one", "web");
+        assert!(message(&[&new], &[node(NodeState::Ready)]).contains("hostnamectl"));
+        assert!(message(&[&new], &[node(NodeState::Down)]).contains("orca node retire"));
+        assert!(message(&[&new, &named("two", "web")], &[]).starts_with("two: "));
+
+        let joined = Facts { hostname: "web".into(), ..member("one", "a") };
+        assert!(namesakes(&[&joined, &named("two", "db")], &[node(NodeState::Ready)]).is_empty());
     }
 
     #[test]

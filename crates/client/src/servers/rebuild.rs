@@ -136,7 +136,7 @@ async fn apply(
     let cluster = Cluster::read(manager.clone()).await.map_err(failed(first.name(), "reading the cluster"))?;
     if !status.is_swarm {
         frontend.done(first.name(), "Ready");
-        let added = Added { cluster: cluster.id, managers: vec![first.name().to_owned()] };
+        let added = Added { cluster: cluster.id, managers: vec![first.name().to_owned()], nodes: Default::default() };
         return Ok((added, manager, status));
     }
 

@@ -71,7 +71,8 @@ impl Server {
 
         let is_root = value(&login, "uid") == "0";
         if !is_root {
-            ssh.use_sudo(|| frontend.sudo_password(name)).await.map_err(|error| Failure::new(name, "sudo", error))?;
+            let sudo = ssh.use_sudo(|| frontend.sudo_password(name), || frontend.wrong_password(name));
+            sudo.await.map_err(|error| Failure::new(name, "sudo", error))?;
         }
 
         let has_access = is_root || value(&login, "groups").split(' ').any(|group| group == GROUP);

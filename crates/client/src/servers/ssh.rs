@@ -63,8 +63,8 @@ impl Ssh {
         Ok(Self { destination, sudo: Sudo::Unused, _master: master, directory, _cleaner: cleaner })
     }
 
-    /// Runs all later scripts through `sudo`. Calls `ask` if that needs a password.
-    pub async fn use_sudo(&mut self, ask: impl Fn() -> Option<String>) -> io::Result<()> {
+    /// Runs all later scripts through `sudo`. Calls `ask` if that needs a password, and `reject` if it is wrong.
+    pub async fn use_sudo(&mut self, ask: impl Fn() -> Option<String>, reject: impl Fn()) -> io::Result<()> {
         let Err(mut error) = self.run("sudo -k -n sh -c :").await else {
             self.sudo = Sudo::WithoutPassword;
             return Ok(());
@@ -87,6 +87,16 @@ impl Ssh {
                 }
                 Err(failure) => error = failure,
             }
+
+            // Another password does not help a user who may not use sudo.
+            if !is_wrong_password(&error) {
+                break;
+            }
+            reject();
+        }
+
+        if is_wrong_password(&error) {
+            return Err(io::Error::other("the password is wrong"));
         }
         Err(io::Error::other(format!("{error}; connect as root, or as a user who may run any command with sudo")))
     }
@@ -120,19 +130,34 @@ impl Ssh {
 
     /// Returns the name or address that the user's configuration gives the server.
     pub async fn hostname(&self) -> Option<String> {
-        let settings = self.local(&["-G"]).await?;
-        settings.lines().find_map(|line| line.strip_prefix("hostname ")).map(str::to_owned)
+        configured_hostname(&self.destination).await
     }
 
     /// Makes the user's next `ssh` log in again, even with `ControlPersist`. Open sessions continue.
     pub async fn stop_sharing_old_login(&self) {
-        self.local(&["-O", "stop"]).await;
+        run_locally(&["-O", "stop"], &self.destination).await;
     }
+}
 
-    async fn local(&self, options: &[&str]) -> Option<String> {
-        let output = Command::new("ssh").args(options).args(&self.destination).stdin(Stdio::null()).output().await;
-        String::from_utf8(output.ok()?.stdout).ok()
-    }
+/// Returns whether `sudo` has failed to authenticate the user. Scripts run in the C locale.
+fn is_wrong_password(error: &io::Error) -> bool {
+    let text = error.to_string();
+    ["incorrect password", "Sorry, try again", "Authentication failed"].iter().any(|words| text.contains(words))
+}
+
+/// Returns the host that `ssh` connects to for `[USER@]HOST[:PORT]`, according to its configuration.
+pub async fn hostname_of(target: &str) -> Option<String> {
+    configured_hostname(&api::client::ssh_destination(target)?).await
+}
+
+async fn configured_hostname(destination: &[String]) -> Option<String> {
+    let settings = run_locally(&["-G"], destination).await?;
+    settings.lines().find_map(|line| line.strip_prefix("hostname ")).map(str::to_owned)
+}
+
+async fn run_locally(options: &[&str], destination: &[String]) -> Option<String> {
+    let output = Command::new("ssh").args(options).args(destination).stdin(Stdio::null()).output().await;
+    String::from_utf8(output.ok()?.stdout).ok()
 }
 
 /// Starts a process that removes `directory` if this one ends without running destructors, as it does on a signal.
