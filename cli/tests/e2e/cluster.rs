@@ -63,7 +63,7 @@ fn workers_join_run_tasks_and_leave() {
     assert_eq!(first.ok(&["inspect", "-f", "{{.State.Pid}}", "before"]), pid);
     assert!(first.fails(&["swarm", "init"]).contains("already part of a swarm"));
     let expected = ["host1 Ready Active Leader", "host2 Ready Active", "host3 Ready Active"];
-    cluster.wait_for("three nodes are ready", || node_ls(first) == expected);
+    assert_eq!(node_ls(first), expected);
     assert!(first.ok(&["node", "ls"]).contains("ENGINE VERSION"));
 
     let info = first.ok(&["info"]);
@@ -247,7 +247,7 @@ fn cluster_survives_loss_of_leader_and_worker() {
     let managers = |cluster: &Cluster, via: usize| {
         node_ls(cluster.host(via)).iter().filter(|line| line.ends_with("Reachable") || line.ends_with("Leader")).count()
     };
-    cluster.wait_for("three managers are reachable", || managers(&cluster, 2) == 3);
+    assert_eq!(managers(&cluster, 2), 3);
 
     // Any manager accepts commands.
     deploy(cluster.host(3), 4);

@@ -50,7 +50,7 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), &first]);
     }
 
-    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
+    assert_eq!(reachable_managers(&cluster, 2), 3);
     // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
     assert!(snapshot.exists());
@@ -142,7 +142,7 @@ async fn write_until_refused(host: &Host) -> (Vec<String>, String) {
 fn overload_refusal_passes_through_a_follower_and_loses_no_write() {
     let mut cluster = start(3);
     cluster.form(3, 0);
-    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
+    assert_eq!(reachable_managers(&cluster, 2), 3);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (acknowledged, refused) = runtime.block_on(write_until_refused(cluster.host(2)));
     cluster
@@ -161,7 +161,7 @@ fn overload_refusal_passes_through_a_follower_and_loses_no_write() {
 fn returning_manager_follows_leader_promoted_in_its_absence() {
     let mut cluster = start(4);
     cluster.form(3, 1);
-    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 3) == 3);
+    assert_eq!(reachable_managers(&cluster, 3), 3);
     cluster.wait_for("all managers have recorded the worker", || {
         cluster.host(3).orca(&["swarm", "verify"]).status.success()
     });
@@ -388,4 +388,33 @@ fn exits_are_recorded_although_the_leader_briefly_refuses_writes() {
             leader.orca(&["service", "ls", "--format={{.Replicas}}"]).stdout == expected.as_bytes()
         });
     }
+}
+
+#[test]
+fn restarted_worker_announces_readiness_once_it_has_a_manager() {
+    let mut cluster = start(2);
+    cluster.form(1, 1);
+    cluster.kill_daemon(2);
+    cluster.suspend_daemon(1);
+
+    let worker = cluster.host(2);
+    let dir = testkit::HostDir(worker.data_dir().parent().unwrap().to_owned());
+    let path = dir.files().join("notify");
+    let systemd = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let is_ready = || {
+        let mut message = [0; 256];
+        std::iter::from_fn(|| systemd.recv(&mut message).ok().map(|_| message.starts_with(b"READY=1"))).any(|it| it)
+    };
+
+    let mut command = dir.daemon_command(worker.command(crate::support::orca_binary()), &[]);
+    let mut daemon = command.env("NOTIFY_SOCKET", &path).env("ORCA_NO_DEMO_IMAGE", "true").spawn().unwrap();
+    cluster.wait_for("the worker answers", || worker.orca(&["ps"]).status.success());
+    let was_ready = is_ready();
+    assert!(!was_ready || dir.log().contains("starts without it"), "{}", dir.log());
+
+    cluster.resume_daemon(1);
+    cluster.wait_for("the worker announces that it is ready", || was_ready || is_ready());
+    daemon.kill().unwrap();
+    daemon.wait().unwrap();
 }

@@ -1,10 +1,11 @@
 //! Tests for users: their bundles, revocation and the audit log.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use testkit::Cluster;
+use testkit::{Cluster, Host};
 
 use crate::support::{Node, orca_binary};
 
@@ -193,6 +194,37 @@ fn only_managers_in_contact_with_the_leader_accept_users() {
     });
     assert_fails(orca(3, &["volume", "ls"]), "try another manager");
     cluster.wait_for("the streams are closed", || connected.is_closed() && isolated.is_closed());
+}
+
+#[test]
+fn every_manager_listens_while_the_cluster_has_users() {
+    let mut cluster = crate::cluster::start(2);
+    cluster.form(1, 1);
+    let first = cluster.host(1);
+    let listens = |host: &Host| host.in_netns(|| TcpStream::connect("127.0.0.1:2376").is_ok());
+    assert!(!listens(first));
+
+    let bundle = first.ok(&["--config=config", "user", "create", "ann", "--role=viewer"]);
+    let bundle = first.data_dir().with_file_name("files").join(bundle.trim());
+    let config = tempfile::tempdir().unwrap();
+    let orca = |host: &Host, args: &[&str]| {
+        let mut command = host.command(orca_binary());
+        command.env_remove("ORCA_HOST").arg("--config").arg(config.path()).args(args);
+        run(command)
+    };
+    orca(cluster.host(2), &["context", "import", "prod", bundle.to_str().unwrap()]).unwrap();
+    orca(cluster.host(2), &["-c", "prod", "node", "ls"]).unwrap();
+    assert!(!listens(cluster.host(2)));
+
+    first.ok(&["node", "promote", "host2"]);
+    cluster.stop_daemon(2);
+    cluster.start_daemon(2);
+    cluster.wait_for("the second manager accepts the user", || {
+        run(as_user(cluster.host(2).command(orca_binary()), &bundle, &["node", "ls"])).is_ok()
+    });
+
+    cluster.host(1).ok(&["user", "revoke", "--all"]);
+    cluster.wait_for("no manager listens", || !cluster.hosts.iter().any(listens));
 }
 
 #[test]

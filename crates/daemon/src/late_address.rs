@@ -55,3 +55,9 @@ impl LateListener {
         }
     }
 }
+
+impl Drop for LateListener {
+    fn drop(&mut self) {
+        self.node.listener_warnings.lock().remove(&(self.key, self.address));
+    }
+}

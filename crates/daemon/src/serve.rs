@@ -24,6 +24,7 @@ use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
 use crate::reload::{self, ConfigSource};
 use crate::socket::{Access, listen};
+use crate::tcp::serve_users;
 use crate::upgrade::{self, DaemonApi, Handover, Staged, Trial};
 use crate::{demo_image, sd_notify, start_reserve};
 
@@ -231,8 +232,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let clients = ApiServer::start(router, registries, &data_dir, &mut servers)?;
     servers.spawn_listener(clients.clone().serve_containers(container_sockets));
     servers.spawn_listener(clients.clone().serve_local(listener));
-    if let Some(tcp) = tcp {
-        servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));
+    match tcp {
+        Some(tcp) => servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit)),
+        None => servers.spawn_listener(serve_users(Arc::clone(agent.node()), cluster.clone(), clients, audit)),
     }
     crate::rootless::set_serving(&run_dir, true);
     tracing::info!(run_dir = %run_dir.display(), "ready");
@@ -282,11 +284,20 @@ async fn announce_ready(
     data_dir: &Path,
     trial: Option<Trial>,
 ) -> std::result::Result<(), String> {
-    if trial.is_some_and(|trial| trial.must_rejoin) {
-        cluster.wait_until_rejoined().await?;
+    match trial {
+        Some(trial) => {
+            if trial.must_rejoin {
+                cluster.wait_until_rejoined().await?;
+            }
+            sd_notify::ready();
+            node::formats::record(data_dir);
+        }
+        None => {
+            node::formats::record(data_dir);
+            cluster.wait_for_cluster().await;
+            sd_notify::ready();
+        }
     }
-    sd_notify::ready();
-    node::formats::record(data_dir);
     Ok(())
 }
 

@@ -57,10 +57,21 @@ pub fn cluster(api: &ControlApi, state: &State, request: &GetClusterRequest) -> 
         next_page_token,
         version: state.version,
         leader: leader.unwrap_or_default(),
-        unreachable: api.store.unreachable().into_iter().map(|node| node.to_string()).collect(),
+        unreachable: outside_quorum(api, state),
         waiting: reschedule_delay_message(api, state),
         autolock: state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()?.unlock_key()).is_some(),
     })
+}
+
+/// Returns the IDs of the managers that the quorum cannot count on: those that do not respond, and those that are still
+/// catching up and do not vote yet.
+fn outside_quorum(api: &ControlApi, state: &State) -> Vec<String> {
+    let members = api.store.raft().members();
+    let is_outside = |node: &&model::Node| {
+        let member = members.iter().find(|it| node.manager.as_ref().is_some_and(|own| own.raft == it.raft_id));
+        member.map_or(node.spec.role == NodeRole::Manager, |it| !it.is_voter || !it.is_reachable)
+    };
+    state.nodes.raft_members().filter(is_outside).map(|node| node.id.to_string()).collect()
 }
 
 /// Describes why tasks on down nodes have not been rescheduled yet, using the longest remaining wait.

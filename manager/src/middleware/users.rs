@@ -24,6 +24,16 @@ impl AuthProxyLayer {
         self.shared.store.snapshot().users.ca.clone()
     }
 
+    /// Waits until the local state has a user CA if it `had` none, or none if it had one.
+    pub async fn user_ca_toggled(&self, had: bool) {
+        let mut changes = self.shared.store.watch();
+        while self.user_ca().is_some() == had {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Returns what the local state means for the images and builds of a user with these `stacks`.
     pub fn tenant(&self, stacks: &BTreeSet<String>) -> Tenant {
         let store = &self.shared.store;

@@ -4,16 +4,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::client::{Endpoint, TLS_PORT};
 use api::control::{CreateUserResponse, UserCertificateRequest};
 use api::daemon::GetDaemonRequest;
 use api::identity::NodeKey;
 
-use crate::client::{Client, DaemonTarget};
+use super::address::{self, Address};
+use crate::client::Client;
 use crate::context::archive;
 use crate::context::store::{Context, Store, Tls};
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, options};
 
 /// The flags that describe a bundle.
 #[derive(Debug, clap::Args)]
@@ -21,7 +21,7 @@ pub struct BundleArgs {
     /// Validity period of the certificate, such as 8h or 30d
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = model::duration::parse_with_days)]
     ttl: Duration,
-    /// Address at which the user reaches a manager (default: the daemon's tcp:// address)
+    /// Address at which the user reaches a manager (default: that of the current one)
     #[arg(long, value_name = "HOST[:PORT]")]
     address: Option<String>,
     /// Directory to create for the bundle (default: ~/.orca/users/NAME)
@@ -46,27 +46,28 @@ pub struct Bundle {
     context: Context,
     key: String,
     operator_ca: String,
+    /// The address, unless the user has chosen it.
+    default_address: Option<Address>,
 }
 
 impl Bundle {
     /// Generates a key and creates the directory, so that an unusable path does not leave a certificate without a key.
     pub async fn prepare(
         client: &mut Client,
-        host: &DaemonTarget,
         store: &Store,
         name: &str,
         args: BundleArgs,
     ) -> Result<(Self, UserCertificateRequest)> {
         let BundleArgs { ttl, address, output } = args;
         let daemon = client.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
-        let address = address.unwrap_or_else(|| default_address(host, daemon.tcp_address));
-        let url = if address.contains("://") { address.clone() } else { format!("tcp://{address}") };
-        let Endpoint::Tcp { host: server_name, port } = Endpoint::parse(&url)? else {
-            return Err(Error::Flag { flag: "--address", value: address, reason: "expected HOST[:PORT]".into() });
+        let first_choice = match &address {
+            Some(text) => Address::parse(text)?,
+            None => address::first_choice(client, &daemon.tcp_address).await?,
         };
 
-        // Always include the port, because Docker's default for a context is 2375.
-        let context = Context::new(name, &format!("tcp://{}:{port}", crate::output::human::bracketed(&server_name)));
+        let context = Context::new(name, &first_choice.to_string());
+        let server_name = first_choice.host.clone();
+        let default_address = address.is_none().then_some(first_choice);
         let key = NodeKey::generate()?;
         let request = UserCertificateRequest { ttl: nanos(ttl), public_key: key.public, server_name };
 
@@ -78,15 +79,23 @@ impl Bundle {
                 Err(source) => return Err(Error::File { action: "create the bundle directory", path, source }),
             },
         };
-        Ok((Self { name: name.into(), dir, context, key: key.pem, operator_ca: daemon.tcp_ca }, request))
+        let bundle =
+            Self { name: name.into(), dir, context, key: key.pem, operator_ca: daemon.tcp_ca, default_address };
+        Ok((bundle, request))
     }
 
     /// Writes the files, with the certificate in `reply`.
-    pub fn write(&mut self, reply: CreateUserResponse) -> Result<()> {
+    pub async fn write(&mut self, client: &mut Client, reply: CreateUserResponse) -> Result<()> {
         let user = reply.user.ok_or(api::Error::Missing("user"))?;
         self.context.description = format!("{} ({})", user.name, user.role);
-        self.context.tls =
-            Some(Tls { ca: reply.ca + &self.operator_ca, cert: user.certificate, key: self.key.clone() });
+        let tls = Tls { ca: reply.ca + &self.operator_ca, cert: user.certificate, key: self.key.clone() };
+        if let Some(first_choice) = &self.default_address {
+            match address::find_working(client, first_choice, tls.clone().into()).await {
+                Ok(address) => self.context.host = address.to_string(),
+                Err(problem) => options::warn(&problem),
+            }
+        }
+        self.context.tls = Some(tls);
 
         archive::write_bundle(&self.context, &self.dir).map_err(|source| {
             self.discard();
@@ -111,15 +120,4 @@ impl Bundle {
         eprintln!("  export DOCKER_HOST={address} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir}");
         format::write(&format!("{dir}\n"))
     }
-}
-
-fn default_address(host: &DaemonTarget, listener: String) -> String {
-    if host.address.starts_with("tcp://") {
-        return host.address.clone();
-    }
-    if listener.is_empty() {
-        eprintln!("WARNING: this daemon does not listen for users: start it with `-H tcp://0.0.0.0 --tlsverify`");
-        return format!("127.0.0.1:{TLS_PORT}");
-    }
-    listener
 }

@@ -30,11 +30,11 @@ pub struct CreateArgs {
 pub async fn create(host: &DaemonTarget, store: &Store, args: CreateArgs) -> Result<()> {
     let CreateArgs { name, role, stacks, read_all, bundle } = args;
     let mut client = Client::connect(host).await?;
-    let (mut bundle, certificate) = Bundle::prepare(&mut client, host, store, &name, bundle).await?;
+    let (mut bundle, certificate) = Bundle::prepare(&mut client, store, &name, bundle).await?;
 
     let request = CreateUserRequest { name: name.clone(), role, stacks, read_all, certificate: Some(certificate) };
     let reply = client::users::create(&mut client, request).await.inspect_err(|_| bundle.discard())?;
-    if let Err(error) = bundle.write(reply) {
+    if let Err(error) = bundle.write(&mut client, reply).await {
         // Report the original error even if the cleanup fails.
         let _ = client::users::revoke(&mut client, name, false).await;
         return Err(error);

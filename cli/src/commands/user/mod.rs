@@ -1,5 +1,6 @@
 //! `orca user create|ls|renew|revoke`: manages who can connect to the managers over `tcp://`.
 
+mod address;
 mod bundle;
 mod create;
 mod list;

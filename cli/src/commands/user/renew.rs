@@ -25,10 +25,10 @@ pub struct RenewArgs {
 /// Writes a bundle with a new key and certificate, and prints its path.
 pub async fn renew(host: &DaemonTarget, store: &Store, RenewArgs { name, overlap, bundle }: RenewArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let (mut bundle, certificate) = Bundle::prepare(&mut client, host, store, &name, bundle).await?;
+    let (mut bundle, certificate) = Bundle::prepare(&mut client, store, &name, bundle).await?;
 
     let request = RenewUserRequest { name, certificate: Some(certificate), overlap: overlap.map(nanos) };
     let reply = client::users::renew(&mut client, request).await.inspect_err(|_| bundle.discard())?;
-    bundle.write(reply)?;
+    bundle.write(&mut client, reply).await?;
     bundle.print("Renewed", " --replace")
 }

@@ -16,6 +16,8 @@
 //! - `rebuild`: the first node of a cluster that is rebuilt from a backup target
 //! - `removal`: stops a node that was removed from its cluster
 //! - `rolling`: the health checks of a rolling upgrade
+//! - `readiness`: waits until the node can serve the next command
+//! - `user_port`: where the daemon listens for users by default
 //! - `service`: the gRPC service that the CLI calls
 //! - `reconcile`: applies the state that the managers request
 
@@ -30,6 +32,7 @@ mod log_switch;
 mod port;
 mod project_backups;
 mod projects;
+mod readiness;
 mod rebuild;
 mod reconcile;
 mod recover;
@@ -38,6 +41,7 @@ mod role;
 mod rolling;
 mod service;
 mod state_file;
+mod user_port;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -145,6 +149,8 @@ pub struct ClusterNode {
     has_switched_log: watch::Sender<bool>,
     /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
+    /// The address at which the daemon listens for users without `--host`.
+    user_listener: watch::Sender<Option<SocketAddr>>,
     /// The server that provides images to other nodes.
     images: Arc<PeerImageServer>,
     image_store: Arc<image::Store>,
@@ -229,6 +235,7 @@ impl ClusterNode {
             projects_may_switch: watch::Sender::new(true),
             has_switched_log: watch::Sender::new(false),
             locked: watch::channel(false).0,
+            user_listener: watch::Sender::new(None),
             images: Arc::new(images),
             image_store,
             volumes,
@@ -439,15 +446,24 @@ impl ClusterNode {
         Ok(())
     }
 
-    /// Returns a task that keeps the cluster port and the daemon's `other` addresses closed to containers.
+    /// Returns a task that keeps the cluster port, the users' port and the `other` addresses closed to containers.
     pub fn protect_ports(&self, other: Vec<SocketAddr>) -> impl Future<Output = ()> + use<> {
         let mut membership = self.membership.subscribe();
+        let mut users = self.user_listener.subscribe();
         let networks = self.networks.clone();
-        membership.mark_changed();
         async move {
-            while membership.changed().await.is_ok() {
+            loop {
                 let cluster = membership.borrow_and_update().as_ref().map(|membership| membership.listen);
-                networks.set_daemon_addresses(other.iter().copied().chain(cluster));
+                let for_users = *users.borrow_and_update();
+                networks.set_daemon_addresses(other.iter().copied().chain(cluster).chain(for_users));
+
+                let changed = tokio::select! {
+                    changed = membership.changed() => changed,
+                    changed = users.changed() => changed,
+                };
+                if changed.is_err() {
+                    return;
+                }
             }
         }
     }

@@ -18,7 +18,7 @@ use super::address::AddressSpec;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind, certificate};
 
-/// The time allowed for a newly joined node to open its first session, and for a new manager to join the Raft group.
+/// The time allowed for a newly joined node to open its first session.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// An upper bound on the time that connected managers need to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -287,6 +287,10 @@ impl ClusterNode {
 
         drop(running);
         self.wait_for_session(membership.role).await?;
+        if membership.role == NodeRole::Manager {
+            self.wait_for_vote().await?;
+        }
+
         let role = api::types::NodeRole::from(membership.role).into();
         Ok(JoinResponse { node: self.node_id().to_string(), role })
     }
@@ -375,12 +379,20 @@ impl ClusterNode {
         ))
     }
 
+    /// Returns whether the cluster has demoted this node. Its own role changes later, with a new certificate.
+    fn is_demoted(&self, running: &Components) -> bool {
+        let is_stored = running.manager.as_ref().is_some_and(|manager| {
+            manager.store().snapshot().nodes.get(&self.node_id()).is_some_and(|own| own.spec.role == NodeRole::Worker)
+        });
+        is_stored || self.status.borrow().view.as_ref().is_some_and(|view| view.role == NodeRole::Worker)
+    }
+
     /// Handles `swarm leave`. Returns the warnings for the user, or an empty string.
     pub(super) async fn leave(&self, request: LeaveRequest) -> Result<String, Status> {
         let mut running = self.running.lock().await;
         let membership =
             self.membership().ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))?;
-        if membership.role == NodeRole::Manager && !request.force {
+        if membership.role == NodeRole::Manager && !request.force && !self.is_demoted(&running) {
             return Err(Status::failed_precondition(format!(
                 "this node is a manager: leaving removes its vote from the quorum, and if it is the last manager, the \
                  cluster state is lost{}. Demote it first with `orca node demote self`, or use --force",

@@ -1,5 +1,5 @@
 //! The TCP listener for remote clients. Every client must present a certificate: that of a user, or one from the
-//! operator's own CA, which makes it an admin (ADR 64).
+//! operator's own CA, which makes it an admin (ADR 64). Without `--host`, a manager listens while it has a user CA.
 //!
 //! - `tls`: the listener's certificate and trusted CAs
 //! - `refuse`: reports to a client why its certificate grants no access
@@ -26,6 +26,7 @@ use crate::audit::Recorder;
 use crate::caller::certificate_name;
 use crate::clients::ApiServer;
 use crate::late_address::LateListener;
+use crate::node::ClusterNode;
 
 /// The TCP addresses to listen on, and their TLS configuration.
 #[derive(Clone)]
@@ -70,6 +71,33 @@ impl Listeners {
             });
         }
         futures::future::join_all(loops).await;
+    }
+}
+
+/// Serves the users of `cluster` whenever it has an [address](ClusterNode::next_user_address) for them, until the
+/// future is dropped.
+pub async fn serve_users(node: Arc<agent::Node>, cluster: Arc<ClusterNode>, api: ApiServer, audit: Recorder) {
+    let manager = cluster.manager_services();
+    let tls = ListenerTls::new(None);
+    let authenticator = Arc::new(Authenticator { tls, handshakes: Handshakes::default(), manager, audit, api });
+    let admission = Admission::new("tcp://");
+
+    let mut address = None;
+    loop {
+        let listen = async {
+            let Some(address) = address else { return std::future::pending().await };
+            let listener = LateListener::bind(Arc::clone(&node), "hosts", address).await.wait().await;
+            cluster.set_user_listener(Some(address));
+            tracing::info!(%address, "listening for users");
+            admission.clone().serve(listener, |socket| authenticator.clone().serve(socket)).await
+        };
+
+        let next = tokio::select! {
+            next = cluster.next_user_address(address) => next,
+            never = listen => match never {},
+        };
+        cluster.set_user_listener(None);
+        address = next;
     }
 }
 

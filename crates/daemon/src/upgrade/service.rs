@@ -151,14 +151,15 @@ impl Daemon for DaemonApi {
     type ListAuditEventsStream = BoxStream<'static, Result<AuditEvent, Status>>;
 
     async fn get_daemon(&self, request: Request<GetDaemonRequest>) -> Result<Response<GetDaemonResponse>, Status> {
-        let address = self.0.tcp.iter().flat_map(|tcp| &tcp.addresses).next();
+        let address = self.0.tcp.iter().flat_map(|tcp| &tcp.addresses).next().copied();
+        let address = address.or(self.0.cluster.user_listener());
         let operator = self.0.tcp.as_ref().and_then(|tcp| tcp.operator.as_ref());
         Ok(Response::new(GetDaemonResponse {
             release: env!("CARGO_PKG_VERSION").into(),
             pid: std::process::id(),
             started_at: self.0.started_at.0,
             rollback_reason: self.0.rollback_reason.clone(),
-            tcp_address: address.map(|it| self.0.cluster.reachable_address(*it).to_string()).unwrap_or_default(),
+            tcp_address: address.map(|it| self.0.cluster.reachable_address(it).to_string()).unwrap_or_default(),
             tcp_ca: operator.map(|operator| api::tls::certificates_only(&operator.ca)).unwrap_or_default(),
             caller: request.extensions().get::<Principal>().map(|principal| Caller {
                 name: principal.name.clone(),
