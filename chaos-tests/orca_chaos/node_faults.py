@@ -98,7 +98,7 @@ def long_partition(trial: Trial) -> None:
 
 
 def retire_node(trial: Trial) -> None:
-    """Follows docs/runbooks/replace-node.md for a node that still runs. Its machine then joins with an empty disk."""
+    """Takes out a node that still runs, one command at a time. Its machine then joins with an empty disk."""
     node = trial.pick_node()
     manager = trial.pick_manager(other_than=node)
     trial.note(node.name)

@@ -35,7 +35,6 @@ mod swarm;
 mod system;
 mod user;
 mod volume;
-mod volume_move;
 mod why;
 
 use std::ffi::OsString;

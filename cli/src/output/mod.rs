@@ -5,6 +5,7 @@ pub mod dry_run;
 pub mod findings;
 pub mod format;
 pub mod human;
+pub mod operation;
 pub mod options;
 pub mod plan_summary;
 pub mod ports;

@@ -69,9 +69,7 @@ fn nodes_reconnect_after_address_change() {
     // Change the only manager's address while the workers are down. The user gives them the new address by running
     // `swarm join` again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
-    cluster.wait_for("only one manager is left", || {
-        !node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable"))
-    });
+    assert!(!node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable")));
     cluster.stop_daemon(3);
     cluster.stop_daemon(2);
     cluster.kill_daemon(1);

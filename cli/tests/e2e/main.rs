@@ -92,6 +92,7 @@ mod registry;
 mod release_rules;
 mod releases;
 mod remote_containers;
+mod retire;
 mod rootless;
 mod route_backends;
 mod route_certificates;

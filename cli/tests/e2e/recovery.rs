@@ -272,12 +272,11 @@ fn force_new_cluster_recovers_quorum_and_changes_address() {
     let third = cluster.host(3);
     let manager = third.ok(&["swarm", "join-token", "-q", "manager"]);
     first.ok(&["swarm", "join", "--token", manager.trim(), "10.77.0.3"]);
-    cluster
-        .wait_for("two managers are reachable", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 2);
+    assert_eq!(node_ls(third).iter().filter(|line| is_manager(line)).count(), 2);
 
     // Go back to a single manager, and move it to a new address.
     third.ok(&["node", "demote", "host1"]);
-    cluster.wait_for("only one manager is left", || node_ls(third).iter().filter(|line| is_manager(line)).count() == 1);
+    assert_eq!(node_ls(third).iter().filter(|line| is_manager(line)).count(), 1);
     third.run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
 
     // The command succeeds only once this manager is the sole voter, so no write can be lost.

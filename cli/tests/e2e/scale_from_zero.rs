@@ -85,3 +85,16 @@ fn idle_project_keeps_what_it_needs_until_down() {
     compose(&["down", "-v"]);
     assert_eq!(host.ok(&["volume", "ls", "-q"]), "");
 }
+
+#[test]
+fn drain_reports_an_idle_service_with_an_anonymous_volume() {
+    let host = Node::start().with_busybox();
+    host.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    let stack = APPLICATION.replace("max: 2", "max: 1") + "    volumes: [/www]\n";
+    host.ok(&["stack", "deploy", "-c", host.file("stack.yml", &stack).to_str().unwrap(), "nap"]);
+    host.wait_for("the route works", || response(request(host.host_command("curl"))) == "awake\n");
+    host.wait_for("the service is at zero", || host.ok(&["ps", "-q"]).is_empty());
+
+    let error = host.fails(1, &["node", "drain", "self"]);
+    assert!(error.contains("nap_web: Idle, and cannot start without its anonymous volume"), "{error}");
+}

@@ -201,8 +201,16 @@ fn later_servers_join_the_cluster_of_the_context() {
     let passwords = servers.home().join("passwords");
     fs::write(&passwords, "wrong\nsecret\n").unwrap();
     let mut add = on_laptop(&servers, orca_binary(), "node add alice@two");
-    assert!(add.stdin(fs::File::open(passwords).unwrap()).status().unwrap().success());
+    let output = add.stdin(fs::File::open(passwords).unwrap()).output().unwrap();
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{messages}");
+    assert!(messages.contains("The password for sudo on alice@two is wrong"), "{messages}");
     assert_nodes(&servers, 1, 1);
+
+    orca(&servers, "node retire --yes guest1");
+    assert_nodes(&servers, 1, 0);
+    orca(&servers, "ps");
+    orca(&servers, "node add root@one");
 
     orca(&servers, "node add --cluster staging alice@three");
     assert_nodes(&servers, 1, 0);

@@ -127,6 +127,20 @@ fn promotion_sets_aside_the_copy_of_a_volume_that_was_given_up() {
 }
 
 #[test]
+fn retiring_a_dead_server_promotes_its_standby() {
+    let (mut cluster, _) = with_database("interval: 1h");
+    write(&cluster, "early");
+    ok(cluster.host(1), "node update --availability active host1");
+    wait_for_copy(&cluster, "host1", Timestamp::NEVER);
+
+    cluster.cut_power(2);
+    wait_for_reason(&cluster, "failover is manual");
+    fails(cluster.host(1), "node retire --yes host2", "the writes to shop_data, shop_wal since");
+    ok(cluster.host(1), "node retire --yes --accept-data-loss --node-is-off host2");
+    wait_for_row(&cluster, "host1", "early");
+}
+
+#[test]
 fn power_cut_causes_a_failover_and_a_daemon_restart_does_not() {
     let (mut cluster, warnings) = with_database("interval: 1s, failover: auto");
     assert!(warnings.contains("cannot reach a leader"), "{warnings}");

@@ -46,6 +46,21 @@ pub enum Error {
     /// The node did not remove the containers with these names in time.
     #[error("containers {} have stopped but are not removed yet; see the daemon's log", .0.join(", "))]
     RemovalTimedOut(Vec<String>),
+    /// A volume move has failed. `location` says where the files are.
+    #[error("cannot move volume {volumes} to {target}: {reason}. {location}")]
+    MoveFailed { volumes: String, target: String, reason: String, location: String },
+    /// The progress of a volume move could not be read.
+    #[error("{error}\nThe move of {volumes} continues: see `orca volume ls --cluster`")]
+    MoveDetached { volumes: String, error: Box<Error> },
+    /// A task did not start in time on the node to which its volume has moved. `reason` is empty or in parentheses.
+    #[error("volume {volumes} has moved, but task {task} is not running yet{reason}: see `orca why {id}`")]
+    MovedTaskLate { volumes: String, task: String, id: model::TaskId, reason: String },
+    /// A drain has ended before these objects were settled. `waiting` has one line for each.
+    #[error("node {node} {problem}:\n{waiting}{hint}")]
+    DrainIncomplete { node: String, problem: &'static str, waiting: String, hint: String },
+    /// A node did not join or leave the Raft group in time.
+    #[error("node {node} has not become a {role} within {seconds} s; the managers keep trying: see `orca node ls`")]
+    RolePending { node: String, role: model::NodeRole, seconds: u64 },
     /// A watch was read after it had failed.
     #[error("the stream of state updates from the managers has ended")]
     WatchEnded,

@@ -1,5 +1,7 @@
 //! Moves volumes between nodes.
 
+mod follow;
+
 use std::time::Duration;
 
 use api::client::Connection;
@@ -11,6 +13,9 @@ use api::node::CheckVolumeMoveRequest;
 use api::types::VolumeMove;
 use model::MovePhase;
 use tonic::Status;
+
+pub use follow::{Slots, failing_slots, follow, start_copy, wait_for_tasks};
+pub(crate) use follow::{has_arrived, list_tasks};
 
 /// How long to wait for the node that has the volumes.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);

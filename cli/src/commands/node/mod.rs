@@ -1,11 +1,13 @@
-//! `orca node add|ls|inspect|ps|promote|demote|drain|update|rm`.
+//! `orca node add|ls|inspect|ps|promote|demote|drain|update|retire|rm`.
 
 pub(super) mod add;
+mod addresses;
 mod drain;
 pub mod inspect;
 mod list;
 pub mod ps;
 mod remove;
+mod retire;
 mod role;
 mod update;
 
@@ -35,6 +37,8 @@ pub enum Command {
     Promote(role::RoleArgs),
     /// List tasks running on one or more nodes, defaults to current node
     Ps(ps::Args),
+    /// Move a server's tasks and volumes to other nodes, and take it out of the cluster and the context
+    Retire(retire::Args),
     /// Remove one or more nodes from the swarm
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
@@ -52,6 +56,7 @@ pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Comma
         Command::Ls(args) => list::list(host, args).await,
         Command::Promote(args) => role::set_roles(host, args, NodeRole::Manager).await,
         Command::Ps(args) => ps::list(host, args).await,
+        Command::Retire(args) => retire::retire(choice, host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Update(args) => update::update(host, args).await,
     }
@@ -75,6 +80,11 @@ struct ClusterNodes {
 /// Fails if no node or more than one node matches.
 pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     Ok(docker_types::select::node(nodes, if name == "self" { own } else { name })?)
+}
+
+/// Reads the node with this ID, ID prefix or hostname, or `self`.
+async fn fetch_one(client: &mut Client, name: &str) -> Result<Node> {
+    ClusterNodes::fetch_named(client, &[name.to_owned()]).await?.find(name).cloned()
 }
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.

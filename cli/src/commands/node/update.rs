@@ -1,13 +1,12 @@
 //! `orca node update`.
 
-use client::{ConflictRetries, swarm};
-use model::{Availability, Node, NodeRole, NodeSpec};
+use client::nodes::{update_spec, wait_for_role};
+use model::{Availability, Node, NodeRole};
 
-use super::ClusterNodes;
-use super::role::wait_for_role;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::{format, options};
+use crate::output::format;
+use crate::output::operation::Lines;
 
 /// Arguments of `orca node update`.
 #[derive(Debug, clap::Args)]
@@ -29,26 +28,6 @@ pub struct UpdateArgs {
     node: String,
 }
 
-/// Updates a node's spec to the one that `edit` returns, and retries on a version conflict. If `edit` returns `None`,
-/// changes nothing and returns `false`.
-pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
-    let mut retries = ConflictRetries::default();
-    loop {
-        let nodes = ClusterNodes::fetch_named(client, &[name.to_owned()]).await?;
-        let node = nodes.find(name)?;
-        let Some(spec) = edit(node) else { return Ok(false) };
-
-        match swarm::update_node(client, swarm::node_request(node, spec)).await {
-            Ok(warnings) => {
-                warnings.iter().for_each(|warning| options::warn(warning));
-                return Ok(true);
-            }
-            Err(status) if retries.should_retry(&status) => {}
-            Err(status) => return Err(status.into()),
-        }
-    }
-}
-
 /// Updates the availability, labels and role of a node.
 pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     let mut added = Vec::new();
@@ -62,13 +41,10 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     }
 
     let mut client = Client::connect(host).await?;
-    if !args.label_rm.is_empty() {
-        let nodes = ClusterNodes::fetch(&mut client).await?;
-        let node = nodes.find(&args.node)?;
-        if let Some(missing) = args.label_rm.iter().find(|key| !node.spec.labels.contains_key(*key)) {
-            let reason = "the node has no such label".into();
-            return Err(Error::Flag { flag: "--label-rm", value: missing.clone(), reason });
-        }
+    let node = super::fetch_one(&mut client, &args.node).await?;
+    if let Some(missing) = args.label_rm.iter().find(|key| !node.spec.labels.contains_key(*key)) {
+        let reason = "the node has no such label".into();
+        return Err(Error::Flag { flag: "--label-rm", value: missing.clone(), reason });
     }
 
     let edit = |node: &Node| {
@@ -80,9 +56,9 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         Some(spec)
     };
 
-    update_spec(&mut client, &args.node, edit).await?;
+    update_spec(&mut client, node.id, edit, &Lines).await?;
     if let Some(role) = args.role {
-        wait_for_role(&mut client, &args.node, role).await;
+        wait_for_role(&mut client, &node, role, &Lines).await?;
     }
     format::write(&format!("{}\n", args.node))
 }

@@ -1,13 +1,15 @@
 //! `orca volume promote`.
 
 use api::control::{PromoteVolumeRequest, PromoteVolumeResponse};
-use explain::volumes::ClusterVolumes;
+use client::cluster_volumes::ClusterVolumes;
+use client::persistently;
+use client::volume_moves::{Slots, failing_slots, follow, wait_for_tasks};
 use model::VolumeMove;
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
-use crate::commands::volume_move::{Slots, failing_slots, follow, persistently, wait_for_tasks};
 use crate::error::{Error, Result};
+use crate::output::operation::Lines;
 use crate::output::{format, options, terminal};
 
 /// Arguments of `orca volume promote`.
@@ -56,14 +58,14 @@ pub async fn run(host: &DaemonTarget, args: PromoteArgs) -> Result<()> {
     request.dry_run = false;
     let moving = VolumeMove::try_from(send(&mut client, &request).await?.volume_move.unwrap_or_default())?;
     if !args.detach {
-        let moved = follow(&mut client, &moving).await?;
-        wait_for_tasks(&mut client, &moved, &moving, &failing).await?;
+        let moved = follow(&mut client, &moving, &Lines).await?;
+        wait_for_tasks(&mut client, &moved, &moving, &failing, &Lines).await?;
     }
     format::write(&format!("{}\n", args.volume))
 }
 
 async fn send(client: &mut Client, request: &PromoteVolumeRequest) -> Result<PromoteVolumeResponse> {
-    persistently(async || client::volume_moves::promote(client, request.clone()).await).await
+    Ok(persistently(async || client::volume_moves::promote(client, request.clone()).await).await?)
 }
 
 /// Returns `false` without a terminal. The managers then refuse, and name the flag to add.

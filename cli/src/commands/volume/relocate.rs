@@ -1,12 +1,14 @@
 //! `orca volume move`.
 
-use explain::volumes::ClusterVolumes;
+use client::cluster_volumes::ClusterVolumes;
+use client::persistently;
+use client::volume_moves::{failing_slots, follow, start_copy, wait_for_tasks};
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
-use crate::commands::volume_move::{failing_slots, follow, persistently, start, wait_for_tasks};
 use crate::error::{Error, Result};
+use crate::output::operation::Lines;
 use crate::output::{format, progress};
 
 /// Arguments of `orca volume move`.
@@ -53,10 +55,10 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
         }
         (Some(_), _) => {
             let failing = failing_slots(&mut client, copy.node).await?;
-            let moving = start(&mut client, copy, target).await?;
+            let moving = start_copy(&mut client, copy, target).await?;
             if !args.detach {
-                let moved = follow(&mut client, &moving).await?;
-                wait_for_tasks(&mut client, &moved, &moving, &failing).await?;
+                let moved = follow(&mut client, &moving, &Lines).await?;
+                wait_for_tasks(&mut client, &moved, &moving, &failing, &Lines).await?;
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::client::Connection;
 use api::node::{ListVolumesRequest, Volume};
-use explain::volumes::ClusterVolumes;
+use explain::volumes::{ClusterVolumes, copy_health, move_health};
 use explain::why::Explainer;
 use model::{ClusterVolume, MovePhase, Timestamp, VolumeMove, VolumeUser};
 use serde::Serialize;
@@ -108,7 +108,7 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
     };
     let explainer = Explainer::new(&snapshot.state, snapshot.now);
     let repositories = || snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
-    let (health, status) = volumes.health(copy);
+    let (health, status) = copy_health(volumes, copy);
 
     CopyRow {
         name: copy.name.clone(),
@@ -125,7 +125,7 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
 }
 
 fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
-    let (health, state, message) = volumes.move_health(moving);
+    let (health, state, message) = move_health(volumes, moving);
     let step = match moving.phase {
         MovePhase::Copying => 1,
         MovePhase::Stopping => 2,

@@ -1,42 +1,27 @@
-//! Starts and follows volume moves, for `orca volume move` and `orca node drain`.
+//! Follows a volume move until its tasks run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
+use api::client::Connection;
 use api::control::{ListServicesRequest, ListTasksRequest, MoveVolumeRequest};
-use explain::volumes::ClusterVolumes;
+use docker_types::select::LookupError;
 use model::{ClusterVolume, Health, MovePhase, NodeId, NodeState, ServiceId, Task, TaskState, VolumeMove};
-use tonic::{Code, Status};
 
-use crate::client::Client;
+use crate::Reporter;
+use crate::cluster_volumes::ClusterVolumes;
 use crate::error::{Error, Result};
-use crate::output::{options, progress};
+use crate::retry::{POLL_INTERVAL, persistently};
 
-/// The interval at which a waiting command reads the state of the cluster.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the command waits for the tasks to run after their volume has moved.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Replicas, by service and slot number.
 pub type Slots = BTreeSet<(ServiceId, u32)>;
 
-/// Repeats an idempotent request during leader elections and daemon restarts, and after a conflicting change.
-pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
-    let mut window = RetryWindow::new(RETRY_TIMEOUT, |_| ());
-    loop {
-        let status = match request().await {
-            Ok(response) => return Ok(response),
-            Err(status) if status.code() == Code::Aborted => Status::unavailable(status.message()),
-            Err(status) => status,
-        };
-        window.wait_to_retry(status).await?;
-    }
-}
-
 /// Returns the selected tasks, and the reasons why some of them wait, by task ID.
 pub async fn list_tasks(
-    client: &mut Client,
+    client: &mut Connection,
     request: &ListTasksRequest,
 ) -> Result<(Vec<Task>, BTreeMap<String, String>)> {
     let list = persistently(async || client.control.tasks(request.clone()).await).await?;
@@ -44,37 +29,36 @@ pub async fn list_tasks(
 }
 
 /// Starts moving a copy, or returns its move in progress. Without `target`, the managers choose a node.
-pub async fn start(client: &mut Client, copy: &ClusterVolume, target: Option<NodeId>) -> Result<VolumeMove> {
+pub async fn start_copy(client: &mut Connection, copy: &ClusterVolume, target: Option<NodeId>) -> Result<VolumeMove> {
     let name = copy.name.clone();
     let source = copy.node.to_string();
     let target = target.map(|id| id.to_string());
     let request = MoveVolumeRequest { name, source, target };
-    Ok(persistently(async || client::volume_moves::start(client, request.clone()).await).await?.try_into()?)
+    Ok(persistently(async || super::start(client, request.clone()).await).await?.try_into()?)
 }
 
 /// Shows the progress of a move until it ends, and returns the volumes of its two nodes.
-pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<ClusterVolumes> {
+pub async fn follow(client: &mut Connection, started: &VolumeMove, reporter: &impl Reporter) -> Result<ClusterVolumes> {
     let names = started.names();
     let mut shown = String::new();
-    let lost =
-        |error| Error::Incomplete(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
+    let lost = |error| Error::MoveDetached { volumes: names.clone(), error: Box::new(error) };
     let nodes = [started.source, started.target];
     let cluster = loop {
         let cluster = persistently(async || ClusterVolumes::fetch_on(client, &nodes).await).await.map_err(lost)?;
         let current = cluster.moves.iter().find(|it| it.id == started.id);
-        let current = current.ok_or_else(|| Error::NotFound { kind: "volume move", name: names.clone() })?;
+        let current = current.ok_or_else(|| LookupError::NotFound { kind: "volume move", name: names.clone() })?;
         let is_source_lost = cluster
             .nodes
             .get(&current.source)
             .is_none_or(|node| node.state == NodeState::Down || node.has_failed_disk());
         match current.phase {
             MovePhase::Failed => {
-                let target = cluster.node_name(current.target);
-                return Err(Error::NotConverged(format!(
-                    "cannot move volume {names} to {target}: {}. {}",
-                    current.error,
-                    cluster.locate_files(current)
-                )));
+                return Err(Error::MoveFailed {
+                    volumes: names,
+                    target: cluster.node_name(current.target),
+                    reason: current.error.clone(),
+                    location: cluster.locate_files(current),
+                });
             }
             MovePhase::Complete => break cluster,
             // The source deals with its copy when it returns, or when its disk works again.
@@ -84,15 +68,15 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
 
         let line = cluster.describe_move(current);
         if line != shown {
-            progress::report("Volume", &names, &line, false);
+            reporter.working("Volume", &names, &line);
             shown = line;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
 
-    progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
+    reporter.done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
     if let Some(warning) = cluster.moves.iter().find(|it| it.id == started.id).and_then(|it| it.warning()) {
-        options::warn(&warning);
+        reporter.warn(&warning);
     }
     Ok(cluster)
 }
@@ -117,7 +101,7 @@ fn is_failing(task: &Task) -> bool {
 }
 
 /// Returns the slots on `node` whose tasks all fail or may not start. Moving them is not expected to repair them.
-pub async fn failing_slots(client: &mut Client, node: NodeId) -> Result<Slots> {
+pub async fn failing_slots(client: &mut Connection, node: NodeId) -> Result<Slots> {
     let request = ListTasksRequest { nodes: vec![node.to_string()], whole_slots: true, ..Default::default() };
     let (tasks, _) = list_tasks(client, &request).await?;
 
@@ -128,10 +112,11 @@ pub async fn failing_slots(client: &mut Client, node: NodeId) -> Result<Slots> {
 
 /// Waits until the tasks of a finished move have [arrived](has_arrived) on the target.
 pub async fn wait_for_tasks(
-    client: &mut Client,
+    client: &mut Connection,
     cluster: &ClusterVolumes,
     moved: &VolumeMove,
     failing: &Slots,
+    reporter: &impl Reporter,
 ) -> Result<()> {
     let copies =
         cluster.copies.iter().filter(|copy| copy.node == moved.target && moved.volumes.contains_key(&copy.name));
@@ -162,17 +147,12 @@ pub async fn wait_for_tasks(
         let line = format!("Starting{reason}");
 
         if line != shown {
-            progress::report("Task", &task.name, &line, false);
+            reporter.working("Task", &task.name, &line);
             shown = line;
         }
 
         if start.elapsed() > START_TIMEOUT {
-            return Err(Error::NotConverged(format!(
-                "volume {} has moved, but task {} is not running yet{reason}: see `orca why {}`",
-                moved.names(),
-                task.name,
-                task.id
-            )));
+            return Err(Error::MovedTaskLate { volumes: moved.names(), task: task.name.clone(), id: task.id, reason });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

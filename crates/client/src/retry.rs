@@ -1,0 +1,24 @@
+//! Keeps a long operation going while the managers are briefly unavailable.
+
+use std::time::Duration;
+
+use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
+use tonic::{Code, Status};
+
+use crate::error::Result;
+
+/// The interval at which a waiting operation reads the state of the cluster.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Repeats an idempotent request during leader elections and daemon restarts, and after a conflicting change.
+pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
+    let mut window = RetryWindow::new(RETRY_TIMEOUT, |_| ());
+    loop {
+        let status = match request().await {
+            Ok(response) => return Ok(response),
+            Err(status) if status.code() == Code::Aborted => Status::unavailable(status.message()),
+            Err(status) => status,
+        };
+        window.wait_to_retry(status).await?;
+    }
+}
