@@ -2,6 +2,7 @@
 //!
 //! An empty volume never takes the place of data. A deployment that takes a volume with data away from a service, and
 //! mounts no other there, needs `--prune`: the image may have a `VOLUME` at that path, which managers cannot see.
+//! A user's rollback never returns to a copy that a later one has replaced.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +37,36 @@ pub(super) fn check_deployment(before: &State, after: &State, apply: &ApplyStack
 /// Checks a change of one service, which names each mount that it removes.
 pub(super) fn check_service(before: &State, service: &Service) -> Result<(), ApplyError> {
     check(before, service, Removal::Allowed)
+}
+
+/// Checks that rolling `service` back to `restored` does not hide its data behind the storage that it had earlier. That
+/// is right for a database with a volume for each version, and wrong after a rename, so the user must choose.
+pub(super) fn check_rollback(state: &State, service: &Service, restored: &ServiceSpec) -> Result<(), ApplyError> {
+    let stable = service.stable_spec();
+    let is_kept = |source: &str| restored.mounts().any(|mount| source_of(mount) == Some(source));
+    let had_anonymous_volume =
+        || state.nodes.values().any(|it| it.description.anonymous_volume_owners.contains(&service.id));
+
+    for mount in stable.mounts().filter(|mount| stable.stack.is_some() && mount.writable_volume().is_some()) {
+        let Some(source) = data_source(stable, mount).filter(|source| !is_kept(source)) else { continue };
+        let earlier = match restored.mounts().find(|other| other.target == mount.target) {
+            Some(other) if let Some(earlier) = data_source(restored, other) => earlier,
+            Some(other) if !matches!(other.source, MountSource::Volume { name: None, .. }) => continue,
+            _ if had_anonymous_volume() => "its anonymous volume",
+            _ => continue,
+        };
+
+        if let Some(data) = find_data(state, service, stable, source).first() {
+            let reason = format!(
+                "a rollback would return to the older files in {earlier}, and hide what it has written to {} since. \
+                 Deploy a file that has the earlier image and the volume that you want",
+                data.source
+            );
+            let service = service.spec.name.clone();
+            return Err(ApplyError::VolumeReplaced { service, target: mount.target.clone(), reason });
+        }
+    }
+    Ok(())
 }
 
 fn check(before: &State, service: &Service, removal: Removal) -> Result<(), ApplyError> {

@@ -229,3 +229,25 @@ fn cache_unused_volume_and_moved_target_change_freely() {
     unused.up(stack([web(1, |_| ())])).unwrap();
     unused.up(stack([web(1, rename)])).unwrap();
 }
+
+#[test]
+fn rollback_returns_to_no_older_copy_but_may_drop_an_added_volume() {
+    let roll_back = |first: Edit, has_anonymous_volume: bool| {
+        let mut world = running(first);
+        let mut description = world.state.nodes[&node(1)].description.clone();
+        description.volumes.insert("renamed".into());
+        description.anonymous_volume_owners.extend(has_anonymous_volume.then_some(world.service("web").id));
+        world.apply([Command::RegisterNode { node: node(1), description }]);
+
+        world.up(stack([web(1, rename)])).unwrap();
+        world.finish();
+        let secrets = crate::state::RollbackSecrets::Auto;
+        let rollback = Command::RollbackStack { stack: "shop".into(), release: 1, secrets, ids: IdSource::new(7) };
+        world.try_apply([rollback]).map(drop).map_err(|error| error.to_string())
+    };
+    let unmounted: Edit = |spec| spec.container.mounts.clear();
+
+    assert!(roll_back(|_| (), false).unwrap_err().contains("the older files in data"));
+    assert!(roll_back(unmounted, true).unwrap_err().contains("the older files in its anonymous volume"));
+    assert_eq!(roll_back(unmounted, false), Ok(()));
+}
