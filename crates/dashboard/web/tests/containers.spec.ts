@@ -98,6 +98,7 @@ test("a terminal stays readable when its node goes down", { tag: "@disruptive" }
   await host.powerOff();
   await expect(page.getByText(/node host2 is down/i).first()).toBeVisible();
   await expect(page.getByText("Cannot refresh the container")).toBeVisible();
+  await expect(page.getByText("Unknown", { exact: true })).toBeVisible();
   await expect(screen(page)).toContainText("42-before");
 });
 

@@ -2,7 +2,7 @@ import { SquareTerminal } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
 import type { ContainerDetail } from "../../api/generated";
-import { EmptyState, HealthBadge, Page, paths, Tabs, View } from "../../components";
+import { EmptyState, HealthBadge, Page, paths, Status, Tabs, View } from "../../components";
 import { LogView } from "../logs/LogView";
 import { Shell } from "../shell/Shell";
 import { ContainerOverview } from "./ContainerOverview";
@@ -23,7 +23,13 @@ export function ContainerPage({ node, id, tab }: { node: string; id: string; tab
         <Page
           title={container.name}
           crumbs={CRUMBS}
-          status={<HealthBadge health={container.health} label={container.status} />}
+          status={
+            result.error ? (
+              <Status tone="neutral">Unknown</Status>
+            ) : (
+              <HealthBadge health={container.health} label={container.status} />
+            )
+          }
           tabs={<Tabs base={paths.container(node, id)} tabs={tabs} />}
           fill={fill}
         >
