@@ -137,6 +137,11 @@ pub enum Error {
     )]
     HiddenFiles { target: String, label: &'static str },
     #[error(
+        "the replica has files in {old}, and would start with an empty volume at {new} instead. Add `{old}` to the \
+         service's `volumes` to keep them there until you have moved them"
+    )]
+    MovedVolume { old: String, new: String },
+    #[error(
         "{mount} would hide the files that the replica has at {target}, in its anonymous volume {anonymous}: {remedy}"
     )]
     HiddenData { mount: String, target: String, anonymous: String, remedy: &'static str },
@@ -326,6 +331,7 @@ impl Error {
             | Self::Spec { .. }
             | Self::HiddenFiles { .. }
             | Self::HiddenData { .. }
+            | Self::MovedVolume { .. }
             | Self::Log(_)
             | Self::OomScore { .. }
             | Self::NotAttachable(_)

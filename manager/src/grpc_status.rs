@@ -58,8 +58,8 @@ pub fn to_status(error: &Error) -> Status {
             (service, "ports", published.unwrap_or(*target).to_string())
         }
         Error::Rejected(
-            ApplyError::ReplicasOnVolume { service, target, .. } | ApplyError::VolumeReplaced { service, target, .. },
-        ) => (service, "volumes", target.clone()),
+            ApplyError::ReplicasOnVolume { service, target, .. } | ApplyError::StorageChange { service, target, .. },
+        ) if !target.is_empty() => (service, "volumes", target.clone()),
         Error::Rejected(ApplyError::SizeLimit { kind: "service", name, .. }) => (name, "deploy", "size".to_owned()),
         _ => return status,
     };
@@ -111,7 +111,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::Invalid { .. }
         | ApplyError::UnprotectedPort { .. }
         | ApplyError::ReplicasOnVolume { .. }
-        | ApplyError::VolumeReplaced { .. }
+        | ApplyError::StorageChange { .. }
         | ApplyError::TooManyReplicas { .. }
         | ApplyError::AddressOutsideSubnet { .. }
         | ApplyError::TooManyPorts { .. }

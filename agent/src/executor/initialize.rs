@@ -85,14 +85,22 @@ impl Executor {
         on_dedicated_thread("populating volumes", move || executor.initialize_once(&record, &image)).await
     }
 
-    /// Checks that a replica's new container hides neither the replica's data nor its own image's files. The slot's last
-    /// task still runs then. Blocks the thread.
+    /// Checks that a replica's new container hides neither the replica's data nor its own image's files. The slot's
+    /// last task still runs then. Blocks the thread.
     pub(crate) fn check_replica_volumes(&self, record: &ContainerRecord, image: &Image) -> Result<()> {
-        if !record.task.is_some_and(|task| task.is_replica) {
-            return Ok(());
-        }
+        let Some(task) = record.task.filter(|task| task.is_replica) else { return Ok(()) };
         for inheritance in self.inheritances(record) {
             self.volumes.check_inheritance(&inheritance)?;
+        }
+
+        // An image may drop its `VOLUME`, but one that moves it would start on an empty directory.
+        let is_mounted = |path: &str| {
+            record.volumes.iter().any(|it| it.target == path) || record.spec.mounts.iter().any(|it| it.target == path)
+        };
+        if let Some(new) = record.volumes.iter().find(|it| it.anonymous && self.volumes.is_unchecked(&it.name))
+            && let Some(old) = self.volumes.abandoned_path(task, record.member_name(), is_mounted)
+        {
+            return Err(Error::MovedVolume { old, new: new.target.clone() });
         }
 
         let is_anonymous = |name: &str| record.volumes.iter().any(|volume| volume.anonymous && volume.name == name);

@@ -16,6 +16,11 @@ use crate::{Error, Result};
 const IMAGE_FILES: &str = "image-files";
 
 impl Volumes {
+    /// Returns whether no container has passed [`Self::check_hides_nothing`] on an anonymous volume yet.
+    pub fn is_unchecked(&self, anonymous: &str) -> bool {
+        !self.home(anonymous).join(IMAGE_FILES).exists()
+    }
+
     /// Checks that the image `image_id` has the files at the volume's target that the volume was filled with, or none.
     /// The first call for a volume, and any call for an empty one, records them. Blocks the thread.
     ///

@@ -77,8 +77,8 @@ impl Volumes {
 
         let has_begun = self.superseded(anonymous).as_ref() == Some(name);
         if !has_begun && has_files(&self.mountpoint(name)) {
-            let remedy = "it has other files already. Give the volume a new name, and Orca copies the replica's files \
-                          there. To use it as it is, mount it with `nocopy`";
+            let remedy = "it has other files already. If those are the right ones, mount it with `nocopy`. Otherwise \
+                          mount a new volume, and Orca copies the replica's files there";
             return refuse(format!("volume {name}"), remedy);
         }
         Ok(Some(name))
@@ -105,6 +105,22 @@ impl Volumes {
             })?;
         }
         write_marker(&marker, "")
+    }
+
+    /// Returns a path at which the slot has files in an anonymous volume, and where `is_mounted` says that its next
+    /// container has nothing.
+    pub fn abandoned_path(
+        &self,
+        task: TaskRef,
+        member: Option<&str>,
+        is_mounted: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        self.list().into_iter().find_map(|volume| {
+            let owner = volume.owner?;
+            let is_own = (owner.service, owner.slot, owner.member.as_deref()) == (task.service, task.slot, member);
+            let is_left = is_own && !is_mounted(&owner.target) && self.superseded(&volume.name).is_none();
+            (is_left && has_files(&self.mountpoint(&volume.name))).then_some(owner.target)
+        })
     }
 
     /// Records that a replica starts on the anonymous volume `name`, which so holds its current data again.

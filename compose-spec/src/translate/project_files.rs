@@ -79,8 +79,9 @@ fn as_secret(
     let is_directory = files.is_directory(Path::new(&source));
     if is_directory && !mount.flag("read_only") {
         return Err(format!(
-            "{source} is a writable directory on this machine, and the daemon is remote: {}. If the service only \
-             reads it, add :ro to send it with the release",
+            "{source} is a writable directory on this machine, and the daemon is remote. If it holds code, remove \
+             the mount and COPY it into the image. If it holds data, {}. If the service only reads it, add :ro to \
+             send it with the release",
             volume_advice(&source, &target)
         ));
     }

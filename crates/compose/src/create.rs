@@ -465,6 +465,7 @@ impl CreateOptions<'_> {
             renew_volumes: self.renew_volumes,
             registry_credentials: Default::default(),
             allow_public: self.allow_public,
+            allow_storage_change: false,
         }
     }
 }

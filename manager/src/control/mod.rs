@@ -219,9 +219,32 @@ async fn wait_until(api: &ControlApi, limit: Duration, condition: impl Fn(&State
     let _ = tokio::time::timeout(limit, reached).await;
 }
 
-/// Lets `commands` open a protected path, if the request has `allow_public`.
-fn allowing_public(allow_public: bool, commands: Vec<Command>) -> Vec<Command> {
-    allow_public.then_some(Command::AllowPublic).into_iter().chain(commands).collect()
+/// The refusals that a request overrides.
+#[derive(Debug, Clone, Copy, Default)]
+struct Overrides {
+    public: bool,
+    storage_change: bool,
+}
+
+impl Overrides {
+    fn of_deployment(request: &api::control::ApplyStackRequest) -> Self {
+        Self { public: request.allow_public, storage_change: request.allow_storage_change }
+    }
+
+    fn of_rollback(request: &api::control::RollbackStackRequest) -> Self {
+        Self { public: request.allow_public, storage_change: request.allow_storage_change }
+    }
+
+    fn of_service(allow_public: bool) -> Self {
+        Self { public: allow_public, storage_change: false }
+    }
+
+    /// Returns `commands`, after those that lift the refusals.
+    fn with(self, commands: Vec<Command>) -> Vec<Command> {
+        let public = self.public.then_some(Command::AllowPublic);
+        let storage_change = self.storage_change.then_some(Command::AllowStorageChange);
+        public.into_iter().chain(storage_change).chain(commands).collect()
+    }
 }
 
 fn parse<T: std::str::FromStr<Err = model::ParseIdError>>(text: &str) -> Result<T, Status> {

@@ -10,8 +10,7 @@ use model::{FieldDiff, NodeSpec};
 use tonic::Status;
 
 use super::{
-    ControlApi, allowing_public, intent_command, parse, releases, routes, saved_plan, services, stacks, to_status,
-    volumes,
+    ControlApi, Overrides, intent_command, parse, releases, routes, saved_plan, services, stacks, to_status, volumes,
 };
 use crate::deployer::{Refusal, Scope};
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run_all};
@@ -50,11 +49,11 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         _ => None,
     };
 
-    let allow_public = match &change {
-        Change::ApplyStack(request) => request.allow_public,
-        Change::UpdateService(request) => request.allow_public,
-        Change::RollbackStack(request) => request.allow_public,
-        _ => false,
+    let overrides = match &change {
+        Change::ApplyStack(request) => Overrides::of_deployment(request),
+        Change::UpdateService(request) => Overrides::of_service(request.allow_public),
+        Change::RollbackStack(request) => Overrides::of_rollback(request),
+        _ => Overrides::default(),
     };
 
     let (stack, command) = match change {
@@ -93,7 +92,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         Change::SetMaintenance(request) => return validate(api, &state, vec![routes::maintenance_command(request)?]),
     };
 
-    let mut commands = allowing_public(allow_public, vec![command]);
+    let mut commands = overrides.with(vec![command]);
     api.admit(&state, &mut commands)?;
     let mut reply = dry_run_reply(&state, api.scope.as_ref(), &stack, commands)?;
     if let Some(request) = saved {

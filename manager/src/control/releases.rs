@@ -13,7 +13,7 @@ use model::{FieldDiff, Release, ReleaseStatus, SecretData, ServiceSpec};
 use tonic::Status;
 
 use super::plan::diff_to_proto;
-use super::{ControlApi, allowing_public, to_status, wait_until};
+use super::{ControlApi, Overrides, to_status, wait_until};
 use crate::state::{Command, State};
 use crate::store::id_source;
 
@@ -197,7 +197,7 @@ pub async fn rollback(api: &ControlApi, request: RollbackStackRequest) -> Result
         return Ok(RollbackStackResponse { was_undone: true, ..response(&state, stack, restored) });
     };
 
-    let commands = allowing_public(request.allow_public, vec![rollback_command(&request, release)?]);
+    let commands = Overrides::of_rollback(&request).with(vec![rollback_command(&request, release)?]);
     let applied = api.propose_all(commands).await?;
 
     let mut reply = response(&applied.after, stack, release);

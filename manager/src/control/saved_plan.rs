@@ -12,7 +12,7 @@ use ring::hmac;
 use tonic::{Code, Status};
 
 use super::pull_credentials::with_credentials;
-use super::{ControlApi, allowing_public, plan, releases, stacks};
+use super::{ControlApi, Overrides, plan, releases, stacks};
 use crate::raft::encryption::{ClusterCipher, RecordAad};
 use crate::state::{ApplyStack, Command, State};
 use crate::store::Store;
@@ -79,7 +79,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     let request =
         saved.request.clone().ok_or_else(|| Status::invalid_argument("invalid saved plan: the plan has no stack"))?;
     let credentials = request.registry_credentials.clone();
-    let allow_public = request.allow_public;
+    let overrides = Overrides::of_deployment(&request);
     let declared = stacks::parse_apply_request(api, request)?;
     let stack = declared.stack.name.clone();
     let response = |state: &State| ApplyPlanResponse {
@@ -102,7 +102,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
         let now = {
             let state = state.clone();
             let stack = stack.clone();
-            let mut commands = allowing_public(allow_public, vec![command.clone()]);
+            let mut commands = overrides.with(vec![command.clone()]);
             let dry_run = move |api: &ControlApi| {
                 api.admit(&state, &mut commands)?;
                 plan::dry_run_reply(&state, api.scope.as_ref(), &stack, commands)
@@ -118,7 +118,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
             )));
         }
 
-        match api.propose_all(allowing_public(allow_public, with_credentials(command, &credentials)?)).await {
+        match api.propose_all(overrides.with(with_credentials(command, &credentials)?)).await {
             Ok(applied) => return Ok(response(&applied.after)),
             // The stack has changed since the snapshot.
             Err(status) if status.code() == Code::Aborted && tries < MAX_RETRIES => tries += 1,

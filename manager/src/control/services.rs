@@ -10,7 +10,7 @@ use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
 use super::pull_credentials::with_credentials;
-use super::{ControlApi, allowing_public, parse, to_status, wait_until};
+use super::{ControlApi, Overrides, parse, to_status, wait_until};
 use crate::state::{Command, State};
 use crate::store::id_source;
 use crate::warnings;
@@ -103,7 +103,7 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
 
     let ids = id_source().map_err(|error| to_status(&error))?;
     let commands = with_credentials(Command::CreateService { spec, ids }, &request.registry_credentials)?;
-    let applied = api.propose_all(allowing_public(request.allow_public, commands)).await?;
+    let applied = api.propose_all(Overrides::of_service(request.allow_public).with(commands)).await?;
     let service = applied.after.service_named(&name);
     let service =
         service.ok_or_else(|| Status::aborted(format!("service {name} was removed right after it was created")))?;
@@ -124,10 +124,10 @@ pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> 
 
 pub async fn update(api: &ControlApi, mut request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
     let credentials = std::mem::take(&mut request.registry_credentials);
-    let allow_public = request.allow_public;
+    let overrides = Overrides::of_service(request.allow_public);
     let command = update_command(request)?;
     let ignored = ignored_count(&api.store.snapshot(), &command);
-    let applied = api.propose_all(allowing_public(allow_public, with_credentials(command, &credentials)?)).await?;
+    let applied = api.propose_all(overrides.with(with_credentials(command, &credentials)?)).await?;
 
     let mut warnings = warnings::between(&applied.before, &applied.after);
     warnings.extend(ignored);

@@ -6,7 +6,7 @@ use api::control::{
 use tonic::Status;
 
 use super::pull_credentials::with_credentials;
-use super::{ControlApi, allowing_public, releases, to_status};
+use super::{ControlApi, Overrides, releases, to_status};
 use crate::state::{ApplyStack, Command, Recreate, State, changed_services};
 use crate::store::id_source;
 
@@ -56,11 +56,11 @@ pub fn parse_apply_request(api: &ControlApi, request: ApplyStackRequest) -> Resu
 
 pub async fn apply(api: &ControlApi, mut request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
     let credentials = std::mem::take(&mut request.registry_credentials);
-    let allow_public = request.allow_public;
+    let overrides = Overrides::of_deployment(&request);
     let apply = parse_apply_request(api, request)?;
     let commands = with_credentials(Command::ApplyStack(Box::new(apply.clone())), &credentials)?;
 
-    let applied = api.propose_all(allowing_public(allow_public, commands)).await?;
+    let applied = api.propose_all(overrides.with(commands)).await?;
     let changes = changed_services(&applied.before, &applied.after, &apply);
     Ok(ApplyStackResponse {
         created: changes.created,

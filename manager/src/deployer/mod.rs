@@ -134,7 +134,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
             apply.stack.services.iter_mut().try_for_each(|spec| confine(state, scope, spec))
         }
         // It only qualifies the commands that follow it.
-        Command::AllowPublic => Ok(()),
+        Command::AllowPublic | Command::AllowStorageChange => Ok(()),
         Command::RemoveStack { stack, .. } | Command::RollbackStack { stack, .. } => scope.check_stack(stack),
         Command::CreateService { spec, .. } => check_new(scope, &**spec).and_then(|()| confine(state, scope, spec)),
         Command::UpdateService { service, spec, .. } => {

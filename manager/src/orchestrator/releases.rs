@@ -112,7 +112,8 @@ fn exceeds_role(state: &State, failed: &Release, good: &Release, now: Timestamp)
         secrets: RollbackSecrets::Restore,
         ids: IdSource::new(0),
     };
-    let refusal = deployer::admit(state, &scope, &mut [Command::AllowPublic, rollback], now).err();
+    let refusal =
+        deployer::admit(state, &scope, &mut [Command::AllowPublic, Command::AllowStorageChange, rollback], now).err();
     refusal.filter(|refusal| !matches!(refusal, Refusal::Invalid(_)))
 }
 

@@ -240,6 +240,8 @@ pub enum Command {
     SettleRelease { stack: String, release: u64, at: model::Timestamp, verdict: Verdict },
     /// Lets the other commands of the entry serve a protected path without its access rules.
     AllowPublic,
+    /// Lets the other commands of the entry take storage with data away from a service.
+    AllowStorageChange,
     /// Starts or stops moving a service's tasks to less loaded nodes.
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Starts the maintenance of services, or ends it with `None`.

@@ -54,6 +54,9 @@ struct ReleaseArgs {
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     allow_public: bool,
+    /// Proceed even if a service would start without the data that it has written
+    #[arg(long)]
+    allow_storage_change: bool,
     /// Remove the services that are no longer in the manifests; volumes always stay
     #[arg(long)]
     prune: bool,
@@ -128,6 +131,7 @@ impl ReleaseArgs {
         )
         .await?;
         request.allow_public = self.allow_public;
+        request.allow_storage_change = self.allow_storage_change;
 
         let on_change = match self.secrets {
             None => OnChange::Check,

@@ -53,6 +53,9 @@ pub struct PlanArgs {
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     allow_public: bool,
+    /// Proceed even if a service would start without the data that it has written
+    #[arg(long)]
+    allow_storage_change: bool,
     /// Save the plan to a file, for `orca apply`
     #[arg(short, long, value_name = "FILE", conflicts_with = "dry_run")]
     output: Option<PathBuf>,
@@ -128,6 +131,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     }
 
     request.allow_public = args.allow_public;
+    request.allow_storage_change = args.allow_storage_change;
     let volumes = if saves { CheckedVolumes::record(&client, &request).await? } else { CheckedVolumes::default() };
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
     let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&loaded.project, error))?;

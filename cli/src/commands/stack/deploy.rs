@@ -24,6 +24,9 @@ pub struct DeployArgs {
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     allow_public: bool,
+    /// Proceed even if a service would start without the data that it has written
+    #[arg(long)]
+    allow_storage_change: bool,
     /// Build the images on the cluster before deploying
     #[arg(long)]
     build: bool,
@@ -100,6 +103,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         build_request(&mut client, &loaded, &args.stack, args.prune, options, args.with_registry_auth, Purpose::Apply)
             .await?;
     request.allow_public = args.allow_public;
+    request.allow_storage_change = args.allow_storage_change;
 
     let plan = preflight(&mut client, &loaded, &request, baseline, args.with_registry_auth, &args.wait).await?;
     submit(&mut client, request, plan, built, &args.wait).await

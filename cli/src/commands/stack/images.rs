@@ -5,7 +5,7 @@ use client::pinned_image::{is_same_container, may_inherit};
 use compose::project::LoadedProject;
 use compose::stack_build::{self, BuiltImages, ImageNames, keep_built_image};
 use compose_spec::Project;
-use model::{Service, ServiceSpec};
+use model::{Service, ServiceSpec, Timestamp};
 
 use crate::client::Client;
 use crate::commands::compose::build_stack;
@@ -51,7 +51,10 @@ async fn pin_parts(
     // A retiring service may have the image of a release that has failed, so it comes last.
     let (retiring, current): (Vec<_>, Vec<_>) = deployed.iter().partition(|service| service.retiring);
     let before = Vec::from_iter(current.into_iter().chain(retiring).flat_map(|service| groups::split(&service.spec)));
-    let resolver = Resolver { client, before: &before, when: options.resolve };
+    let changes =
+        deployed.iter().flat_map(|it| it.update.iter().map(|update| update.started_at).chain([it.revised_at]));
+    let changed_at = changes.max().unwrap_or_default();
+    let resolver = Resolver { client, before: &before, changed_at, when: options.resolve };
     if !options.build {
         resolver.pin_unbuilt(&loaded.project, services).await?;
         return Ok(BuiltImages::default());
@@ -72,6 +75,8 @@ async fn pin_parts(
 struct Resolver<'a> {
     client: &'a Client,
     before: &'a [ServiceSpec],
+    /// When a deployment or a rollback last changed the stack.
+    changed_at: Timestamp,
     when: ResolveImage,
 }
 
@@ -85,8 +90,8 @@ impl Resolver<'_> {
         Ok(())
     }
 
-    /// Pins all `services`. An image that `project` could build stays as deployed. Otherwise it is resolved separately,
-    /// so that its error can say so.
+    /// Pins all `services`. An image that `project` could build stays as deployed, unless there is a newer build.
+    /// It is resolved separately, so that its error can say so.
     async fn pin_unbuilt(&self, project: &Project, services: &mut [ServiceSpec]) -> Result<()> {
         let mut left = Vec::from_iter(services);
         let mut mounted = Vec::new();
@@ -99,9 +104,10 @@ impl Resolver<'_> {
 
             let is_deployer = !client::is_admin(self.client).await;
             let mut users: Vec<_> = left.extract_if(.., |spec| names.contains(&spec.container.image)).collect();
+            let is_rebuilt = self.is_rebuilt(&names, &latest).await?;
             let mut unpinned = Vec::new();
             for spec in &mut users {
-                if !keep_built_image(spec, &names, self.before, is_deployer) {
+                if is_rebuilt || !keep_built_image(spec, &names, self.before, is_deployer) {
                     spec.container.image.clone_from(&latest);
                     unpinned.push(&mut **spec);
                 }
@@ -127,6 +133,19 @@ impl Resolver<'_> {
             }
         }
         self.pin(left).await
+    }
+
+    /// Returns whether the tag `latest` may name a build that the stack has not seen: it was moved after the stack's
+    /// last change, or only a registry has it. An older tag may name the image of a release that was rolled back.
+    async fn is_rebuilt(&self, names: &ImageNames, latest: &str) -> Result<bool> {
+        if self.when != ResolveImage::Always {
+            return Ok(false);
+        }
+
+        Ok(match client::images::find_image(self.client, latest).await? {
+            Some(image) => Timestamp(image.tagged_at) > self.changed_at,
+            None => names.compose.is_none(),
+        })
     }
 
     fn leaves_confinement(&self, spec: &ServiceSpec, is_deployer: bool) -> bool {

@@ -18,6 +18,9 @@ pub struct RollbackArgs {
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     allow_public: bool,
+    /// Proceed even if a service would start without the data that it has written
+    #[arg(long)]
+    allow_storage_change: bool,
     /// Also restore the secrets of a release that is older than the last one that succeeded
     #[arg(long, conflicts_with = "keep_secrets")]
     restore_secrets: bool,
@@ -45,6 +48,7 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
         release: args.release.unwrap_or_default(),
         secrets: secrets.into(),
         allow_public: args.allow_public,
+        allow_storage_change: args.allow_storage_change,
     };
 
     // A lookup that fails must not prevent a rollback.

@@ -112,7 +112,33 @@ fn volume_of_an_image_stays_with_its_replica_and_has_one_writer() {
     deploy(&node, &named, 0);
     wait_for_output(&node, "db", "xargs </data/log", &format!("{log} stop-2 start-3"));
 
-    assert_contains(&deploy(&node, &release(3, 1), 1), "no longer mounts the volume shop_data");
+    // Going back would hide the last lines.
+    assert_contains(&deploy(&node, &release(2, 1), 1), "no longer have shop_data at /data");
+    assert_contains(&node.fails(1, &["stack", "rollback", "shop"]), "--allow-storage-change");
+    node.ok(&["stack", "rollback", "--allow-storage-change", "shop"]);
+    wait_for_output(&node, "db", "xargs </data/log", &format!("{log} stop-2 start-2"));
+}
+
+#[test]
+fn release_fails_if_its_image_moves_its_volume() {
+    let node = Node::start();
+    let tar = busybox(&node.files());
+    let release = |version: u32, path: &str| {
+        let image = format!("database:{version}");
+        node.ok(&["import", tar.to_str().unwrap(), &image, "-c", &format!("VOLUME {path}")]);
+
+        let mut db = service(version, &format!("touch {path}/rows; sleep 999"));
+        db["image"] = image.into();
+        json!({"services": {"db": db}})
+    };
+
+    deploy(&node, &release(1, "/old"), 0);
+    let mut second = release(2, "/new");
+    assert_contains(&deploy(&node, &second, 123), "the replica has files in /old");
+
+    second["services"]["db"]["volumes"] = json!(["/old"]);
+    deploy(&node, &second, 0);
+    wait_for_output(&node, "db", "ls /old", "rows");
 }
 
 #[test]

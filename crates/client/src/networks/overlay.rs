@@ -152,7 +152,10 @@ pub async fn check_not_local(client: &mut Connection, name: &str) -> Result<()> 
     let is_local = own.any(|it| it.name == name && !it.labels.contains_key(model::LocalNetwork::FALLBACK_LABEL));
 
     if is_local && list(client).await?.iter().all(|network| super::name(network) != name) {
-        return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
+        return Err(Status::already_exists(format!(
+            "network with name {name} already exists on this node: choose another name, or first remove it or take \
+             its project down"
+        )));
     }
     Ok(())
 }

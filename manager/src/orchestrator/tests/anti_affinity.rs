@@ -39,6 +39,7 @@ fn database() -> ServiceSpec {
     let source =
         MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
     spec.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+    spec.container.image = "postgres".into();
     spec
 }
 

@@ -102,7 +102,9 @@ fn operator_decides_about_drained_nodes_before_the_restore() {
 fn database_does_not_return_to_a_volume_that_a_later_release_has_replaced() {
     for key in ["db", "renamed"] {
         let release = |world: &mut TestCluster| {
-            world.up_with(stack([with_volumes(key, 1, &["newer"])]), |apply| apply.remove_orphans = true).unwrap();
+            let newer = stack([with_volumes(key, 1, &["newer"])]);
+            let command = world.apply_command(newer, |apply| apply.remove_orphans = true);
+            world.apply([Command::AllowStorageChange, command]);
             world.finish();
         };
         let mut world = swarm();
@@ -160,7 +162,9 @@ fn restore_names_a_service_whose_image_is_gone() {
 #[test]
 fn node_with_the_data_of_a_global_service_is_protected() {
     let mut world = swarm();
-    deploy(&mut world, [ServiceSpec { mode: model::ServiceMode::Global, ..with_volumes("agent", 1, &["own"]) }]);
+    let mut agent = ServiceSpec { mode: model::ServiceMode::Global, ..with_volumes("agent", 1, &["own"]) };
+    agent.container.image = "agent".into();
+    deploy(&mut world, [agent]);
     report_volumes(&mut world, 9, &["own"]);
 
     let remove = |volumes| [Command::RemoveNode { node: node(9), force: true, volumes }];
@@ -210,12 +214,15 @@ fn node_that_reports_late_does_not_return_to_a_replaced_volume() {
 #[test]
 fn stack_does_not_roll_back_to_a_pruned_volume() {
     let rollback = || {
-        [Command::RollbackStack {
-            stack: STACK.into(),
-            release: 1,
-            secrets: model::RollbackSecrets::Auto,
-            ids: crate::state::IdSource::new(7),
-        }]
+        [
+            Command::AllowStorageChange,
+            Command::RollbackStack {
+                stack: STACK.into(),
+                release: 1,
+                secrets: model::RollbackSecrets::Auto,
+                ids: crate::state::IdSource::new(7),
+            },
+        ]
     };
 
     for (mode, template, successor, pruned) in [
@@ -233,7 +240,7 @@ fn stack_does_not_roll_back_to_a_pruned_volume() {
             let next = ServiceSpec { mode, ..with_volumes(successor, 1, &[name]) };
             let next = stack([if mode == replicas(2) { separate(next) } else { next }]);
             let command = world.apply_command(next, |apply| apply.remove_orphans = true);
-            run(&mut world, command);
+            world.apply([Command::AllowStorageChange, command]);
             world.finish();
         }
 

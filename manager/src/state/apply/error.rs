@@ -302,9 +302,12 @@ pub enum ApplyError {
         target: String,
         reason: String,
     },
-    /// A replica would lose the data that it has at `target`.
-    #[error("service {service}: at {target}, {reason}")]
-    VolumeReplaced { service: String, target: String, reason: String },
+    /// A service would not find its data. `target` is the path of the mount that causes this, or empty.
+    #[error(
+        "service {service} would start without its data: {reason}. If you have copied the data, or do not need it, \
+         deploy or roll back the stack with --allow-storage-change, which deletes no file"
+    )]
+    StorageChange { service: String, target: String, reason: String },
     /// A singleton service has a spec that would run more than one container at a time.
     #[error("service {service} is a singleton: {reason}")]
     Singleton { service: String, reason: &'static str },

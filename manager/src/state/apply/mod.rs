@@ -27,7 +27,6 @@ mod pull_credentials;
 mod rebuild;
 mod releases;
 mod removed_replicas;
-mod replaced_data;
 mod replica_volumes;
 mod replicas;
 mod restore;
@@ -43,6 +42,7 @@ mod size_limits;
 mod stack;
 mod stack_label;
 mod standbys;
+mod storage_changes;
 mod storage_starts;
 mod tasks;
 #[cfg(test)]
@@ -112,6 +112,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     }
 
     public_paths::check_entry(before, &draft.state, &entry.commands)?;
+    storage_changes::check_entry(before, &draft.state, &entry.commands)?;
     draft.keep_completed_tasks(before);
     draft.settle_places();
     draft.inherit_hosts(before);
@@ -156,7 +157,7 @@ impl Draft<'_> {
             Command::SettleRelease { stack, release, at, verdict } => {
                 self.settle_release(stack, *release, *at, verdict)
             }
-            Command::AllowPublic => Ok(()),
+            Command::AllowPublic | Command::AllowStorageChange => Ok(()),
             Command::SetIntent { tasks, action, ids } => self.set_intent(tasks, *action, *ids),
             Command::AdoptContainer { name, labels, running, ids } => {
                 self.adopt_container(name, labels, *running, *ids)

@@ -43,7 +43,6 @@ pub(super) fn check_service(before: &State, after: &State, name: &str) -> Result
         service.spec.autoscale.is_some() || release.is_some_and(|release| release.service(name).is_some())
     };
     let Some(service) = after.service_named(name).filter(is_covered) else { return Ok(()) };
-    super::replaced_data::check_service(before, service)?;
 
     let old = before.service_named(name).filter(is_covered);
     let old = old.filter(|old| old.spec.max_slots() >= service.spec.max_slots());
@@ -103,7 +102,7 @@ fn most_replicas(service: &Service) -> u32 {
 }
 
 /// Returns whether the service has the slot, or can get it by autoscaling.
-pub(super) fn may_run(service: &Service, slot: u32) -> bool {
+fn may_run(service: &Service, slot: u32) -> bool {
     service.has_slot(slot) || service.spec.autoscale.is_some_and(|autoscale| slot <= autoscale.max)
 }
 

@@ -44,13 +44,7 @@ impl Draft<'_> {
         }
         self.restore_secrets(release, secrets);
 
-        let rollback = Rollback { release, failure: None, kept: &[] };
-        self.restore_release(&rollback, ids)?;
-        for spec in release.services.iter().filter(|spec| rollback.restores(&before, spec)) {
-            let Some(service) = before.service_named(&spec.name) else { continue };
-            super::replaced_data::check_rollback(&before, service, spec)?;
-        }
-
+        self.restore_release(&Rollback { release, failure: None, kept: &[] }, ids)?;
         let scaled = before.newest_release(stack).map_or(&[][..], |newest| &newest.keep_replicas);
         self.record_release(&before, stack, Origin::Rollback(number), scaled);
         Ok(())

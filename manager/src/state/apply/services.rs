@@ -138,7 +138,6 @@ impl Draft<'_> {
         }
         if !before.has_new_target() && failed.is_none() {
             self.check_keeps_moved_traffic(&before.spec, &spec)?;
-            super::replaced_data::check_rollback(&self.state, &before, &spec)?;
         }
 
         keep_protection_of_volumes(&mut spec, &before);

@@ -112,7 +112,6 @@ impl Draft<'_> {
         self.record_passed_hooks(&before, apply);
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::second_copies::check_moved_storage(&before, &self.state, &apply.stack.name)?;
-        super::replaced_data::check_deployment(&before, &self.state, apply)?;
         super::replica_volumes::check_deployment(&self.state, apply)?;
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
@@ -262,6 +261,7 @@ impl Draft<'_> {
         }
 
         self.check_mode(&before, &spec)?;
+        check_keeps_variables(&before.spec, &spec)?;
         let declared_labels = Vec::from_iter(spec.containers().map(|container| container.labels.clone()));
         spec.containers_mut().zip(before.spec.containers()).for_each(|(to, from)| copy_descriptive_labels(to, from));
         let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
@@ -511,6 +511,24 @@ impl ChangedObjects {
 pub(super) fn keep_restart_counter(spec: &mut ServiceSpec, before: &Service) {
     let is_target = crate::state::is_same_revision(spec, &before.spec) && !before.is_paused();
     spec.force_update = if is_target { &before.spec } else { before.stable_spec() }.force_update;
+}
+
+/// Rejects a swarm service whose file takes a variable from the shell, if it had a value and this shell has none.
+fn check_keeps_variables(before: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ApplyError> {
+    let had_value = |name: &&String| before.containers().any(|old| old.env.contains_key(*name));
+    let has_value = |name: &&String| spec.containers().any(|new| new.env.contains_key(*name));
+    let unset = spec.containers().flat_map(|container| &container.unset_env);
+
+    let lost = Vec::from_iter(unset.filter(had_value).filter(|name| !has_value(name)).map(String::as_str));
+    if lost.is_empty() || !spec.is_swarm() {
+        return Ok(());
+    }
+
+    let reason = format!(
+        "it runs with a value for {}, which your shell and .env do not set. Set it, or remove it from `environment`",
+        lost.join(", ")
+    );
+    Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason })
 }
 
 /// Names `--prune` in a conflict with a service that the stack's file no longer declares, as after a rename.

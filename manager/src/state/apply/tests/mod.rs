@@ -15,4 +15,5 @@ mod routes;
 mod secrets;
 mod stack;
 mod stack_label;
+mod storage_changes;
 mod tasks;

@@ -3,7 +3,7 @@
 use model::{Mount, MountSource, ServiceMode, ServiceSpec, VolumeSpec};
 
 use crate::state::{ApplyError, Command, IdSource};
-use crate::test_fixture::{TestCluster, description, node, replicas, rolling, service, stack};
+use crate::test_fixture::{TestCluster, replicas, rolling, service, stack};
 
 type Edit = fn(&mut ServiceSpec);
 
@@ -130,10 +130,6 @@ fn shared_label_is_refused_while_replicas_have_separate_copies() {
     world.up(stack([web(1, share)])).unwrap();
 }
 
-fn use_template(spec: &mut ServiceSpec) {
-    spec.container.mounts = mount("data-{{.Task.Slot}}", VolumeSpec::default());
-}
-
 fn with_data() -> TestCluster {
     let mut world = TestCluster::new(2);
     world.up(stack([web(1, |_| ())])).unwrap();
@@ -150,104 +146,4 @@ fn template_is_advised_only_for_a_volume_without_data() {
     assert!(!error.contains(".Task.Slot"), "{error}");
     assert!(error.contains("max_replicas_per_node"), "{error}");
     world.up(stack([web(2, |it| it.placement.max_replicas = 1)])).unwrap();
-}
-
-#[test]
-fn template_replaces_a_volume_only_once_its_data_is_copied() {
-    let mut world = with_data();
-    for count in [1, 0] {
-        scale(&mut world, "shop-web", count).unwrap();
-        world.finish();
-
-        let error = world.up(stack([web(2, use_template)])).unwrap_err();
-        assert!(matches!(error, ApplyError::VolumeReplaced { .. }), "{error}");
-        assert!(error.to_string().contains("data-1 data.tar"), "{error}");
-    }
-
-    let mut description = description();
-    description.volumes.insert("data-1".into());
-    world.apply([Command::RegisterNode { node: node(2), description }]);
-    world.up(stack([web(2, use_template)])).unwrap();
-}
-
-fn rename(spec: &mut ServiceSpec) {
-    spec.container.mounts = mount("renamed", VolumeSpec::default());
-}
-
-fn use_host_path(spec: &mut ServiceSpec) {
-    spec.container.mounts[0].source = MountSource::Bind {
-        path: "/srv/data".into(),
-        create: true,
-        propagation: model::Propagation::Rprivate,
-        recursive: model::Recursive::default(),
-        relabel: None,
-    };
-}
-
-fn running(edit: Edit) -> TestCluster {
-    let mut world = TestCluster::new(2);
-    world.up(stack([web(1, edit)])).unwrap();
-    world.finish();
-    world
-}
-
-#[test]
-fn empty_volume_replaces_no_storage_with_data_even_with_prune() {
-    let global: Edit = |spec| spec.mode = ServiceMode::Global;
-
-    for edit in [|_| (), share, use_nfs, use_host_path, global] as [Edit; 5] {
-        let mut world = running(edit);
-        let mut renamed = web(1, edit);
-        rename(&mut renamed);
-
-        let error = world.up_with(stack([renamed.clone()]), |apply| apply.remove_orphans = true).unwrap_err();
-        assert!(error.to_string().contains("`orca volume create renamed`"), "{error}");
-
-        let mut description = world.state.nodes[&node(1)].description.clone();
-        description.volumes.insert("renamed".into());
-        world.apply([Command::RegisterNode { node: node(1), description }]);
-        world.up(stack([renamed])).unwrap();
-    }
-}
-
-#[test]
-fn volume_with_data_leaves_a_service_only_with_prune() {
-    let mut world = with_data();
-    let without = || stack([web(1, |spec| spec.container.mounts.clear())]);
-
-    let error = world.up_with(without(), |apply| apply.remove_orphans = false).unwrap_err();
-    assert!(error.to_string().contains("no longer mounts the volume data"), "{error}");
-    world.up_with(without(), |apply| apply.remove_orphans = true).unwrap();
-}
-
-#[test]
-fn cache_unused_volume_and_moved_target_change_freely() {
-    running(|spec| label(spec, model::CACHE_VOLUME_LABEL)).up(stack([web(1, rename)])).unwrap();
-    with_data().up(stack([web(1, |spec| spec.container.mounts[0].target = "/other".into())])).unwrap();
-
-    let mut unused = TestCluster::new(2);
-    unused.up(stack([web(1, |_| ())])).unwrap();
-    unused.up(stack([web(1, rename)])).unwrap();
-}
-
-#[test]
-fn rollback_returns_to_no_older_copy_but_may_drop_an_added_volume() {
-    let roll_back = |first: Edit, has_anonymous_volume: bool| {
-        let mut world = running(first);
-        let mut description = world.state.nodes[&node(1)].description.clone();
-        description.volumes.insert("renamed".into());
-        description.anonymous_volume_owners.extend(has_anonymous_volume.then_some(world.service("web").id));
-        world.apply([Command::RegisterNode { node: node(1), description }]);
-
-        world.up(stack([web(1, rename)])).unwrap();
-        world.finish();
-        let secrets = crate::state::RollbackSecrets::Auto;
-        let rollback = Command::RollbackStack { stack: "shop".into(), release: 1, secrets, ids: IdSource::new(7) };
-        world.try_apply([rollback]).map(drop).map_err(|error| error.to_string())
-    };
-    let unmounted: Edit = |spec| spec.container.mounts.clear();
-
-    assert!(roll_back(|_| (), false).unwrap_err().contains("the older files in data"));
-    assert!(roll_back(unmounted, true).unwrap_err().contains("the older files in its anonymous volume"));
-    assert_eq!(roll_back(unmounted, false), Ok(()));
 }
