@@ -232,6 +232,13 @@ async fn converge(
             *view = watch.next().await?;
         }
 
+        let deadline = tokio::time::Instant::now() + release::RESTART_WAIT;
+        while release::is_restarting(view)
+            && let Ok(next) = tokio::time::timeout_at(deadline, watch.next()).await
+        {
+            *view = next?;
+        }
+
         wait_for_proxies(client, view).await;
         outcome = Some(release.report(&connection, view).await);
     }

@@ -18,6 +18,8 @@ use crate::error::Result;
 const LAG: Duration = Duration::from_secs(2);
 /// How long after a progress deadline the managers may take to decide, which includes their check of the storage.
 const VERDICT_DELAY: Duration = Duration::from_secs(60);
+/// How long the report on a failed release waits for tasks that [are restarting](is_restarting).
+pub const RESTART_WAIT: Duration = Duration::from_secs(30);
 
 /// The release that a command waits for. All times are measured from the start of the wait.
 #[derive(Debug)]
@@ -151,6 +153,17 @@ fn failed_job_code(specs: &[ServiceSpec], view: &ProjectState) -> Option<u8> {
         view.tasks_of(job).into_iter().filter(|task| task.spec_version == job.spec_version).find(has_failed)
     })
     .map(job_exit_code)
+}
+
+/// Returns whether a service that has been rolled back has a task on its first start. A rollback does not wait for one
+/// that had replaced the failed task already.
+pub fn is_restarting(view: &ProjectState) -> bool {
+    let has_returned = |it: &&Service| it.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackCompleted);
+    let is_starting = |task: &Task| {
+        let is_first_start = task.status.restart_count() == 0 && !task.status.state.is_terminal();
+        task.is_live() && task.node.is_some() && is_first_start && !task.status.is_serving()
+    };
+    view.services.iter().filter(has_returned).any(|service| view.service_tasks(service.id).iter().any(is_starting))
 }
 
 /// Returns whether the managers are still rolling the service back.
