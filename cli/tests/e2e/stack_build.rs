@@ -14,7 +14,7 @@ const STACK: &str = "
 services:
   migrate:
     image: shop-web
-    command: grep -v bad /app/version
+    command: sh -c 'cat /app/version; grep -qv bad /app/version'
     network_mode: none
     deploy: {mode: replicated-job, restart_policy: {condition: none}}
   web:

@@ -17,6 +17,9 @@ use crate::snapshot::Snapshot;
 /// How long a task may stay in one step of its start before it needs attention.
 const SLOW_START: Duration = Duration::from_secs(120);
 
+/// How a node says that a route's port has no listener.
+pub(crate) const NOT_LISTENING: &str = "waiting for the container to listen on";
+
 /// How an object is doing, from the least to the most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -50,6 +53,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
     let status = &task.status;
     let (phase, check) = status.container.as_ref().map(|container| (container.phase, container.health)).unzip();
     let is_restarting = status.containers().any(|container| container.phase == ContainerPhase::Restarting);
+    let is_slow = snapshot.now.since(task.meta.updated_at) > SLOW_START;
     let as_reported = |health| (health, Cow::Owned(status.state.to_string()));
     let (health, word) = match status.state {
         TaskState::Complete if must_keep_running(snapshot, task) => (Health::Failing, "exited"),
@@ -68,8 +72,10 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
         _ if status.is_serving() => (Health::Healthy, "running"),
         _ if status.error.is_some() || task.failed_attempts > 0 => (Health::Failing, "retrying"),
         TaskState::Running if is_past_deadline(snapshot, task) => (Health::Failing, "not ready"),
+        // A health check says how long its start may take, but a route that waits for its port does not.
+        TaskState::Running if is_slow && status.message.contains(NOT_LISTENING) => (Health::Degraded, "not listening"),
         TaskState::Running => (Health::Starting, "starting"),
-        _ if snapshot.now.since(task.meta.updated_at) > SLOW_START => return as_reported(Health::Degraded),
+        _ if is_slow => return as_reported(Health::Degraded),
         _ => return as_reported(Health::Starting),
     };
     (health, word.into())

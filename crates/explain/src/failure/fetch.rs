@@ -27,7 +27,14 @@ impl FailureReport {
         let task = self.task.and_then(|id| snapshot.task(id));
         let history = timeout(TIMEOUT, read_history(client, self.stack.as_deref()));
         let output = timeout(TIMEOUT, read_output(client, task, &mut self.output));
-        let (history, _) = futures::join!(history, output);
+        let (history, output) = futures::join!(history, output);
+
+        if matches!(output, Ok(Some(()))) && self.output.log.is_empty() && self.next_step == super::READ_LOG {
+            let (step, command) = super::list_tasks(&self.service);
+            self.notes.push("The task has printed nothing.".into());
+            self.next_step = step.into();
+            self.next_command = command;
+        }
 
         if let Ok(Some((history, failed))) = history {
             self.add_history(&history);
@@ -67,8 +74,8 @@ async fn read_output(client: &Connection, task: Option<&Task>, output: &mut Fail
     // The managers hear of a health check only once it has used up its retries.
     if container.health == Health::Starting && output.health_check.is_none() {
         let found = client::containers::inspect(&mut client, &container.id.to_string()).await.ok()?;
-        let failed = found.health_log.last().filter(|check| check.exit_code != 0)?;
-        output.health_check = wording::health_check_line(&failed.output);
+        let failed = found.health_log.last().filter(|check| check.exit_code != 0);
+        output.health_check = failed.and_then(|check| wording::health_check_line(&check.output));
     }
     Some(())
 }

@@ -25,6 +25,8 @@ use blame::Blame;
 pub use running::RunningService;
 pub use wording::plain;
 
+const READ_LOG: &str = "read the whole log";
+
 /// Why a release has failed, what it has left, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FailureReport {
@@ -52,6 +54,13 @@ pub struct FailureOutput {
     pub health_check: Option<String>,
     /// The last lines of its log, oldest first.
     pub log: Vec<String>,
+}
+
+/// Returns whether `service` was only rolled back with its release, and another one has the report.
+pub(crate) fn is_bystander(snapshot: &Snapshot, service: &Service) -> bool {
+    let reason = service.update.as_ref().and_then(|update| update.reason.as_deref());
+    let blame = service.spec.owning_stack().zip(reason).and_then(|(stack, it)| Blame::of_release(snapshot, stack, it));
+    blame.and_then(|blame| blame.service).is_some_and(|cause| cause.id != service.id && cause.update.is_some())
 }
 
 impl FailureReport {
@@ -115,16 +124,24 @@ fn next_step(blame: &Blame<'_>, stack: Option<&str>) -> (&'static str, String) {
         (Some(service), ..) if service.is_paused() && service.has_new_target() && !service.is_new => {
             ("abandon the update", format!("orca service rollback {name}"))
         }
-        (_, Some(task), _) => ("read the whole log", format!("orca service logs {:.12}", task.id)),
+        (_, Some(task), _) => (READ_LOG, format!("orca service logs {:.12}", task.id)),
         (_, _, Some(stack)) if blame.task.is_none() => ("see what has changed", format!("orca stack history {stack}")),
-        _ => ("see its tasks", format!("orca service ps --no-trunc {name}")),
+        _ => list_tasks(name),
     }
+}
+
+fn list_tasks(service: &str) -> (&'static str, String) {
+    ("see its tasks", format!("orca service ps --no-trunc {service}"))
 }
 
 /// Names the setting that usually needs a change, if the cause does not.
 fn hint(cause: &str, task: Option<&Task>) -> Option<String> {
-    if cause.contains(wording::NOT_LISTENING) {
+    if cause.contains(crate::health::NOT_LISTENING) {
         return Some("The route must name the container's port, and the server must not bind only localhost.".into());
+    }
+
+    if cause.ends_with("exited with code 139") {
+        return Some("That code means a segmentation fault.".into());
     }
 
     let limit = task?.spec.container.resources.limits.memory;

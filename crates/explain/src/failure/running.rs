@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::blame::{has_failed, is_job};
 use super::wording::plain;
+use crate::health::is_in_maintenance;
 use crate::snapshot::Snapshot;
 
 /// What a service runs. A service whose replicas serve two revisions appears once for each.
@@ -59,7 +60,11 @@ fn describe(snapshot: &Snapshot, service: &Service) -> Vec<RunningService> {
         release: None,
         serving,
         desired,
-        state: format!("{serving} of {desired} serving"),
+        state: if is_in_maintenance(service) {
+            "in maintenance".into()
+        } else {
+            format!("{serving} of {desired} serving")
+        },
         revision,
     };
     let idle = row(&service.spec.container.image, 0, Revision::None);

@@ -49,6 +49,20 @@ fn only_the_service_that_has_failed_gets_the_report() {
 }
 
 #[test]
+fn failed_release_has_one_cause_until_a_user_changes_the_stack() {
+    let mut snapshot = rolled_back("service shop_web failed: it broke");
+    let titles = |snapshot: &Snapshot| {
+        let found = snapshot.services().filter_map(|service| crate::findings::rules::rollback(snapshot, service));
+        Vec::from_iter(found.filter(|finding| !finding.is_side_effect(snapshot)).map(|finding| finding.title))
+    };
+    assert_eq!(titles(&snapshot), ["The update of shop_web failed and was rolled back"]);
+
+    let id = ServiceId::from_random(2).to_string();
+    snapshot.state.push_event(api::types::AuditEvent { at: 2, id, actor: "admin".into(), ..Default::default() });
+    assert_eq!(titles(&snapshot), [""; 0]);
+}
+
+#[test]
 fn quoted_text_cannot_select_the_log_of_another_stack() {
     let foreign = TaskId::from_random(3);
     for name in ["shop_web", "bank_web"] {
@@ -83,13 +97,13 @@ fn log_lines_are_short_and_have_no_control_characters() {
 }
 
 #[test]
-fn shortened_report_keeps_the_newest_lines_and_the_command() {
+fn shortened_report_keeps_both_ends_of_the_log_and_the_command() {
     let mut report = report_of(&rolled_back("it broke"), "shop_web").unwrap();
     report.output.log = (1..=20).map(|number| number.to_string()).collect();
     report.select_daemon(&["--context".into(), "my prod".into()]);
     report.shorten(|text| text.lines().count() <= 11);
 
-    assert_eq!(report.output.log, ["16", "17", "18", "19", "20"]);
+    assert_eq!(report.output.log, ["1", "2", "...", "19", "20"]);
     assert!(report.to_string().ends_with("`orca --context 'my prod' stack history shop`."), "{report}");
 }
 

@@ -11,10 +11,16 @@ const SERVICES_MAX: usize = 8;
 const LOG_LINES_MIN: usize = 3;
 
 impl FailureReport {
-    /// Drops the oldest log lines until the text of the report `fits`.
+    /// Drops log lines from the middle until the text of the report `fits`. Some languages start a traceback with its
+    /// message, and others end it with that.
     pub fn shorten(&mut self, fits: impl Fn(&str) -> bool) {
-        while self.output.log.len() > LOG_LINES_MIN && !fits(&self.to_string()) {
-            self.output.log.remove(0);
+        let lines = self.output.log.clone();
+        for kept in (LOG_LINES_MIN..lines.len()).rev() {
+            if fits(&self.to_string()) {
+                return;
+            }
+            let (start, end) = (&lines[..kept / 2], &lines[lines.len() - kept.div_ceil(2)..]);
+            self.output.log = [start, &["...".to_owned()], end].concat();
         }
     }
 }

@@ -7,7 +7,6 @@ use model::{REDACTED, Task, TaskId};
 
 pub(super) const OUT_OF_MEMORY: &str = "it ran out of memory and was killed (OOM)";
 pub(super) const UNHEALTHY: &str = "its health check fails";
-pub(super) const NOT_LISTENING: &str = "waiting for the container to listen on";
 
 /// The most characters to show of one line of a container's output.
 const LINE_MAX: usize = 300;

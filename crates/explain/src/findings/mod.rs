@@ -3,7 +3,9 @@
 pub(crate) mod data;
 pub mod rules;
 
-use model::{AlertKind, BackupRepository, Node, Service, Standby, Task};
+use std::cmp::Reverse;
+
+use model::{AlertKind, BackupRepository, Node, Service, Standby, Task, Timestamp, UpdateState, UpdateStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::health::{task_health, worst_first};
@@ -92,8 +94,25 @@ impl Target<'_> {
 }
 
 impl Finding<'_> {
-    /// Returns the sort key. Among findings of one severity, likely causes come before their effects.
-    fn rank(&self) -> (Severity, u8, &str) {
+    /// Returns the service if this finding is about its completed rollback.
+    fn rolled_back(&self) -> Option<(&Service, &UpdateStatus)> {
+        let Target::Service(service) = self.target else { return None };
+        let update = service.update.as_ref().filter(|update| update.state == UpdateState::RollbackCompleted)?;
+        (self.kind == AlertKind::Release).then_some((service, update))
+    }
+
+    /// Returns whether this is the rollback of a release that another service has made fail. That one has the report.
+    pub fn is_side_effect(&self, snapshot: &Snapshot) -> bool {
+        self.rolled_back().is_some_and(|(service, _)| crate::failure::is_bystander(snapshot, service))
+    }
+
+    /// Returns the sort key. Among findings of one severity, likely causes come before their effects, and past
+    /// rollbacks last, the newest first.
+    fn rank(&self) -> (Severity, u8, Reverse<Timestamp>, &str) {
+        if let Some((service, update)) = self.rolled_back() {
+            return (self.severity, u8::MAX, Reverse(update.started_at), &service.spec.name);
+        }
+
         let (order, name): (u8, &str) = match self.target {
             Target::Quorum | Target::RootCa => (0, ""),
             Target::Node(node) => (1, &node.description.hostname),
@@ -103,7 +122,7 @@ impl Finding<'_> {
             Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => (5, &self.title),
             Target::Repository(repository) => (6, &repository.volume),
         };
-        (self.severity, order, name)
+        (self.severity, order, Reverse(Timestamp::NEVER), name)
     }
 
     /// Returns what `orca why` says about the target, followed by the notes. A failover opens with its lost writes.

@@ -1,5 +1,6 @@
 //! The rules that decide what needs attention, and how urgently. Pure.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::ProxyFailure;
@@ -143,10 +144,11 @@ pub fn rollback<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding
     })
 }
 
-/// Returns whether a user has changed the service after the time `since`.
+/// Returns whether a user has changed the service, or another one of its stack, after the time `since`.
 fn was_changed_by_user(snapshot: &Snapshot, service: &Service, since: Timestamp) -> bool {
-    let id = service.id.to_string();
-    snapshot.events().any(|event| event.at > since.0 && event.id == id && !event.actor.is_empty())
+    let stack = service.spec.owning_stack().into_iter().flat_map(|stack| snapshot.services_of_stack(stack));
+    let ids = BTreeSet::from_iter(stack.chain([service]).map(|it| it.id.to_string()));
+    snapshot.events().any(|event| event.at > since.0 && !event.actor.is_empty() && ids.contains(&event.id))
 }
 
 /// Reports a service in maintenance. Users are not served, but that is deliberate, so it is never critical.

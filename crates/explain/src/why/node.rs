@@ -34,7 +34,10 @@ impl Explainer<'_> {
         let mut all = remaining.into_iter().chain(moved);
         let items = all.by_ref().take(self.limit).collect();
         let omitted = all.count();
-        let lines = [self.describe_node(node), self.describe_lost_volumes(node)].concat();
+        let mut lines = [self.describe_node(node), self.describe_lost_volumes(node)].concat();
+        if node.state == NodeState::Down {
+            lines.push(format!("If the server is gone for good, run `orca node retire {}`.", node.name()));
+        }
         Explanation { lines, items, omitted, notes: describe_reservations(node, &active) }
     }
 

@@ -65,6 +65,7 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
     // The explanation of an object's most urgent finding covers its others.
     let mut listed = HashSet::new();
     let mut found = findings::all(snapshot);
+    found.retain(|finding| !finding.is_side_effect(snapshot));
     found.retain(|finding| listed.insert((std::mem::discriminant(&finding.target), finding.target.id())));
 
     Overview {
