@@ -103,7 +103,9 @@ fn only_manager_hands_over_its_role_data_and_context_across_interruptions() {
     assert!(on_disk(cluster.host(2)).contains("spare"));
     assert!(!laptop.knows(&first.socket()));
     assert_eq!(ok(first, "info -f {{.Swarm.LocalNodeState}}"), "inactive\n");
-    assert_eq!(laptop.ok("node retire --yes host1"), "The cluster has no node host1.\n");
+    assert_eq!(laptop.ok("node retire --yes host1"), "Node host1 has already been removed.\n");
+    laptop.fails("node retire --yes host7", &["host7"]);
+    laptop.ok("logs db");
     laptop.fails("node retire --yes host2", &["it is the last node"]);
 }
 

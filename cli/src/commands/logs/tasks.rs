@@ -1,5 +1,6 @@
 //! Prints the logs of the tasks of services, with each line prefixed by its task.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::LogsRequest;
@@ -174,6 +175,8 @@ pub struct LogPrinter {
     scope: LogScope,
     /// Cached node names.
     nodes: BTreeMap<NodeId, String>,
+    /// The nodes that the managers no longer know.
+    removed_nodes: BTreeSet<NodeId>,
     outputs: LogMux,
     /// The line prefix of each log stream, by stream index.
     prefixes: Vec<LinePrefix>,
@@ -197,8 +200,19 @@ impl LogPrinter {
         scope: LogScope,
     ) -> Result<Self> {
         let local_node = client.local_node().await?;
-        let (nodes, prefixes, failed) = Default::default();
-        Ok(Self { args, client, local_node, request, task, scope, nodes, outputs: LogMux::new(), prefixes, failed })
+        Ok(Self {
+            args,
+            client,
+            local_node,
+            request,
+            task,
+            scope,
+            nodes: BTreeMap::new(),
+            removed_nodes: BTreeSet::new(),
+            outputs: LogMux::new(),
+            prefixes: Vec::new(),
+            failed: Vec::new(),
+        })
     }
 
     /// Creates a printer that follows the complete logs of all tasks. With `raw`, lines have no prefix.
@@ -233,8 +247,16 @@ impl LogPrinter {
     /// Starts reading the logs of containers that are new in `view`. Returns whether to keep watching for containers
     /// that start later.
     pub async fn update(&mut self, view: &ProjectState) -> bool {
-        let (started, following) = self.outputs.expect_tasks(view, self.task, &self.scope, self.request.follow);
-        self.look_up_nodes(started.iter().map(|it| it.node).collect()).await;
+        self.look_up_nodes(view.tasks.iter().filter_map(|task| task.node).collect()).await;
+
+        // The history of a service outlasts a retired node, but its logs have left with the server.
+        let is_lost = |task: &Task| self.task.is_none() && task.node.is_some_and(|it| self.removed_nodes.contains(&it));
+        let mut view = Cow::Borrowed(view);
+        if view.tasks.iter().any(is_lost) {
+            view.to_mut().tasks.retain(|task| !is_lost(task));
+        }
+
+        let (started, following) = self.outputs.expect_tasks(&view, self.task, &self.scope, self.request.follow);
         for StartedTask { service, task, node, member, container } in started {
             let client = match node.to_string() {
                 node if node == self.local_node => Ok(self.client.clone()),
@@ -257,13 +279,15 @@ impl LogPrinter {
         following
     }
 
-    async fn look_up_nodes(&mut self, ids: BTreeSet<NodeId>) {
-        let unknown = Vec::from_iter(ids.iter().filter(|id| !self.nodes.contains_key(id)).map(ToString::to_string));
-        if !unknown.is_empty()
-            && let Ok(reply) = self.client.control.cluster_with_nodes(unknown).await
+    async fn look_up_nodes(&mut self, mut ids: BTreeSet<NodeId>) {
+        ids.retain(|id| !self.nodes.contains_key(id) && !self.removed_nodes.contains(id));
+        let names = Vec::from_iter(ids.iter().map(ToString::to_string));
+        if !names.is_empty()
+            && let Ok(reply) = self.client.control.cluster_with_nodes(names).await
         {
             let nodes = reply.nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
             self.nodes.extend(nodes.map(|node| (node.id, node.name())));
+            self.removed_nodes.extend(ids.into_iter().filter(|id| !self.nodes.contains_key(id)));
         }
     }
 

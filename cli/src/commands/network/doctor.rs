@@ -147,6 +147,7 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
     let replies: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_NODES).collect().await;
     let now = serving_tasks(&mut client).await?;
     for (node, reply) in replies {
+        let reply = reply?;
         let stale = cluster.stale_backends(&now, &reply.services);
         let found = reply.findings.into_iter().chain(stale);
         let found = found.map(|finding| Finding { subject: cluster.name_of(&finding.subject), ..finding });
@@ -203,8 +204,8 @@ fn select_targets<'a>(cluster: &'a ClusterView, name: Option<&str>, own: &str) -
     }
 }
 
-/// Runs the checks on one node. An unreachable node is reported as a finding.
-async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Vec<String>) -> DiagnoseResponse {
+/// Runs the checks on one node. An unreachable node is reported as a finding, and a denied request as an error.
+async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Vec<String>) -> Result<DiagnoseResponse> {
     let unreachable = |message: String| {
         let advice = "check that the machine is up, that its daemon is running, and that it can reach a manager".into();
         DiagnoseResponse {
@@ -213,13 +214,15 @@ async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Ve
         }
     };
     if node.state == NodeState::Down && !is_local {
-        return unreachable("the node is down: no heartbeat received".into());
+        return Ok(unreachable("the node is down: no heartbeat received".into()));
     }
 
-    let client = if is_local { Ok(client) } else { client.for_node(&node.id.to_string()) };
-    let requests =
-        async { Ok::<_, Error>(client?.networks.diagnose(DiagnoseRequest { services }).await?.into_inner()) };
-    requests.await.unwrap_or_else(|error| unreachable(error.to_string()))
+    let mut client = if is_local { client } else { client.for_node(&node.id.to_string())? };
+    match client.networks.diagnose(DiagnoseRequest { services }).await {
+        Ok(reply) => Ok(reply.into_inner()),
+        Err(status) if is_local && status.code() == tonic::Code::PermissionDenied => Err(status.into()),
+        Err(status) => Ok(unreachable(Error::from(status).to_string())),
+    }
 }
 
 /// Prints the failed checks, or one line if there are none. Other formats than the default have all checks.

@@ -48,8 +48,11 @@ pub async fn retire(choice: &ConnectionOptions, host: &DaemonTarget, args: Args)
     };
 
     let Some(node) = node else {
+        if !retire::was_removed(&mut client, &args.node).await? {
+            return Err(Error::NotFound { kind: "node", name: args.node });
+        }
         addresses.save(&store, &nodes, None, client.address())?;
-        return format::write(&format!("The cluster has no node {}.\n", args.node));
+        return format::write(&format!("Node {} has already been removed.\n", args.node));
     };
     let request = Request {
         node: node.id,
@@ -71,6 +74,9 @@ pub async fn retire(choice: &ConnectionOptions, host: &DaemonTarget, args: Args)
     let server = server.as_deref().cloned();
     Box::pin(retire::finish(&mut contact, server, &request, &plan, &Lines)).await.map_err(incomplete)?;
     addresses.save(&store, &contact.control.nodes().await?, None, contact.address())?;
+    if node.spec.role == model::NodeRole::Manager {
+        format::write("Other contexts and users' bundles that have its address now need that of another manager.\n")?;
+    }
     format::write(&format!("Node {} is retired.\n", node.name()))
 }
 

@@ -11,7 +11,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use api::client::{Connection, status_message};
-use api::control::RemoveNodeRequest;
+use api::control::{RemoveNodeRequest, WatchAuditLogRequest};
 use api::node::MissingImagesRequest;
 use api::swarm::LeaveRequest;
 use model::{ClusterVolume, Node, NodeId, NodeRole, NodeState, VolumeMove};
@@ -89,6 +89,19 @@ pub async fn check(client: &mut Connection, request: &Request) -> Result<Option<
     let plan = plan::plan(&facts);
     refuse_obstacles(&plan, if request.accepts_data_loss { &plan.losses } else { &[] })?;
     Ok(Some(plan))
+}
+
+/// Returns whether the audit log shows the removal of a node with this hostname or ID, so that it is no typo.
+pub async fn was_removed(client: &mut Connection, name: &str) -> crate::Result<bool> {
+    let request = WatchAuditLogRequest { since: Some(0), ..WatchAuditLogRequest::default() };
+    let mut events = client.control.watch_audit_log(request).await?.into_inner();
+
+    while let Some(event) = events.message().await? {
+        if event.kind == "node" && event.action == "remove" && (event.name == name || event.id == name) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn refuse_obstacles(plan: &Plan, accepted: &[Obstacle]) -> Result<(), Error> {
