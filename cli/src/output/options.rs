@@ -189,6 +189,9 @@ fn resolve_style(options: OutputOptions, to_terminal: bool) -> Style {
 pub fn print_error(error: &Error, code: u8) {
     match current().kind {
         ProgressMode::Json => eprintln!("{}", error_json(error, code)),
+        _ if matches!(error, Error::ReleaseFailed { .. }) => {
+            eprintln!("{}", super::screen::wrap_sentences(&format!("orca: {error}")));
+        }
         _ => eprintln!("orca: {error}"),
     }
 }

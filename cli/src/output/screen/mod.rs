@@ -236,10 +236,19 @@ pub fn columns() -> usize {
     Stream::Stderr.window().width()
 }
 
+/// Breaks the sentences in `text` between words, if standard error is a terminal.
+pub fn wrap_sentences(text: &str) -> String {
+    if terminal::stderr_is_terminal() {
+        row::wrap_sentences(text, Stream::Stderr.window().columns)
+    } else {
+        text.into()
+    }
+}
+
 /// Returns whether all of `text` stays visible above the next prompt. It always does if standard error is no terminal.
 pub fn fits(text: &str) -> bool {
     let window = Stream::Stderr.window();
-    let rows: usize = text.lines().map(|line| width(line).div_ceil(window.columns).max(1)).sum();
+    let rows: usize = wrap_sentences(text).lines().map(|line| width(line).div_ceil(window.columns).max(1)).sum();
     rows < window.rows || !terminal::stderr_is_terminal()
 }
 

@@ -135,6 +135,15 @@ pub fn wrap_words(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
+/// Applies [`wrap_words`] to each line, except to indented ones, and to those with a command that must stay whole.
+pub(super) fn wrap_sentences(text: &str, columns: usize) -> String {
+    let wrap_line = |line: &str| {
+        let stays = line.starts_with(' ') || line.contains('`');
+        if stays { line.to_owned() } else { wrap_words(line, columns).join("\n") }
+    };
+    Vec::from_iter(text.lines().map(wrap_line)).join("\n")
+}
+
 /// Returns a line of a program's output without its control sequences, and without text that it has overwritten.
 pub fn visible_text(line: &str) -> String {
     static SEQUENCE: LazyLock<Regex> =

@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use super::region::{Region, Window};
-use super::row::{Mark, Priority, Row, visible_text, wrap};
+use super::row::{Mark, Priority, Row, visible_text, wrap, wrap_sentences};
 
 struct Terminal {
     parser: vt100::Parser,
@@ -132,4 +132,14 @@ proptest::proptest! {
         assert_eq!(terminal.text(), "");
         assert_eq!(terminal.parser.screen().scrollback_len(), 0);
     }
+}
+
+#[test]
+fn sentences_break_between_words_and_output_and_commands_stay_whole() {
+    let kept = "  | a long line  of the log\nRun `orca service logs web`.";
+
+    assert_eq!(
+        wrap_sentences(&format!("It waits for 0.0.0.0:80.\n{kept}"), 16),
+        format!("It waits for\n0.0.0.0:80.\n{kept}")
+    );
 }

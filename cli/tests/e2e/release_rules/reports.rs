@@ -61,6 +61,8 @@ fn each_kind_of_failure_has_its_own_cause() {
 
     let mut unhealthy = service(2, SERVE);
     unhealthy["healthcheck"] = json!({"test": "echo no database; false", "interval": "200ms", "retries": 1});
+    let mut silent = unhealthy.clone();
+    silent["healthcheck"]["test"] = "exit 4".into();
     let mut hungry = crashing("exec dd if=/dev/zero of=/dev/null bs=200M count=1");
     hungry["deploy"]["resources"] = json!({"limits": {"memory": "32m"}});
     hungry["memswap_limit"] = "32m".into();
@@ -70,6 +72,7 @@ fn each_kind_of_failure_has_its_own_cause() {
 
     for (web, parts) in [
         (unhealthy, ["its health check fails.", "Output of the health check:\n  | no database"]),
+        (silent, ["its health check fails", "it exited with code 4"]),
         (hungry, ["it ran out of memory", "Its memory limit is 32MiB"]),
         (misplaced, ["no suitable node", "node.labels.zone"]),
     ] {

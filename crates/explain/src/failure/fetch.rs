@@ -71,11 +71,14 @@ async fn read_output(client: &Connection, task: Option<&Task>, output: &mut Fail
     let mut client = if is_proxied { client.for_node(node.parse().ok()?) } else { client.clone() };
     output.log = read_log(LogSource { node: client.node.clone(), is_proxied }, container).await;
 
-    // The managers hear of a health check only once it has used up its retries.
-    if container.health == Health::Starting && output.health_check.is_none() {
+    // The managers hear of a health check only once it has used up its retries, and never of its exit code.
+    if matches!(container.health, Health::Starting | Health::Unhealthy) && output.health_check.is_none() {
         let found = client::containers::inspect(&mut client, &container.id.to_string()).await.ok()?;
         let failed = found.health_log.last().filter(|check| check.exit_code != 0);
-        output.health_check = failed.and_then(|check| wording::health_check_line(&check.output));
+        output.health_check = failed.and_then(|check| match check.output.trim() {
+            "" => Some(format!("(none; it exited with code {})", check.exit_code)),
+            printed => wording::health_check_line(printed),
+        });
     }
     Some(())
 }
