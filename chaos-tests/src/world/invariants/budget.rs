@@ -34,7 +34,11 @@ impl Invariant for Budget {
         let is_live = |state: &State, id: &TaskId| state.tasks.get(id).is_some_and(|task| task.is_live());
         let stopped = changed.filter(|id| author == Author::Leader && is_live(before, id) && !is_live(state, id));
         let stopped = Vec::from_iter(stopped.copied());
-        let mut serving = stopped.iter().filter_map(|id| base_state.tasks.get(id)).filter(|it| serves(base_state, it));
+
+        // The entry that ends a release also starts the removal of the services that it prunes.
+        let stays = |task: &Task| state.services.get(&task.service).is_some_and(|service| !service.removing);
+        let tasks = stopped.iter().filter_map(|id| base_state.tasks.get(id));
+        let mut serving = tasks.filter(|task| serves(base_state, task) && stays(task));
         serving.try_for_each(|task| self.check_stop(base_state, task, &stopped, world.now()))
     }
 }
@@ -48,7 +52,7 @@ impl Budget {
         let is_overdue = |other: &Task| {
             must_leave(state, other) && self.0.get(&other.id).is_some_and(|at| *at + config.progress_deadline <= now)
         };
-        if service.removing || service.spec.mode.is_job() || is_overdue(task) {
+        if service.spec.mode.is_job() || is_overdue(task) {
             return Ok(());
         }
 
