@@ -1,4 +1,4 @@
-//! How the managers tell clients that a volume move was cancelled. It ends in the same phase as one that has failed.
+//! Identifies a cancelled volume move, which ends in the same phase as a failed one.
 
 /// The error of a move that a user has cancelled.
 pub const CANCELLED: &str = "the move was cancelled";

@@ -39,7 +39,7 @@ impl NodeHealth {
     }
 }
 
-/// Returns whether a task has been told to stop, but its node has yet to report that it has.
+/// Returns whether a task should stop, but its node has not reported its end yet.
 pub fn is_stopping(state: &ClusterState, task: &Task) -> bool {
     let can_report = state.node_of(task).is_some_and(|node| node.state != NodeState::Down);
     !task.is_live() && !task.status.state.is_terminal() && can_report

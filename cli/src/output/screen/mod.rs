@@ -245,7 +245,7 @@ pub fn wrap_sentences(text: &str) -> String {
     }
 }
 
-/// Returns whether all of `text` stays visible above the next prompt. It always does if standard error is no terminal.
+/// Returns whether all of `text` stays visible above the next prompt, or standard error is not a terminal.
 pub fn fits(text: &str) -> bool {
     let window = Stream::Stderr.window();
     let rows: usize = wrap_sentences(text).lines().map(|line| width(line).div_ceil(window.columns).max(1)).sum();

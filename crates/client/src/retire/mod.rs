@@ -1,6 +1,6 @@
 //! Retires a server: the inverse of [`servers::add`](crate::servers::add).
 //!
-//! [`check`] changes nothing. [`promote`] and then [`finish`] carry out its plan. In between, the caller switches to
+//! [`check`] changes nothing. [`promote`] and then [`finish`] execute its plan. In between, the caller switches to
 //! the plan's [contact](Plan::contact), so that it still reaches a manager if it is interrupted.
 
 mod facts;
@@ -91,7 +91,7 @@ pub async fn check(client: &mut Connection, request: &Request) -> Result<Option<
     Ok(Some(plan))
 }
 
-/// Returns whether the audit log shows the removal of a node with this hostname or ID, so that it is no typo.
+/// Returns whether the audit log shows the removal of a node with this hostname or ID.
 pub async fn was_removed(client: &mut Connection, name: &str) -> crate::Result<bool> {
     let request = WatchAuditLogRequest { since: Some(0), ..WatchAuditLogRequest::default() };
     let mut events = client.control.watch_audit_log(request).await?.into_inner();
@@ -113,7 +113,7 @@ fn refuse_obstacles(plan: &Plan, accepted: &[Obstacle]) -> Result<(), Error> {
     Err(Error::Refused(Refusal { node: plan.node.name(), blockers: plan.blockers.clone(), losses }))
 }
 
-/// Carries out the promotion in `plan`, if it has one.
+/// Executes the promotion in `plan`, if it has one.
 pub async fn promote(client: &mut Connection, plan: &Plan, reporter: &impl Reporter) -> Result<(), Error> {
     for step in &plan.steps {
         if let Step::Promote(node) = step {
@@ -180,7 +180,7 @@ async fn change_role(
     Ok(())
 }
 
-/// Waits for the copies that every manager makes by itself.
+/// Waits until `manager` has copied `images`, which every manager does automatically.
 async fn wait_for_images(
     manager: &mut Connection,
     images: &BTreeSet<String>,

@@ -64,7 +64,7 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The data that the cluster would continue without. An operator may accept that.
     pub losses: Vec<Obstacle>,
-    /// The obstacles that nobody can accept.
+    /// The obstacles that no flag overrides.
     pub blockers: Vec<Obstacle>,
     /// The manager through which the client reaches the cluster once the node is demoted.
     pub contact: Option<NodeId>,

@@ -1,5 +1,5 @@
-//! Tells the node that records a request the name of the container that the client gave by its ID. Only the node that
-//! serves the request knows the name, and only until it has removed or renamed the container.
+//! Resolves a container's ID to its name for the audit log. Only the node that serves the request knows the name, and
+//! only until it has removed or renamed the container, so it returns the name in a response header.
 
 use std::sync::{Arc, OnceLock};
 

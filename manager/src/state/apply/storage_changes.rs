@@ -1,7 +1,7 @@
 //! Refuses a deployment or rollback after which a service would not find its data, unless the user allows it (ADR 80).
 //!
-//! Managers cannot tell a rename from a typo, or a copy that is current from one that is stale. So they only ask
-//! whether each service keeps the same storage at the same path, on the same node.
+//! Managers cannot distinguish a rename from a typo, or a current copy from a stale one. They only check that each
+//! service keeps the same storage at the same path, on the same node.
 
 use model::{Mount, MountSource, Service, ServiceSpec, Stack, Task, has_cache_label, is_per_task};
 

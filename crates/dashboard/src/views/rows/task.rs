@@ -27,7 +27,7 @@ pub struct TaskRow {
     /// The task's state, or a more specific word such as `restarting`, `unhealthy` or `node down`.
     pub state: String,
     pub desired: String,
-    /// False for a task that has been told to stop.
+    /// False for a task that should stop.
     pub live: bool,
     /// Whether the task is only kept as history.
     pub ended: bool,

@@ -844,7 +844,7 @@ name: string, serviceId: string, service: string, nodeId: string | null, node: s
  */
 state: string, desired: string,
 /**
- * False for a task that has been told to stop.
+ * False for a task that should stop.
  */
 live: boolean,
 /**
@@ -877,7 +877,7 @@ name: string, serviceId: string, service: string, nodeId: string | null, node: s
  */
 state: string, desired: string,
 /**
- * False for a task that has been told to stop.
+ * False for a task that should stop.
  */
 live: boolean,
 /**

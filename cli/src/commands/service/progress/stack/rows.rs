@@ -13,7 +13,7 @@ const TIME_WIDTH: usize = 7;
 /// The width to which statuses are padded on a wide terminal, so that their times line up.
 const STATUS_WIDTH: usize = 64;
 
-/// The indentation of a detail that does not fit beside its service.
+/// The indentation of a detail that does not fit on the line of its service.
 const INDENT: &str = "     ";
 
 /// The maximum number of rows of such a detail.
