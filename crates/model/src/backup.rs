@@ -22,7 +22,19 @@ pub struct BackupTarget {
     pub held_at: Timestamp,
     /// The space that the repositories of one node may take, or 0 for no limit.
     pub node_limit_bytes: u64,
+    pub content: TargetContent,
+    /// Whether it is a directory on the file system of its node's volumes.
+    pub is_on_data_disk: bool,
     pub created_at: Timestamp,
+}
+
+/// What a target receives.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TargetContent {
+    /// The volumes that name the target, and the cluster's state with all its secrets.
+    #[default]
+    VolumesAndCluster,
+    Volumes,
 }
 
 impl BackupTarget {
@@ -94,6 +106,8 @@ pub struct BackupRepository {
     /// When all backups were last read.
     pub verified_at: Timestamp,
     pub restored_at: Timestamp,
+    /// When a backup found the volume replaced or much smaller. [`Timestamp::NEVER`] once that is settled.
+    pub replaced_at: Timestamp,
     /// Empty in responses to clients.
     pub upkeep: RepositoryUpkeep,
 }
@@ -117,6 +131,11 @@ impl BackupRepository {
     /// Returns the newest backup that is not known to be damaged.
     pub fn last_good(&self) -> Option<&Backup> {
         self.good().next_back()
+    }
+
+    /// Returns the last good backup from before the volume was replaced, unless the replacement is settled.
+    pub fn last_before_replacement(&self) -> Option<&Backup> {
+        self.good().rfind(|backup| self.replaced_at.is_set() && backup.at < self.replaced_at)
     }
 
     /// Returns the error of the last attempt at `operation`, if it failed.
@@ -155,9 +174,11 @@ impl BackupRepository {
         public
     }
 
-    /// Returns the record as watchers get it, with only the last good and the last damaged backup.
+    /// Returns the record as watchers get it, with only the last good backup, the last damaged one, and the last one
+    /// from before a replacement.
     pub fn summary(&self) -> Self {
-        let kept = [self.last_good(), self.backups.iter().rfind(|backup| backup.is_damaged)];
+        let last_damaged = self.backups.iter().rfind(|backup| backup.is_damaged);
+        let kept = [self.last_good(), last_damaged, self.last_before_replacement()];
         self.public(|backup| kept.iter().flatten().any(|it| it.id == backup.id))
     }
 

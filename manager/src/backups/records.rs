@@ -60,6 +60,7 @@ pub fn new_repository(state: &State, source: &Source, id: RepositoryId) -> Backu
         due_at: Timestamp::NEVER,
         verified_at: Timestamp::NEVER,
         restored_at: Timestamp::NEVER,
+        replaced_at: Timestamp::NEVER,
         upkeep: RepositoryUpkeep::default(),
     }
 }

@@ -175,6 +175,7 @@ mod tests {
             due_at: Timestamp::NEVER,
             verified_at: Timestamp::NEVER,
             restored_at: Timestamp::NEVER,
+            replaced_at: Timestamp::NEVER,
             upkeep: RepositoryUpkeep::default(),
         }
     }

@@ -1,7 +1,22 @@
 //! Conversions for the records of backups.
 
+use model::TargetContent;
+
 use super::encoding::{Encoding, List, Message, Nanos, OmitDefault, Optional, Same, Text, Time, messages};
 use crate::{Error, backup as types};
+
+/// The content of a target, as whether it leaves out the cluster.
+struct OmitsCluster;
+
+impl Encoding<TargetContent, bool> for OmitsCluster {
+    fn encode(value: TargetContent) -> bool {
+        value == TargetContent::Volumes
+    }
+
+    fn decode(_: &'static str, wire: bool) -> Result<TargetContent, Error> {
+        Ok(if wire { TargetContent::Volumes } else { TargetContent::VolumesAndCluster })
+    }
+}
 
 messages! {
     BackupTarget as "backup_target" {
@@ -11,6 +26,8 @@ messages! {
         is_held,
         held_at: Time,
         node_limit_bytes,
+        content as omits_cluster: OmitsCluster,
+        is_on_data_disk,
         created_at: Time,
     }
 
@@ -30,6 +47,7 @@ messages! {
         due_at: Time,
         verified_at: Time,
         restored_at: Time,
+        replaced_at: Time,
         upkeep: OmitDefault,
     }
 

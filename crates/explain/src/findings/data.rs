@@ -223,6 +223,7 @@ mod tests {
             due_at: START,
             verified_at: START,
             restored_at: START,
+            replaced_at: Timestamp::NEVER,
             upkeep: Default::default(),
         }
     }

@@ -75,6 +75,7 @@ pub fn missing_repositories(state: &State, own: NodeId, ids: &mut IdSource) -> V
             due_at: Timestamp::NEVER,
             verified_at: Timestamp::NEVER,
             restored_at: Timestamp::NEVER,
+            replaced_at: Timestamp::NEVER,
             upkeep: RepositoryUpkeep::default(),
         }))
     };
