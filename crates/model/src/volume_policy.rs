@@ -44,6 +44,33 @@ pub struct BackupPolicy {
     pub hooks: BackupHooks,
     /// How long the containers may be paused. An attempt that needs longer is abandoned.
     pub max_pause: Duration,
+    #[serde(default)]
+    pub method: BackupMethod,
+    /// Patterns of the paths that are left out, as in a `.dockerignore` file at the volume's root.
+    #[serde(default)]
+    pub exclude: Vec<String>,
+}
+
+/// How a backup gets the data of a volume that containers write to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BackupMethod {
+    /// Copies the files as they are at one instant, for which the writers are paused.
+    #[default]
+    Pause,
+    /// Reads the files while they may change (`pause: false`).
+    Live,
+    /// Stores the output of a command instead of the files.
+    Dump(DumpCommands),
+}
+
+/// The commands that save and load a dump. They run without a shell, in the same container as the hooks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DumpCommands {
+    /// Writes the dump to its standard output.
+    pub dump: Vec<String>,
+    /// Reads the dump from its standard input.
+    pub restore: Vec<String>,
 }
 
 /// How many backups to keep. As in `restic forget`, each field keeps the newest backup of that many periods that have
@@ -108,6 +135,8 @@ impl BackupPolicy {
             keep: Retention::DEFAULT,
             hooks: BackupHooks::default(),
             max_pause: DEFAULT_MAX_PAUSE,
+            method: BackupMethod::Pause,
+            exclude: Vec::new(),
         }
     }
 

@@ -30,6 +30,7 @@ fn every_setting_is_translated_also_for_an_external_volume() {
             timeout: seconds(4),
         },
         max_pause: seconds(6),
+        ..BackupPolicy::new("")
     };
     let standby = StandbyPolicy {
         interval: seconds(1),

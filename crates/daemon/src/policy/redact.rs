@@ -162,6 +162,9 @@ fn hide_member_values(group: &mut types::TaskGroup) {
 fn hide_backup_commands(policy: &mut types::BackupPolicy) {
     let commands = policy.hooks.iter_mut().flat_map(|hooks| [&mut hooks.before, &mut hooks.after]);
     commands.filter(|command| !command.is_empty()).for_each(hide);
+
+    let dumps = policy.method.iter_mut().filter_map(|method| method.dump.as_mut());
+    dumps.flat_map(|commands| commands.dump.iter_mut().chain(&mut commands.restore)).for_each(hide);
 }
 
 impl Redact for types::ServiceSpec {

@@ -56,7 +56,7 @@ impl BackupPolicy {
 
     /// Returns the settings as [`set`](Self::set) takes them, without unused hooks and counts of 0.
     pub fn settings(&self) -> Vec<(String, String)> {
-        let Self { target, schedule, timezone, keep, hooks, max_pause } = self;
+        let Self { target, schedule, timezone, keep, hooks, max_pause, .. } = self;
         let BackupHooks { service, before, after, timeout } = hooks;
 
         let mut settings = vec![pair("target", target), pair("schedule", schedule), pair("timezone", timezone)];

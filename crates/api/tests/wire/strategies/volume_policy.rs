@@ -1,18 +1,24 @@
 //! Strategies for the settings of backups and standby copies.
 
-use model::{BackupHooks, BackupPolicy, Failover, Retention, StandbyPolicy, VolumePolicy};
+use model::{BackupHooks, BackupMethod, BackupPolicy, DumpCommands, Failover, Retention, StandbyPolicy, VolumePolicy};
 
 use super::*;
+
+fn backup_method() -> BoxedStrategy<BackupMethod> {
+    let dump = (texts(), texts()).prop_map(|(dump, restore)| BackupMethod::Dump(DumpCommands { dump, restore }));
+    prop_oneof![Just(BackupMethod::Pause), Just(BackupMethod::Live), dump].boxed()
+}
 
 prop_compose! {
     pub fn backup_policy()(
         (target, schedule, timezone, max_pause) in (text(), text(), text(), duration()),
         (last, hourly, daily, weekly, monthly, yearly) in any::<(u32, u32, u32, u32, u32, u32)>(),
         (service, before, after, timeout) in (text(), text(), text(), duration()),
+        (method, exclude) in (backup_method(), texts()),
     ) -> BackupPolicy {
         let keep = Retention { last, hourly, daily, weekly, monthly, yearly };
         let hooks = BackupHooks { service, before, after, timeout };
-        BackupPolicy { target, schedule, timezone, keep, hooks, max_pause }
+        BackupPolicy { target, schedule, timezone, keep, hooks, max_pause, method, exclude }
     }
 }
 
