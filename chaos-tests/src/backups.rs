@@ -16,8 +16,8 @@ use manager::backups::records;
 use manager::state::backups::{BackupChange, Password, StoredTarget};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::{
-    Backup, BackupId, BackupOperation, BackupPolicy, BackupRepository, BackupTarget, ClusterId, NetworkId,
-    NodeDescription, NodeId, ProjectBackup, Retention, Timestamp,
+    Backup, BackupContent, BackupId, BackupOperation, BackupPolicy, BackupRepository, BackupTarget, ClusterId,
+    NetworkId, NodeDescription, NodeId, ProjectBackup, Retention, Timestamp,
 };
 use testkit::Random;
 
@@ -174,6 +174,7 @@ impl Simulation {
             at,
             snapshot,
             kind,
+            content: BackupContent::Files,
             files: 1,
             bytes: 1,
             added_bytes: 1,

@@ -237,6 +237,7 @@ pub struct Backup {
     /// restic's ID.
     pub snapshot: String,
     pub kind: BackupKind,
+    pub content: BackupContent,
     pub files: u64,
     /// The total size of the files.
     pub bytes: u64,
@@ -249,6 +250,18 @@ pub struct Backup {
     /// How much longer the backup is kept regardless of the policy.
     pub grace: Duration,
 }
+
+/// What a snapshot holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum BackupContent {
+    /// The files of the volume.
+    #[default]
+    Files,
+    /// One file with the output of the policy's `dump` command.
+    Dump,
+}
+
+string_enum!(BackupContent, "files or dump", Files = "files", Dump = "dump");
 
 /// Why a backup was made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

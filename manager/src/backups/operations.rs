@@ -9,8 +9,8 @@ use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, RunResult, 
 use backup::job::{Damage, Prune, Verify};
 use backup::{Access, Confined, ErrorKind, SharedStore};
 use model::{
-    Backup, BackupId, BackupKind, BackupOperation, BackupOwner, BackupRepository, NodeId, RepositoryId, RestoreIntent,
-    Timestamp,
+    Backup, BackupContent, BackupId, BackupKind, BackupOperation, BackupOwner, BackupRepository, NodeId, RepositoryId,
+    RestoreIntent, Timestamp,
 };
 use tonic::Status;
 
@@ -96,6 +96,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
             at,
             snapshot,
             kind: *kind,
+            content: BackupContent::Files,
             files,
             bytes,
             added_bytes,

@@ -9,8 +9,8 @@ use api::backup::{CreateBackupRequest, RemoveBackupRequest, RestoreBackupRequest
 use model::access::{ReadScope, Scope};
 use model::grants::{Grant, GrantChange};
 use model::{
-    Backup, BackupId, BackupKind, BackupOperation, BackupPolicy, BackupRepository, BackupTarget, Mount, MountSource,
-    MoveId, NodeState, Retention, ServiceMode, ServiceSpec,
+    Backup, BackupContent, BackupId, BackupKind, BackupOperation, BackupPolicy, BackupRepository, BackupTarget, Mount,
+    MountSource, MoveId, NodeState, Retention, ServiceMode, ServiceSpec,
 };
 use tonic::Code;
 
@@ -96,6 +96,7 @@ fn complete_created_at(world: &mut TestCluster, set: Vec<Item>, bytes: u64, crea
             at: world.now,
             snapshot,
             kind,
+            content: BackupContent::Files,
             files: 1,
             bytes,
             added_bytes: 0,

@@ -154,7 +154,7 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
 mod tests {
     use std::time::Duration;
 
-    use model::{BackupId, BackupKind, NodeId, RepositoryId, RepositoryUpkeep};
+    use model::{BackupContent, BackupId, BackupKind, NodeId, RepositoryId, RepositoryUpkeep};
 
     use super::*;
 
@@ -189,6 +189,7 @@ mod tests {
             at: now,
             snapshot: String::new(),
             kind: BackupKind::Scheduled,
+            content: BackupContent::Files,
             files: 0,
             bytes: 0,
             added_bytes: 0,

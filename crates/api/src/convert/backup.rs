@@ -2,7 +2,7 @@
 
 use model::TargetContent;
 
-use super::encoding::{Encoding, List, Message, Nanos, OmitDefault, Optional, Same, Text, Time, messages};
+use super::encoding::{Encoding, Enum, List, Message, Nanos, OmitDefault, Optional, Same, Text, Time, messages};
 use crate::{Error, backup as types};
 
 /// The content of a target, as whether it leaves out the cluster.
@@ -72,6 +72,7 @@ messages! {
         at: Time,
         snapshot,
         kind: Text,
+        content: Enum,
         files,
         bytes,
         added_bytes,

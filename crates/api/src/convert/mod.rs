@@ -168,5 +168,6 @@ enums! {
     StorageCheck { Unanswered, UnchangedSoFar, Unchanged, Changed }
     CanaryPhase { Starting, Observing, Waiting, Inconclusive, Promoted, Failed, Aborted }
     UpdateState { Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted }
+    BackupContent { Files, Dump }
     ContainerPhase { Created, Running, Paused, Restarting, Exited, Removing, Dead }
 }

@@ -176,8 +176,8 @@ fn failover(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
 #[cfg(test)]
 mod tests {
     use model::{
-        Backup, BackupId, BackupKind, BackupOwner, FailoverRecord, MoveId, Node, NodeId, NodeState, RepositoryId,
-        StandbyCopy, StandbyId,
+        Backup, BackupContent, BackupId, BackupKind, BackupOwner, FailoverRecord, MoveId, Node, NodeId, NodeState,
+        RepositoryId, StandbyCopy, StandbyId,
     };
 
     use super::*;
@@ -199,6 +199,7 @@ mod tests {
             at: START,
             snapshot: String::new(),
             kind: BackupKind::Scheduled,
+            content: BackupContent::Files,
             files: 1,
             bytes: 1,
             added_bytes: 1,

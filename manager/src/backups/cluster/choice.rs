@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::job::Snapshot;
-use model::{Backup, BackupKind, BackupRepository, ClusterId, RepositoryId, Timestamp};
+use model::{Backup, BackupContent, BackupKind, BackupRepository, ClusterId, RepositoryId, Timestamp};
 
 use crate::state::State;
 
@@ -167,6 +167,7 @@ fn unrecorded(repository: &BackupRepository, snapshot: &Snapshot) -> Option<Back
         at: time_of(snapshot),
         snapshot: snapshot.id.clone(),
         kind: tag(snapshot, "orca-kind=").unwrap_or(BackupKind::Scheduled),
+        content: BackupContent::Files,
         files: snapshot.files,
         bytes: snapshot.bytes,
         added_bytes: 0,

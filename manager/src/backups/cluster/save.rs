@@ -14,7 +14,8 @@ use backup::{Password, SharedStore};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{
-    Backup, BackupId, BackupKind, BackupOperation, BackupPolicy, BackupRepository, RepositoryId, Retention, Timestamp,
+    Backup, BackupContent, BackupId, BackupKind, BackupOperation, BackupPolicy, BackupRepository, RepositoryId,
+    Retention, Timestamp,
 };
 use prost::Message;
 use tonic::Status;
@@ -71,6 +72,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         at,
         snapshot: saved.snapshot,
         kind,
+        content: BackupContent::Files,
         files: saved.files,
         bytes: saved.bytes,
         added_bytes: saved.added_bytes,
