@@ -1,5 +1,7 @@
 //! The `orca.network.v1.Networks` service, which manages this node's networks.
 
+use std::collections::BTreeSet;
+
 use api::network as wire;
 use api::network::networks_server::{Networks, NetworksServer};
 use model::event::EventType;
@@ -118,13 +120,28 @@ impl Networks for NodeService {
     }
 
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
-        let services = request.into_inner().service_ids()?.into_iter().collect();
-        let views = self.containers().list().into_iter().filter(ContainerView::is_up).collect();
+        let visible = self.for_request(&request).visible();
+        let mut services = BTreeSet::from_iter(request.into_inner().service_ids()?);
+        if !visible.is_all() {
+            let own = visible.services().map(|endpoint| endpoint.service);
+            services = own.filter(|id| services.is_empty() || services.contains(id)).collect();
+            // An empty set selects all services.
+            if services.is_empty() {
+                let message = "has none of these services".into();
+                let findings = vec![wire::Finding { hop: "node".into(), message, ..wire::Finding::default() }];
+                return Ok(Response::new(wire::DiagnoseResponse { findings, services: Vec::new() }));
+            }
+        }
+
+        let views = visible.containers().into_iter().filter(ContainerView::is_up).collect();
         let networks = &self.node().networks;
         let proxy = &self.node().proxy;
         let routes = networks.diagnose_routes(&proxy.config(), proxy.status().error, &services).await;
         let Diagnosis { mut findings, serving } = networks.diagnose(views, services).await?;
         findings.extend(routes);
+        if !visible.is_all() {
+            findings.iter_mut().for_each(Finding::hide_node_details);
+        }
 
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),

@@ -23,6 +23,14 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Reduces a finding about the node itself to its result, because its text can name the objects of any stack.
+    pub fn hide_node_details(&mut self) {
+        if self.subject.is_empty() {
+            self.message = if self.advice.is_some() { "the node's check has failed" } else { "passed" }.into();
+            self.advice = self.advice.as_ref().map(|_| "ask an admin to run `orca network doctor`".into());
+        }
+    }
+
     pub(super) fn ok(hop: &'static str, subject: impl Into<String>, message: impl Into<String>) -> Self {
         Self { hop, subject: subject.into(), message: message.into(), advice: None }
     }

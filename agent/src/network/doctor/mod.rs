@@ -58,13 +58,16 @@ struct ServiceProbe {
 
 impl NetworkController {
     /// Checks every step of the network path between containers, for `services` or for all services if the set is
-    /// empty. `views` lists the node's containers.
+    /// empty. `views` lists the containers that may be examined or send probes.
     ///
     /// # Errors
     /// Fails if the kernel cannot be queried.
     pub async fn diagnose(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Diagnosis> {
         let assigned = self.assignments();
-        let active = self.state.lock().sandboxes.clone();
+        let permitted = BTreeSet::from_iter(views.iter().map(|view| view.id));
+        let mut active = self.state.lock().sandboxes.clone();
+        active.retain(|id, _| permitted.contains(id));
+
         let (mut node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), super::names::dns_tables(inputs)));
         super::host_ports::withhold(&mut node_plan, &self.status.borrow().withheld_ports);
         let differences = {

@@ -307,6 +307,8 @@ fn user_with_stacks_reads_no_other_objects() {
     node.wait_for("the tasks run", || node.ok(&words("ps -q")).lines().count() == 3);
     node.wait_for("the user reads its logs", || orca("service logs shop_web").is_ok_and(|text| text.contains("ready")));
     orca("why shop_web").unwrap();
+    node.wait_for("all checks pass", || node.orca(&words("network doctor")).status.success());
+    assert!(orca("network doctor").unwrap().starts_with("All checks passed on 1 node."));
 
     for (command, own) in [
         ("service ls", "shop_web"),
@@ -316,6 +318,7 @@ fn user_with_stacks_reads_no_other_objects() {
         ("events --since 1h --until 0s", "shop_web"),
         ("system audit --since 1h", "shop_web"),
         ("network ls", "shop_default"),
+        ("network doctor --verbose", "shop_web"),
         ("network inspect --verbose shop_default", "shop_web"),
         ("volume ls", "shop_data"),
         ("volume ls --cluster", "shop_data"),

@@ -122,7 +122,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.image.v1.Builder/ListBuildCache", Redacted),
     ("/orca.network.v1.Networks/ListNetworks", Scoped),
     ("/orca.network.v1.Networks/InspectNetwork", Scoped),
-    ("/orca.network.v1.Networks/Diagnose", Denied),
+    ("/orca.network.v1.Networks/Diagnose", Scoped),
     ("/orca.swarm.v1.Swarm/GetSwarm", Public),
     ("/orca.daemon.v1.Daemon/GetDaemon", Public),
     ("/orca.daemon.v1.Daemon/GetState", Denied),
