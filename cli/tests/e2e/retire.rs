@@ -150,13 +150,16 @@ fn dead_manager_is_replaced_once_the_loss_of_its_volume_is_accepted() {
     cluster.wait_for("the volume is reported", || ok(cluster.host(1), "volume ls --cluster").contains("data"));
     create_database(cluster.host(1), "data", &[]);
     wait_for_starts(&cluster, "db.1", 1);
-    let laptop = Laptop::new(&cluster, 3);
+    let laptop = Laptop::new(&cluster, 1);
 
     cluster.cut_power(1);
     let second = cluster.host(2);
-    cluster.wait_for("host1 is down", || node_ls(second).iter().any(|line| line.starts_with("host1 Down")));
-    laptop.fails("node retire --yes host1", &["Volume data: its data is on host1, which is down"]);
-    laptop.ok("node retire --yes --accept-data-loss host1");
+    laptop.fails("node retire --yes host1", &["name a remaining manager with --address"]);
+
+    // The managers may not have noticed the loss yet.
+    let retire = format!("node retire --yes --address {} host1", second.socket());
+    laptop.fails(&retire, &["Volume data: its data is on host1, which is down"]);
+    laptop.ok(&format!("{retire} --accept-data-loss"));
 
     assert_eq!(ok(second, "node ls -q --filter role=manager").lines().count(), 3);
     assert_eq!(node_ls(second).len(), 3);

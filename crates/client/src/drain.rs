@@ -266,7 +266,8 @@ impl<'a, R: Reporter> Drain<'a, R> {
 
                 let key = ("Task", task.name.clone());
                 if self.waiting.get(&key) != Some(&state) {
-                    self.reporter.working("Task", &task.name, &state);
+                    let replica = task.name.strip_suffix(&format!(".{}", task.id)).unwrap_or(&task.name);
+                    self.reporter.working("Task", replica, &state);
                 }
                 waiting.insert(key, state);
             }

@@ -22,6 +22,27 @@ async fn open(host: &DaemonTarget, address: &str) -> Result<(Client, NodeId)> {
     Ok((client, node))
 }
 
+/// Connects through the context or, if its servers are dead, through one of the `given` addresses.
+///
+/// # Errors
+/// Returns the context's error if none of them answers.
+pub async fn connect_to_manager(host: &DaemonTarget, given: &[String]) -> Result<Client> {
+    let error = match Client::connect(host).await {
+        Ok(client) => return Ok(client),
+        Err(error) => error,
+    };
+
+    for address in given {
+        if let Ok((client, _)) = open(host, address).await {
+            return Ok(client);
+        }
+    }
+    if host.context == DEFAULT || !given.is_empty() {
+        return Err(error);
+    }
+    Err(Error::CheckFailed(format!("{error}\nIf that server is dead, name a remaining manager with --address.")))
+}
+
 async fn node_of(client: &mut Client) -> Result<NodeId> {
     client.local_node().await?.parse().map_err(|_| Error::Protocol("the daemon reported an invalid node ID".into()))
 }

@@ -4,7 +4,7 @@ use client::retire::{self, Obstacle, Plan, Request};
 use docker_types::select::LookupError;
 use model::{Node, NodeId};
 
-use super::addresses::Addresses;
+use super::addresses::{self, Addresses};
 use crate::client::{Client, DaemonTarget};
 use crate::context::ConnectionOptions;
 use crate::context::store::Store;
@@ -36,7 +36,7 @@ pub struct Args {
 
 /// Shows the plan for a server's retirement, asks for confirmation, and carries it out.
 pub async fn retire(choice: &ConnectionOptions, host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let mut client = addresses::connect_to_manager(host, &args.addresses).await?;
     let nodes = super::ClusterNodes::fetch(&mut client).await?.nodes;
     let node = find(&nodes, &args.node)?;
 

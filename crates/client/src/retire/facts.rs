@@ -118,7 +118,8 @@ impl Facts {
         let mut on_disk = Vec::new();
         if node.state != NodeState::Down {
             let mut server = nodes::forwarded_to(client, node.id)?;
-            on_disk = server.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+            let listed = server.node.list_volumes(ListVolumesRequest::default()).await;
+            on_disk = listed.map_err(outdated_if_down)?.into_inner().volumes;
             facts.read_containers(&mut server).await?;
             facts.try_drain(client).await?;
         }
@@ -241,4 +242,9 @@ async fn try_move(client: &mut Connection, name: &str, request: &Request) -> Res
         Err(status) if status.code() == Code::FailedPrecondition => Ok(Transfer::Refused(status_message(&status))),
         Err(status) => Err(status),
     }
+}
+
+/// Makes the caller read the facts again if the node was marked as down while the request waited for it.
+fn outdated_if_down(status: Status) -> Status {
+    if status.code() == tonic::Code::FailedPrecondition { Status::aborted(status.message()) } else { status }
 }

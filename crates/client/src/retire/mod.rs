@@ -207,7 +207,8 @@ async fn wait_for_images(
         }
 
         for image in missing.iter().filter(|image| shown.insert(image.to_string())) {
-            reporter.working("Image", image, "Copying to another manager");
+            let name = image.split_once('@').map_or(image.as_str(), |(name, _)| name);
+            reporter.working("Image", name, "Copying to another manager");
         }
         tokio::time::sleep(IMAGE_POLL_INTERVAL).await;
     }
