@@ -2,6 +2,7 @@
 //! sees nothing, except for the TLS handshakes that test a new target revision.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use super::ContainerManagerInner;
 use crate::network_probe::READ_MAX_BYTES;
 use crate::offload::blocking;
 use crate::record::{ContainerRecord, TaskRef};
-use crate::task::{Event, LISTEN_TIMEOUT, awaited_ports};
+use crate::task::{Event, LISTEN_TIMEOUT, awaited_ports, listen_message, must_open_port};
 use crate::{Result, clock};
 
 /// The first interval between polls. It grows up to [`MAX_POLL_INTERVAL`].
@@ -44,6 +45,13 @@ impl AwaitedPorts {
         match self {
             Self::All(ports) => ports.is_subset(open),
             Self::Any(_, ports) => !ports.is_disjoint(open),
+        }
+    }
+
+    fn describe_wait(&self, listens: &BTreeSet<SocketAddr>) -> String {
+        match self {
+            Self::All(ports) => listen_message(ports, " and ", listens),
+            Self::Any(_, ports) => listen_message(ports, " or ", listens),
         }
     }
 }
@@ -81,22 +89,22 @@ impl ContainerManagerInner {
         // A daemon restart must not take a serving task out of the load balancers.
         let task = record.task.filter(|_| record.drains() && !record.status.is_serving())?;
         let assigned = self.executor.networks().assignments();
-        let published = assigned.endpoints.get(&task.service).and_then(|it| awaited_ports(it, task.spec_version));
+        let service = assigned.endpoints.get(&task.service);
+
+        let (ports, is_required) = if record.required_ports.is_empty() {
+            let (protocol, ports) = awaited_ports(service?, task.spec_version)?;
+            (AwaitedPorts::Any(protocol, ports), must_open_port(service?, task.spec_version))
+        } else {
+            (AwaitedPorts::All(record.required_ports.clone()), true)
+        };
 
         let mut state = self.state.lock();
         let machine = &mut state.get_mut(record.id).ok()?.machine;
-        if !record.required_ports.is_empty() {
-            let ports = AwaitedPorts::All(record.required_ports.clone());
-            if record.spec.runtime.as_deref().is_some_and(hides_sockets) {
-                return machine.await_listener(clock::now()).then_some(ports);
-            }
-
+        if is_required && !record.spec.runtime.as_deref().is_some_and(hides_sockets) {
             machine.require_listener();
             return Some(ports);
         }
-
-        let (protocol, ports) = published?;
-        machine.await_listener(clock::now()).then_some(AwaitedPorts::Any(protocol, ports))
+        machine.await_listener(clock::now()).then_some(ports)
     }
 
     /// Makes the next run's health check pass as early as possible if requests may be waiting for it.
@@ -141,14 +149,14 @@ impl ContainerManagerInner {
 
             if let Some(target) = self.probe_target(id, READ_MAX_BYTES) {
                 let Some(message) = Box::pin(target.check_tls(checks)).await else { break };
-                self.dispatch(id, Event::HandshakeFailed { generation, message });
+                self.dispatch(id, Event::Unreachable { generation, message });
             }
             tokio::time::sleep(HANDSHAKE_INTERVAL).await;
         }
     }
 
     /// Returns once the run listens on `ports`, or its state machine has stopped waiting.
-    async fn poll_listeners(&self, id: ContainerId, generation: u64, ports: &AwaitedPorts) -> Result<()> {
+    async fn poll_listeners(self: &Arc<Self>, id: ContainerId, generation: u64, ports: &AwaitedPorts) -> Result<()> {
         let is_waiting = || self.awaits_listener(id, generation);
         let protocol = ports.protocol();
         let started = Instant::now();
@@ -172,10 +180,19 @@ impl ContainerManagerInner {
         }
         drop(sockets);
 
+        let mut reported = String::new();
         while is_waiting() {
             let netns = self.executor.paths().netns(id, sandbox);
-            if ports.are_in(&blocking("listing sockets", move || ports_in_proc(&netns, protocol)).await?) {
+            let listens = blocking("listing sockets", move || listeners_in_proc(&netns, protocol)).await?;
+            let reachable = listens.iter().filter(|at| !at.ip().to_canonical().is_loopback());
+            if ports.are_in(&reachable.map(SocketAddr::port).collect()) {
                 break;
+            }
+
+            let message = ports.describe_wait(&listens);
+            if message != reported {
+                reported.clone_from(&message);
+                self.dispatch(id, Event::Unreachable { generation, message });
             }
             tokio::time::sleep(SLOW_POLL_INTERVAL).await;
         }
@@ -188,9 +205,12 @@ pub(super) fn hides_sockets(runtime: &str) -> bool {
     ["runsc", "gvisor", "kata"].iter().any(|sandbox| runtime.contains(sandbox))
 }
 
-/// Returns the same ports as [`Connections::listening_ports`]. It is slower, but needs no kernel module.
-fn ports_in_proc(namespace: &Path, protocol: Protocol) -> Result<BTreeSet<u16>> {
+/// Returns the addresses of the container's servers. It is slower than [`Connections::listening_ports`], but needs no
+/// kernel module.
+fn listeners_in_proc(namespace: &Path, protocol: Protocol) -> Result<BTreeSet<SocketAddr>> {
     let listeners = netns::within(namespace, read_netns_state)?.listeners.into_iter();
-    let reachable = listeners.filter(|(found, at)| *found == protocol && !at.ip().to_canonical().is_loopback());
-    Ok(reachable.map(|(_, at)| at.port()).collect())
+    Ok(listeners
+        .filter(|(found, at)| *found == protocol && at.ip() != *net::resolve::ADDRESS.ip())
+        .map(|(_, at)| at)
+        .collect())
 }

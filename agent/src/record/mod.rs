@@ -261,13 +261,6 @@ pub fn machine_status(id: ContainerId, machine: &StateMachine) -> ContainerStatu
     }
 }
 
-/// Describes the wait for a container to listen.
-fn listen_message(required_ports: &BTreeSet<u16>) -> String {
-    let addresses = Vec::from_iter(required_ports.iter().map(|port| format!("0.0.0.0:{port}")));
-    let target = if addresses.is_empty() { "its target port".into() } else { addresses.join(" and ") };
-    format!("waiting for the container to listen on {target}")
-}
-
 /// Returns the storage of `mount` that has one writer at a time. Outside a swarm, bind mounts follow Docker's rules.
 pub fn exclusive_storage(mount: &model::Mount, is_swarm_task: bool) -> Option<&str> {
     if is_swarm_task { mount.exclusive_storage() } else { mount.exclusive_volume() }
@@ -305,8 +298,10 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
             None if let Some(message) = machine.probe_message() => message,
-            None if let Some(message) = machine.handshake_failure() => message.into(),
-            None if machine.is_awaiting_listener() => listen_message(&record.required_ports),
+            None if let Some(message) = machine.listen_diagnosis() => message.into(),
+            None if machine.is_awaiting_listener() => {
+                crate::task::listen_message(&record.required_ports, " and ", &BTreeSet::new())
+            }
             None if let Some(address) = record.missing_static_address() => format!(
                 "running with a dynamic address until it gets {address}, which needs a manager, a subnet that contains \
                  it, and no other holder, such as an old entry in `orca node ls`"

@@ -81,8 +81,8 @@ pub enum Event {
         /// The number of the run.
         generation: u64,
     },
-    /// A run has failed a TLS handshake like that of the proxies.
-    HandshakeFailed {
+    /// A run listens on other ports, or has failed a TLS handshake like that of the proxies.
+    Unreachable {
         /// The number of the run.
         generation: u64,
         message: String,

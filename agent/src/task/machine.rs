@@ -309,9 +309,9 @@ impl StateMachine {
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
             Event::Paused(paused) => self.set_paused(paused && matches!(self.state, ContainerState::Running { .. })),
             Event::Listening { generation } if generation == self.generation => self.listen_wait = None,
-            Event::HandshakeFailed { generation, message } if self.is_running(generation) => {
+            Event::Unreachable { generation, message } if self.is_running(generation) => {
                 if let Some(wait) = &mut self.listen_wait {
-                    wait.handshake_failure = Some(message);
+                    wait.diagnosis = Some(message);
                 }
             }
             Event::Probed(probe) => self.probed(probe, now),
@@ -330,7 +330,7 @@ impl StateMachine {
             | Event::StartFailed { .. }
             | Event::Exited { .. }
             | Event::Listening { .. }
-            | Event::HandshakeFailed { .. }
+            | Event::Unreachable { .. }
             | Event::HookFinished { .. }
             | Event::Removed
             | Event::RemoveFailed(_)

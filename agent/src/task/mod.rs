@@ -34,5 +34,5 @@ pub use group::{MainEvent, MemberEvent, MemberSummary, Round};
 pub use hooks::{HookCounts, HookPhase, HookResult};
 pub use machine::StateMachine;
 pub use policy::Policy;
-pub use readiness::{LISTEN_TIMEOUT, awaited_ports};
+pub use readiness::{LISTEN_TIMEOUT, awaited_ports, listen_message, must_open_port};
 pub use state::{ContainerState, DesiredState, Exit, PersistedState};

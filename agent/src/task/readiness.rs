@@ -1,6 +1,7 @@
 //! Keeps traffic away from a task until it listens (ADR 59).
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use model::{EndpointMode, Health, Protocol, ServiceEndpoint};
@@ -9,16 +10,18 @@ use super::{ContainerState, StateMachine};
 use crate::clock::Now;
 use crate::revisions;
 
-/// How long a task may take to listen. It then gets traffic anyway, because it may never listen on a published port.
+/// How long a task that need not listen is waited for. It then gets traffic anyway, as in Swarm.
 pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most ports that a status message lists.
+const NAMED_PORTS_MAX: usize = 5;
 
 /// The wait for a run to listen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ListenWait {
     /// The monotonic time at which the run gets traffic anyway. `None` if it must listen.
     pub deadline: Option<Duration>,
-    /// Why the run has failed its latest TLS handshake.
-    pub handshake_failure: Option<String>,
+    /// What the node has found instead: other ports, or a failed TLS handshake.
+    pub diagnosis: Option<String>,
 }
 
 /// Returns the target ports of which a task of this revision must open one: the TCP ports, or else the UDP ports.
@@ -32,13 +35,32 @@ pub fn awaited_ports(service: &ServiceEndpoint, spec_version: u64) -> Option<(Pr
     })
 }
 
+/// Returns whether a task of this revision must open one of its [`awaited_ports`] before it serves. A client's UDP
+/// socket looks like a server's, and some servers open theirs on demand, so only TCP is tested.
+pub fn must_open_port(service: &ServiceEndpoint, spec_version: u64) -> bool {
+    service.route_state.port_test == Some(spec_version)
+        && awaited_ports(service, spec_version).is_some_and(|(protocol, _)| protocol == Protocol::Tcp)
+}
+
+/// Describes the wait for a container to listen on `ports`, which `conjunction` joins, and where it `listens` instead.
+pub fn listen_message(ports: &BTreeSet<u16>, conjunction: &str, listens: &BTreeSet<SocketAddr>) -> String {
+    let addresses = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(|port| format!("0.0.0.0:{port}")));
+    let target = if addresses.is_empty() { "its target port".into() } else { addresses.join(conjunction) };
+    let message = format!("waiting for the container to listen on {target}");
+    if listens.is_empty() {
+        return message;
+    }
+
+    let found = Vec::from_iter(listens.iter().take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
+    format!("{message}; it listens on {}", found.join(", "))
+}
+
 impl StateMachine {
     /// Makes the run whose `Started` event comes next wait for a `Listening` event, for at most [`LISTEN_TIMEOUT`].
     /// Returns `false` if the container has a health check or a probe that decides instead.
     pub fn await_listener(&mut self, now: Now) -> bool {
         let deadline = Some(now.monotonic + LISTEN_TIMEOUT);
-        self.listen_wait =
-            (!self.policy.checks_readiness()).then_some(ListenWait { deadline, handshake_failure: None });
+        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline, diagnosis: None });
         self.listen_wait.is_some()
     }
 
@@ -58,9 +80,9 @@ impl StateMachine {
         generation == self.generation && matches!(self.state, ContainerState::Running { .. })
     }
 
-    /// Returns why the current run gets no traffic, if it fails a TLS handshake.
-    pub fn handshake_failure(&self) -> Option<&str> {
-        self.listen_wait.as_ref()?.handshake_failure.as_deref()
+    /// Returns why the current run gets no traffic, once the node has looked into that.
+    pub fn listen_diagnosis(&self) -> Option<&str> {
+        self.listen_wait.as_ref()?.diagnosis.as_deref()
     }
 
     /// Returns the health to report to the managers. It is also `Starting` while the task does not listen yet.

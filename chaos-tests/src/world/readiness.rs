@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::clock::Now;
-use agent::task::{Event as TaskEvent, LISTEN_TIMEOUT, awaited_ports};
+use agent::task::{Event as TaskEvent, LISTEN_TIMEOUT, awaited_ports, must_open_port};
 use model::{ContainerId, TlsTarget};
 
 use super::invariants::Observation;
@@ -24,8 +24,21 @@ impl Shim {
 }
 
 impl World {
+    /// Returns whether the container has routes, or belongs to a revision whose published ports are tested.
+    pub(super) fn must_listen(&self, node: usize, container: ContainerId) -> bool {
+        let agent = &self.nodes[node];
+        let Some(record) = agent.containers.get(&container) else { return false };
+
+        let is_tested = |assigned: &model::Assignments| {
+            let owner = assigned.endpoints.get(&record.service).zip(assigned.tasks.get(&record.task));
+            owner.is_some_and(|(service, task)| must_open_port(service, task.spec_version))
+        };
+        record.must_listen || agent.saved_assignments.as_ref().is_some_and(is_tested)
+    }
+
     /// Makes a run that is about to be reported as started wait for its port, if it is published or routed.
     pub(super) fn await_listener(&mut self, node: usize, container: ContainerId, now: Now) {
+        let must_listen = self.must_listen(node, container);
         let agent = &mut self.nodes[node];
         let (Some(record), Some(shim)) = (agent.containers.get(&container), agent.shims.get(&container)) else {
             return;
@@ -41,15 +54,15 @@ impl World {
         }
 
         let Some(machine) = agent.daemon.machines.get_mut(&container) else { return };
-        if record.must_listen {
+        if must_listen {
             machine.require_listener();
         }
 
-        if record.must_listen || machine.await_listener(now) {
+        if must_listen || machine.await_listener(now) {
             let at = if self.mutant == Some(Mutant::ServesBeforeListening) {
                 Some(shim.since)
             } else {
-                shim.listens_at(record.must_listen)
+                shim.listens_at(must_listen)
             };
 
             let (incarnation, generation) = (agent.incarnation, shim.generation);
@@ -90,6 +103,6 @@ impl World {
         let incarnation = agent.incarnation;
         self.queue.after(HANDSHAKE_INTERVAL, Event::Handshake { node, incarnation, container, generation });
         let message = "unknown issuer".into();
-        self.on_container_event(node, container, TaskEvent::HandshakeFailed { generation, message });
+        self.on_container_event(node, container, TaskEvent::Unreachable { generation, message });
     }
 }

@@ -197,9 +197,9 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
     let cluster = start();
     deploy(
         cluster.host(1),
-        "services:\n  web:\n    image: busybox\n    command: [sleep, '600']\n    stop_grace_period: 0s\n    networks: [front]\n    \
+        "services:\n  web:\n    image: busybox\n    command: httpd -f -p 79\n    stop_grace_period: 0s\n    networks: [front]\n    \
          healthcheck: {test: [CMD, 'true'], start_period: 1m, start_interval: 100ms}\n    \
-         ports:\n      - '8080:80'\n      - '8080:80/udp'\n      - {target: 80, published: '8081', mode: host}\n\
+         ports:\n      - '8079:79'\n      - '8080:80'\n      - '8080:80/udp'\n      - {target: 80, published: '8081', mode: host}\n\
          \x20     - {target: 80, published: '8082', x-orca-source: snat}\n\
          networks:\n  front: {enable_ipv6: true}\n",
     );

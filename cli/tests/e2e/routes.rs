@@ -262,10 +262,11 @@ fn release_that_does_not_listen_on_its_target_fails_while_the_old_one_serves() {
     node.ok(&["stack", "deploy", "-qc", &release("80", 80, "5m"), "shop"]);
     assert_eq!(status_of(&node, URL), "200");
 
-    // The deadline is longer than the wait for a published port.
-    for (address, target) in [("80", 81), ("127.0.0.1:80", 80)] {
-        let error = node.fails(123, &["stack", "deploy", "-qc", &release(address, target, "12s"), "shop"]);
-        assert_contains(&error, &[&format!("listen on 0.0.0.0:{target}")]);
+    // The deadline is longer than the wait for a port that is not required.
+    for (address, target) in [("0.0.0.0:80", 81), ("127.0.0.1:80", 80)] {
+        let error = node.fails(123, &["stack", "deploy", "-qc", &release(address, target, "14s"), "shop"]);
+        let error = Vec::from_iter(error.split_whitespace()).join(" ");
+        assert_contains(&error, &[&format!("listen on 0.0.0.0:{target}; it listens on {address}")]);
         assert_eq!(status_of(&node, URL), "200");
     }
 

@@ -64,6 +64,49 @@ fn deployment_waits_until_the_task_listens() {
     cluster.wait_for("the task serves", || serves(host, "10.77.0.1:8080"));
 }
 
+/// Deploys a stack whose healthy server listens on port 8000. Returns the exit code, and the errors as one line.
+fn deploy(host: &Host, port: &str, deadline: &str) -> (Option<i32>, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = format!(
+        "services:
+  api:
+    image: busybox
+    command: httpd -f -p 0.0.0.0:8000 -h /etc
+    stop_grace_period: 0s
+    healthcheck: {{test: 'true', interval: 1s}}
+    ports: ['{port}']
+    deploy: {{update_config: {{order: start-first, monitor: 0s, x-orca-progress-deadline: {deadline}}}}}
+"
+    );
+    std::fs::write(file.path(), text).unwrap();
+
+    let output = host.orca(&["stack", "deploy", "-qc", file.path().to_str().unwrap(), "shop"]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    (output.status.code(), Vec::from_iter(errors.split_whitespace()).join(" "))
+}
+
+#[test]
+fn release_fails_unless_its_published_port_answers() {
+    let cluster = start(1);
+    with_busybox(&cluster);
+    let host = cluster.host(1);
+    assert_eq!(deploy(host, "8080:8000", "5m").0, Some(0));
+
+    let _server = host.in_netns(|| TcpListener::bind("0.0.0.0:9090").unwrap());
+    for (port, deadline, cause) in [
+        ("8080:80", "20s", "listen on 0.0.0.0:80; it listens on 0.0.0.0:8000"),
+        ("9090:8000", "5m", "port 9090/tcp on 0.0.0.0 is already in use"),
+    ] {
+        let (code, errors) = deploy(host, port, deadline);
+        assert_eq!(code, Some(123), "{errors}");
+        assert!(errors.contains(cause), "{errors}");
+        cluster.wait_for("the first release serves", || serves(host, "10.77.0.1:8080"));
+    }
+
+    assert_eq!(deploy(host, "8081:8000", "5m").0, Some(0));
+    cluster.wait_for("the new port serves", || serves(host, "10.77.0.1:8081"));
+}
+
 #[test]
 fn listening_ports_exclude_loopback_and_other_protocols() {
     let node = crate::support::Node::prepare(&[]);

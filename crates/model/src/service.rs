@@ -111,9 +111,12 @@ impl ServiceSpec {
     }
 
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
-    /// node would differ, or because they must listen on another port or pass another TLS handshake.
+    /// node would differ, or because they must test another port or pass another TLS handshake.
     pub fn needs_recreate(&self, after: &Self) -> bool {
-        self.has_other_writers(after) || self.group != after.group || self.has_untested_target(after)
+        self.has_other_writers(after)
+            || self.group != after.group
+            || self.has_untested_target(after)
+            || self.has_untested_port(after)
     }
 
     /// Returns whether the main container of `after`, or a member with a writable mount, would have another

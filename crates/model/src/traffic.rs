@@ -46,6 +46,15 @@ impl ServiceSpec {
         let listed = self.labels.get(PUBLIC_PORTS_LABEL).into_iter().flat_map(|list| list.split(','));
         listed.filter_map(|number| number.trim().parse().ok()).any(|number: u16| number == target)
     }
+
+    /// Returns whether `after` is a stack's service with a published port that only new tasks can test: they fail on a
+    /// node that cannot publish it, and do not serve before they listen (ADR 59).
+    pub(crate) fn has_untested_port(&self, after: &Self) -> bool {
+        let key = |port: &PortSpec| (port.protocol, port.published, port.target);
+        let tested = BTreeSet::from_iter(self.ports.iter().map(key));
+
+        after.is_swarm() && after.stack.is_some() && after.ports.iter().any(|port| !tested.contains(&key(port)))
+    }
 }
 
 impl Service {

@@ -211,7 +211,7 @@ impl AffectedNodes {
         let rollout = |it: &Service| {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             let state = it.update.as_ref().map(|update| update.state);
-            (it.spec_version, it.stable, state, canary, it.quarantine)
+            (it.spec_version, it.stable, state, canary, it.quarantine, it.is_new && !it.spec.ports.is_empty())
         };
         let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) || has_new_grants {

@@ -62,7 +62,19 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
         holds_requests: holds_requests(state, service),
         slots: service.slots.numbers(service.spec.mode.slots().filter(|_| counts_requests).unwrap_or(0)).collect(),
         tls_checks: state.tls_checks(service),
+        port_test: port_test(state, service),
     }
+}
+
+/// Computes [`RouteState::port_test`]. Only stacks with releases have the test, so other services behave as in Swarm.
+/// As in Kubernetes, a readiness probe decides alone.
+fn port_test(state: &State, service: &Service) -> Option<u64> {
+    let spec = &service.spec;
+    let is_unproven = service.has_new_target() || service.is_new;
+    let has_releases = || spec.stack.as_ref().is_some_and(|member| state.newest_release(&member.stack).is_some());
+    let is_exempt = || spec.container.probes.contains_key(&model::ProbeKind::Readiness) || state.is_one_off(service);
+
+    (is_unproven && !spec.ports.is_empty() && has_releases() && !is_exempt()).then_some(service.spec_version)
 }
 
 /// Computes [`RouteState::holds_requests`]. No request starts a container that a user has stopped.

@@ -45,19 +45,28 @@ fn task_with_required_ports_never_serves_before_it_listens() {
 }
 
 #[test]
+fn wait_names_the_addresses_that_the_container_has_opened_instead() {
+    let listens = ["127.0.0.1:80".parse().unwrap(), "[::]:8000".parse().unwrap()].into();
+    assert_eq!(
+        crate::task::listen_message(&[80, 443].into(), " or ", &listens),
+        "waiting for the container to listen on 0.0.0.0:80 or 0.0.0.0:443; it listens on 127.0.0.1:80, [::]:8000"
+    );
+}
+
+#[test]
 fn failed_handshake_is_reported_until_the_run_serves() {
-    let failed = |generation| Event::HandshakeFailed { generation, message: "refused".into() };
+    let failed = |generation| Event::Unreachable { generation, message: "refused".into() };
     let mut harness = restarted();
     harness.machine.require_listener();
 
     harness.step(failed(1));
-    assert_eq!(harness.machine.handshake_failure(), None);
+    assert_eq!(harness.machine.listen_diagnosis(), None);
 
     harness.step(failed(2));
-    assert_eq!(harness.machine.handshake_failure(), Some("refused"));
+    assert_eq!(harness.machine.listen_diagnosis(), Some("refused"));
     assert_eq!(harness.machine.task_health(), Health::Starting);
 
     harness.step(Event::Listening { generation: 2 });
-    assert_eq!(harness.machine.handshake_failure(), None);
+    assert_eq!(harness.machine.listen_diagnosis(), None);
     assert_eq!(harness.machine.task_health(), Health::None);
 }

@@ -1,5 +1,5 @@
 //! A task without a health check is reported as serving only once it listens on its published port, or the wait for it
-//! has timed out. A task with routes must always listen first.
+//! has timed out. A task with routes, or of a stack's unproven revision, must always listen first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +24,9 @@ impl Invariant for Readiness {
                 // The node's clock may run fast.
                 let timeout = shim.since + LISTEN_TIMEOUT * 3 / 4;
                 let record = &agent.containers[&container];
-                if record.must_listen || record.spec.healthcheck.is_none() {
-                    let earliest = shim.listens_at(record.must_listen).unwrap_or(timeout);
+                let must_listen = world.must_listen(node, container);
+                if must_listen || record.spec.healthcheck.is_none() {
+                    let earliest = shim.listens_at(must_listen).unwrap_or(timeout);
                     self.0.insert((node, container), (earliest, agent.incarnation));
                 }
             }

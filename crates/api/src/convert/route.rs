@@ -49,6 +49,7 @@ messages! {
         holds_requests,
         slots: List<Same>,
         tls_checks: Optional<Message>,
+        port_test,
     }
 
     BackendCa as "backend_ca" { name, id: Text, certificates: List<Same> }

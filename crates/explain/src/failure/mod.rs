@@ -137,7 +137,9 @@ fn list_tasks(service: &str) -> (&'static str, String) {
 /// Names the setting that usually needs a change, if the cause does not.
 fn hint(cause: &str, task: Option<&Task>) -> Option<String> {
     if cause.contains(crate::health::NOT_LISTENING) {
-        return Some("The route must name the container's port, and the server must not bind only localhost.".into());
+        return Some(
+            "Routes and `ports` must name the container's port, and the server must not bind only localhost.".into(),
+        );
     }
 
     if cause.ends_with("exited with code 139") {

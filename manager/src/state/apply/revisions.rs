@@ -194,11 +194,14 @@ impl Draft<'_> {
         may_end && !takes_traffic && replicas.peek().is_some() && replicas.all(has_exited)
     }
 
-    /// Returns whether a task may be waiting to listen on a port that the routes of `spec` no longer use.
+    /// Returns whether a task may be waiting to listen on a port that `spec` no longer routes to or publishes.
     fn awaits_dropped_port(&self, before: &Service, spec: &ServiceSpec) -> bool {
+        let publishes_tcp = |spec: &ServiceSpec| spec.ports.iter().any(|port| port.protocol == model::Protocol::Tcp);
+        let is_unpublished = spec.stack.is_some() && publishes_tcp(&before.spec) && !publishes_tcp(spec);
         let dropped = &before.spec.required_ports() - &spec.required_ports();
+
         let mut waiting = self.state.tasks_of(before.id).filter(|task| task.is_live() && !task.status.is_serving());
-        waiting.any(|task| !task.spec.required_ports.is_disjoint(&dropped))
+        waiting.any(|task| is_unpublished || !task.spec.required_ports.is_disjoint(&dropped))
     }
 
     /// Returns whether the constraints of `spec` exclude a node that has a replica.

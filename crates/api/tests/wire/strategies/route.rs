@@ -47,6 +47,7 @@ prop_compose! {
                 targets: [model::TlsTarget { port: 443, name: Some("web".into()), ca: Some(name.clone()) }].into(),
                 cas: [(name, "pem".into())].into(),
             }),
+            port_test: (services.len() > 1).then_some(3),
             auth_services: services.collect(),
         }
     }
