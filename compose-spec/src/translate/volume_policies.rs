@@ -1,6 +1,6 @@
 //! Translates `x-orca-backup` and `x-orca-standby` of the top-level volumes.
 
-use model::{BACKUP_ATTRIBUTE, BackupPolicy, Retention, STANDBY_ATTRIBUTE, ServiceSpec, StandbyPolicy};
+use model::{BACKUP_ATTRIBUTE, BackupMethod, BackupPolicy, Retention, STANDBY_ATTRIBUTE, ServiceSpec, StandbyPolicy};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -44,9 +44,13 @@ fn backup(project: &Project, key: &str, volume: &Fields, diagnostics: &mut Diagn
     let earlier_errors = diagnostics.rejected.len();
 
     let mut policy = BackupPolicy::new("");
+    read_lists(&fields, &mut policy, diagnostics);
     fields.read_each(&BackupPolicy::KEYS, |key, value| policy.set(key, value), diagnostics);
     policy.keep = retention(&fields, diagnostics);
-    fields.reject_unknown(&[&BackupPolicy::KEYS[..], &["keep"]].concat(), diagnostics);
+    fields.reject_unknown(&[&BackupPolicy::KEYS[..], &BackupPolicy::LIST_KEYS[..], &["keep"]].concat(), diagnostics);
+    if policy.method != BackupMethod::Pause && fields.has_key("max_pause") {
+        fields.no_effect("max_pause", "this backup pauses nothing", diagnostics);
+    }
 
     let users = project.all_services().filter(|service| service.volumes().any(|(own, _)| own == key));
     let users = Vec::from_iter(users.map(|service| service.name));
@@ -62,6 +66,23 @@ fn backup(project: &Project, key: &str, volume: &Fields, diagnostics: &mut Diagn
         volume.invalid(BACKUP_ATTRIBUTE, reason, diagnostics);
     }
     Some(policy)
+}
+
+/// Reads `dump`, `restore` and `exclude`. A command as a string is refused, because no shell would read it.
+fn read_lists(backup: &Fields, policy: &mut BackupPolicy, diagnostics: &mut Diagnostics) {
+    for key in BackupPolicy::LIST_KEYS {
+        let Some(node) = backup.take(key) else { continue };
+        let texts = |items: &[Node]| items.iter().map(Node::scalar_text).collect::<Option<Vec<String>>>();
+
+        let set = match node.as_list().and_then(texts) {
+            Some(items) if key == "exclude" || !items.is_empty() => policy.set_list(key, items),
+            _ if key == "exclude" => Err(r#"expected a list of patterns, such as [cache, "**/*.log"]"#.into()),
+            _ => Err("expected a list of arguments, such as [PROGRAM, ARGUMENT], which runs without a shell".into()),
+        };
+        if let Err(reason) = set {
+            backup.invalid(key, reason, diagnostics);
+        }
+    }
 }
 
 fn retention(backup: &Fields, diagnostics: &mut Diagnostics) -> Retention {

@@ -4,6 +4,7 @@
 //! unless it adds or removes a lease.
 
 mod check;
+mod method;
 mod settings;
 #[cfg(test)]
 mod tests;

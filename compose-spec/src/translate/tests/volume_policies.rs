@@ -53,6 +53,21 @@ fn policy_changes_neither_the_container_nor_the_hash_of_the_volume() {
 }
 
 #[test]
+fn method_and_exclusions_are_read() {
+    let read = |settings: &str| {
+        let mut spec = stack(file(&format!("x-orca-backup: {{target: a, {settings}}}"))).services.remove(0);
+        spec.volume_policies.remove("p_data").unwrap().backup.unwrap()
+    };
+
+    let live = read("pause: false, exclude: [cache, '**/*.log']");
+    assert_eq!(live.method, model::BackupMethod::Live);
+    assert_eq!(live.exclude, ["cache", "**/*.log"]);
+
+    let commands = model::DumpCommands { dump: vec!["a b".into(), "9".into()], restore: vec!["c".into()] };
+    assert_eq!(read("dump: [a b, 9], restore: [c]").method, model::BackupMethod::Dump(commands));
+}
+
+#[test]
 fn standby_has_defaults_in_a_stack_and_a_warning_under_up() {
     for (value, is_set) in [("{}", true), ("true", true), ("${UNSET:-true}", true), ("false", false)] {
         let text = file(&format!("x-orca-standby: {value}"));
@@ -76,6 +91,12 @@ fn each_mistake_is_reported_once_with_its_line() {
         ("x-orca-backup: {target: a, keep: {dayly: 7}}", 5, "did you mean \"daily\""),
         ("x-orca-backup: {target: a, before: [sync]}", 5, "a single value"),
         ("x-orca-backup: {target: a, service: web}", 5, "mounts the volume: db"),
+        ("x-orca-backup: {target: a, dump: pg_dump, restore: [psql]}", 5, "a list of arguments"),
+        ("x-orca-backup: {target: a, dump: [], restore: [psql]}", 5, "a list of arguments"),
+        ("x-orca-backup: {target: a, dump: [pg_dump]}", 5, "dump needs restore"),
+        ("x-orca-backup: {target: a, pause: true, dump: [a], restore: [b]}", 5, "a dump pauses nothing"),
+        ("x-orca-backup: {target: a, exclude: cache}", 5, "a list of patterns"),
+        ("x-orca-backup: {target: a, exclude: ['*']}", 5, "exclude every file"),
         ("x-orca-standby: null", 5, "expected a mapping"),
         ("x-orca-standby: {interval: 30}", 5, "expected a duration"),
         ("driver_opts: {type: nfs}\n    x-orca-standby: true", 6, "not on a disk"),

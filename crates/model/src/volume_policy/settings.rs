@@ -7,7 +7,7 @@ use super::{BackupHooks, BackupPolicy, Failover, Retention, StandbyPolicy, Volum
 use crate::duration::format_duration;
 use crate::{Schedule, ServiceSpec, check_object_name};
 
-const COMMAND_MAX_BYTES: usize = 4096;
+pub(super) const COMMAND_MAX_BYTES: usize = 4096;
 const PAUSES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(600);
 /// The range of a hook's timeout and of a standby's interval.
 const PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
@@ -22,12 +22,12 @@ impl VolumePolicy {
 }
 
 impl BackupPolicy {
-    /// The names of the settings, apart from `keep_PERIOD` for each of [`Retention::KEYS`].
-    pub const KEYS: [&str; 8] =
-        ["target", "schedule", "timezone", "before", "after", "service", "timeout", "max_pause"];
+    /// The names of the settings, apart from [`Self::LIST_KEYS`] and `keep_PERIOD` for each of [`Retention::KEYS`].
+    pub const KEYS: [&str; 9] =
+        ["target", "schedule", "timezone", "before", "after", "service", "timeout", "pause", "max_pause"];
 
     /// The settings that may contain a password.
-    pub const COMMAND_KEYS: [&str; 2] = ["before", "after"];
+    pub const COMMAND_KEYS: [&str; 4] = ["before", "after", "dump", "restore"];
 
     /// Changes the setting `key`. The caller must [validate](Self::validate) the complete policy.
     ///
@@ -49,14 +49,19 @@ impl BackupPolicy {
             "service" => self.hooks.service = parse_name("service", value)?,
             "timeout" => self.hooks.timeout = parse_duration(value, PERIODS)?,
             "max_pause" => self.max_pause = parse_duration(value, PAUSES)?,
-            _ => return Err(format!("{}, or a count such as keep_daily", unknown(&Self::KEYS))),
+            "pause" => self.set_pause(value)?,
+            _ if Self::LIST_KEYS.contains(&key) => self.set_words(key, value)?,
+            _ => {
+                let keys = [&Self::KEYS[..], &Self::LIST_KEYS[..]].concat();
+                return Err(format!("{}, or a count such as keep_daily", unknown(&keys)));
+            }
         }
         Ok(())
     }
 
     /// Returns the settings as [`set`](Self::set) takes them, without unused hooks and counts of 0.
     pub fn settings(&self) -> Vec<(String, String)> {
-        let Self { target, schedule, timezone, keep, hooks, max_pause, .. } = self;
+        let Self { target, schedule, timezone, keep, hooks, max_pause, method: _, exclude: _ } = self;
         let BackupHooks { service, before, after, timeout } = hooks;
 
         let mut settings = vec![pair("target", target), pair("schedule", schedule), pair("timezone", timezone)];
@@ -68,6 +73,7 @@ impl BackupPolicy {
         }
 
         settings.push(pair("max_pause", &format_duration(*max_pause)));
+        settings.extend(self.method_settings());
         settings
     }
 
@@ -82,6 +88,7 @@ impl BackupPolicy {
 
         let mut parsed = Self::new("");
         set_all(&self.settings(), |key, value| parsed.set(key, value))?;
+        self.check_method()?;
 
         let total: u64 = self.keep.named_counts().map(|(_, count)| u64::from(count)).sum();
         if !(1..=u64::from(Retention::MAX)).contains(&total) {
@@ -226,7 +233,7 @@ fn set_all(settings: &[(String, String)], mut set: impl FnMut(&str, &str) -> Res
     settings.iter().try_for_each(|(key, value)| set(key, value).map_err(|reason| format!("{key}: {reason}")))
 }
 
-fn pair(key: &str, value: &str) -> (String, String) {
+pub(super) fn pair(key: &str, value: &str) -> (String, String) {
     (key.to_owned(), value.to_owned())
 }
 

@@ -37,6 +37,24 @@ fn count_replaces_the_default_retention_but_no_count_in_use() {
 }
 
 #[test]
+fn method_and_exclusions_survive_their_text_and_can_be_removed() {
+    let dump = backup("target=a,dump=sh -c 'pg_dump $DB' '#1' '',restore=psql", None).unwrap();
+    let arguments = ["sh", "-c", "pg_dump $DB", "#1", ""].map(String::from).into();
+    assert_eq!(dump.method, BackupMethod::Dump(DumpCommands { dump: arguments, restore: vec!["psql".into()] }));
+
+    let live = backup("target=a,pause=false,exclude=* !db", None).unwrap();
+    assert_eq!(live.method, BackupMethod::Live);
+    assert_eq!(live.exclude, ["*", "!db"]);
+
+    for (policy, removal) in [(dump, "dump=,restore="), (live, "pause=true,exclude=")] {
+        let mut parsed = BackupPolicy::new("");
+        policy.settings().iter().for_each(|(key, value)| parsed.set(key, value).unwrap());
+        assert_eq!(parsed, policy);
+        assert_eq!(backup(removal, Some(policy)).unwrap(), BackupPolicy::new("a"));
+    }
+}
+
+#[test]
 fn invalid_settings_are_named() {
     for (text, expected) in [
         ("true", "target is required"),
@@ -48,6 +66,18 @@ fn invalid_settings_are_named() {
         ("\"schedule=0 1,13 30 2 *\"", "never matches"),
         ("timezone=Mars", "unknown time zone"),
         ("max-pause=0", "max_pause: expected a duration from 1ms"),
+        ("pause=no", "pause: expected true or false"),
+        ("target=a,dump=pg_dump", "dump needs restore"),
+        ("target=a,restore=psql", "restore needs dump"),
+        ("dump=a,restore=b,pause=true", "a dump pauses nothing"),
+        ("target=a,dump=a,restore=b,exclude=c", "does not apply to a dump"),
+        ("dump=sh -c 'a", "quote is not closed"),
+        ("exclude=*", "exclude every file"),
+        ("exclude=a /**/*", "exclude every file"),
+        ("exclude=!db **", "exclude every file"),
+        ("exclude=.", "below the volume's root"),
+        ("exclude=a/../b", "below the volume's root"),
+        ("exclude=[a", "exclude: \"[a\""),
         ("volume=other", "does not mount volume other, only data"),
     ] {
         let error = backup(text, None).unwrap_err();
@@ -57,7 +87,10 @@ fn invalid_settings_are_named() {
 
 #[test]
 fn validation_bounds_values_that_were_never_parsed() {
-    let changes: [fn(&mut BackupPolicy); 6] = [
+    let changes: [fn(&mut BackupPolicy); 9] = [
+        |it| it.exclude = vec!["**".into()],
+        |it| it.method = BackupMethod::Dump(DumpCommands::default()),
+        |it| it.method = BackupMethod::Dump(DumpCommands { dump: vec!["\0".into()], restore: vec!["a".into()] }),
         |it| it.schedule.clear(),
         |it| it.keep.last = u32::MAX,
         |it| it.hooks.after = "x".repeat(4097),
