@@ -179,6 +179,7 @@ impl Simulation {
             bytes: 1,
             added_bytes: 1,
             is_incomplete: false,
+            headroom: model::BackupHeadroom::default(),
             is_damaged: false,
             grace,
         };

@@ -249,6 +249,19 @@ pub struct Backup {
     pub is_damaged: bool,
     /// How much longer the backup is kept regardless of the policy.
     pub grace: Duration,
+    pub headroom: BackupHeadroom,
+}
+
+/// How close a backup came to the limits of its pause and of its node's disk. All zero without a shadow copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BackupHeadroom {
+    pub pause: Duration,
+    /// The limit of `pause`.
+    pub max_pause: Duration,
+    /// The disk space of the shadow copies of all volumes that were backed up together.
+    pub copy_bytes: u64,
+    /// How much more the disk could have held before the backup would have failed.
+    pub spare_bytes: u64,
 }
 
 /// What a snapshot holds.

@@ -103,6 +103,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
             is_incomplete: warning.is_some(),
             is_damaged: false,
             grace,
+            headroom: result.headroom.and_then(|headroom| headroom.try_into().ok()).unwrap_or_default(),
         };
 
         records::add(repository, backup, &source.policy, Some(source.identity(result.created_at)), may_expire);

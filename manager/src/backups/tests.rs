@@ -101,6 +101,7 @@ fn complete_created_at(world: &mut TestCluster, set: Vec<Item>, bytes: u64, crea
             bytes,
             added_bytes: 0,
             is_incomplete: false,
+            headroom: model::BackupHeadroom::default(),
             is_damaged: false,
             grace,
         };

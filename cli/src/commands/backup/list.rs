@@ -194,6 +194,7 @@ mod tests {
             bytes: 0,
             added_bytes: 0,
             is_incomplete: false,
+            headroom: model::BackupHeadroom::default(),
             is_damaged: false,
             grace: Duration::ZERO,
         });

@@ -79,7 +79,10 @@ messages! {
         is_incomplete,
         is_damaged,
         grace: Nanos,
+        headroom: OmitDefault,
     }
+
+    BackupHeadroom as "backup_headroom" { pause: Nanos, max_pause: Nanos, copy_bytes, spare_bytes }
 
     BackupFailure as "backup_failure" { operation: Text, at: Time, count, error }
 }

@@ -205,6 +205,7 @@ mod tests {
             added_bytes: 1,
             is_damaged: false,
             is_incomplete: false,
+            headroom: model::BackupHeadroom::default(),
             grace: Duration::ZERO,
         };
 

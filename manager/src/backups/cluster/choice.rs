@@ -172,6 +172,7 @@ fn unrecorded(repository: &BackupRepository, snapshot: &Snapshot) -> Option<Back
         bytes: snapshot.bytes,
         added_bytes: 0,
         is_incomplete: false,
+        headroom: model::BackupHeadroom::default(),
         is_damaged: false,
         grace: Duration::ZERO,
     })

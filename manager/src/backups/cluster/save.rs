@@ -77,6 +77,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         bytes: saved.bytes,
         added_bytes: saved.added_bytes,
         is_incomplete: false,
+        headroom: model::BackupHeadroom::default(),
         is_damaged: false,
         grace: Duration::ZERO,
     };
