@@ -93,18 +93,20 @@ impl Executor {
             self.volumes.check_inheritance(&inheritance)?;
         }
 
+        let is_anonymous = |name: &str| record.volumes.iter().any(|volume| volume.anonymous && volume.name == name);
+        let copies = Vec::from_iter(volume_copies(record).filter(|copy| is_anonymous(copy.volume)));
+
         // An image may drop its `VOLUME`, but one that moves it would start on an empty directory.
         let is_mounted = |path: &str| {
             record.volumes.iter().any(|it| it.target == path) || record.spec.mounts.iter().any(|it| it.target == path)
         };
-        if let Some(new) = record.volumes.iter().find(|it| it.anonymous && self.volumes.is_unchecked(&it.name))
+        if let Some(new) = copies.iter().find(|copy| self.volumes.is_unchecked(copy.volume))
             && let Some(old) = self.volumes.abandoned_path(task, record.member_name(), is_mounted)
         {
-            return Err(Error::MovedVolume { old, new: new.target.clone() });
+            return Err(Error::MovedVolume { old, new: new.target.into() });
         }
 
-        let is_anonymous = |name: &str| record.volumes.iter().any(|volume| volume.anonymous && volume.name == name);
-        for copy in volume_copies(record).filter(|copy| is_anonymous(copy.volume)) {
+        for copy in copies {
             let root = MergedRoot::new(self.images.prepare(image, &self.unpacker)?);
             self.volumes.check_hides_nothing(copy, &record.image_id, &root)?;
         }
