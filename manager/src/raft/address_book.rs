@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::round_trip::RoundTrip;
 
 /// The number of consecutive failed requests that count as an outage. Single requests time out on a busy machine.
 const OUTAGE_FAILURES: u32 = 5;
@@ -29,6 +32,7 @@ struct Entry {
     level: Option<u32>,
     /// The number of requests that have failed since the last response.
     failures: u32,
+    round_trip: RoundTrip,
 }
 
 impl AddressBook {
@@ -56,6 +60,16 @@ impl AddressBook {
     /// Records a response from a manager, and returns whether it ends an outage.
     pub fn record_response(&self, id: u64) -> bool {
         std::mem::take(&mut self.entries.lock().entry(id).or_default().failures) >= OUTAGE_FAILURES
+    }
+
+    /// Records how long a manager took to respond to a heartbeat.
+    pub fn record_round_trip(&self, id: u64, sample: Duration) {
+        self.entries.lock().entry(id).or_default().round_trip.record(sample);
+    }
+
+    /// Returns the round trip to a manager. Only a leader measures it.
+    pub fn round_trip(&self, id: u64) -> RoundTrip {
+        self.entries.lock().get(&id).map(|entry| entry.round_trip).unwrap_or_default()
     }
 
     /// Returns a manager's feature level, or `None` if it has not responded yet.

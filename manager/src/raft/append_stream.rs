@@ -10,7 +10,7 @@ use tonic::{Response, Status, Streaming};
 
 /// Maximum size of a message on the stream, in bytes. Larger messages use a unary call, because the stream would keep
 /// their buffer allocated.
-const MAX_STREAMED_LEN: usize = 64 << 10;
+pub const MAX_STREAMED_LEN: usize = 64 << 10;
 
 /// The AppendEntries stream to one manager.
 #[derive(Default)]

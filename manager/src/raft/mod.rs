@@ -14,10 +14,12 @@
 //! - `simulated`: the same source files, compiled against a virtual clock
 //! - `record`: the on-disk record format
 //! - `encryption`, `dek`: encryption at rest
-//! - `network`, `rpc_timeout`, `address_book`, `service`, `wire`: communication with other managers
+//! - `round_trip`: protection of a leader on slow links
+//! - `network`, `connections`, `rpc_timeout`, `address_book`, `service`, `wire`: communication with other managers
 
 mod address_book;
 mod append_stream;
+mod connections;
 mod dek;
 pub(crate) mod encryption;
 pub(crate) mod force_new_cluster;
@@ -30,6 +32,7 @@ mod outage;
 mod proposal;
 mod record;
 mod replay;
+mod round_trip;
 mod rpc_timeout;
 mod runtime;
 mod service;

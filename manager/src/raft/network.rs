@@ -1,11 +1,10 @@
-//! Raft transport between managers: mutual TLS, with one connection per peer client that reconnects automatically.
+//! Raft transport between managers: gRPC over mutual TLS.
 
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use api::client::MESSAGE_MAX;
 use api::remote::ClientConfig;
 use api::swarm::RaftMessage;
 use api::swarm::raft_client::RaftClient;
@@ -25,9 +24,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::address_book::AddressBook;
-use super::append_stream::AppendStream;
+use super::append_stream::{AppendStream, MAX_STREAMED_LEN};
+use super::connections::Connections;
 use super::record;
-use super::rpc_timeout::{append_timeout, coalesce_commits, wait_for_stall};
+use super::rpc_timeout::{HEARTBEAT_TIMEOUT, VOTE_TIMEOUT, append_timeout, coalesce_commits, wait_for_stall};
 use super::snapshot::{CHUNK_SIZE, SnapshotFile};
 use super::types::{Address, Types, Vote};
 use super::wire::{
@@ -85,36 +85,75 @@ impl PeerConfig {
 }
 
 /// The factory that openraft uses to create a client for each peer.
+#[derive(Clone)]
 pub struct Network {
     /// This manager's Raft ID.
-    pub id: u64,
-    /// Connection settings shared by all peer clients.
-    pub peers: PeerConfig,
-    /// The addresses of the other managers.
-    pub address_book: Arc<AddressBook>,
-}
-
-/// A Raft client for one other manager.
-pub struct Peer {
     id: u64,
-    target: u64,
     peers: PeerConfig,
     address_book: Arc<AddressBook>,
-    /// The gRPC client and the address it is connected to.
-    client: Option<(SocketAddr, RaftClient<Channel>)>,
+    connections: Arc<Connections>,
+}
+
+impl Network {
+    /// Creates the network of the manager with the Raft ID `id`.
+    pub fn new(id: u64, peers: PeerConfig, address_book: Arc<AddressBook>) -> Self {
+        let connections = Arc::new(Connections::new(peers.tls()));
+        Self { id, peers, address_book, connections }
+    }
+
+    /// Returns this manager's Raft ID.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Records `address` for the manager `target` if that manager responds there. It learns this one's address too.
+    pub async fn locate(&self, target: u64, address: SocketAddr) {
+        let mut client = self.connections.dedicated(address);
+        let probe = client.pre_vote(self.message(target, &()));
+
+        if let Ok(Ok(_)) = tokio::time::timeout(VOTE_TIMEOUT, probe).await {
+            self.address_book.update_address(target, &address.to_string());
+        }
+    }
+
+    fn message(&self, target: u64, body: &impl Message) -> RaftMessage {
+        RaftMessage {
+            format: FORMAT,
+            target,
+            body: body.encode_to_vec(),
+            sender: self.id,
+            address: self.peers.local_address.borrow().clone(),
+            level: self.address_book.level,
+            round_trip_ms: self.address_book.round_trip(target).as_millis(),
+        }
+    }
+}
+
+/// A Raft client for one other manager. openraft creates separate ones for entries, heartbeats, snapshots and each
+/// vote.
+pub struct Peer {
+    network: Network,
+    target: u64,
+    /// The address that `dedicated` and `appends` lead to.
+    address: Option<SocketAddr>,
+    dedicated: Option<RaftClient<Channel>>,
     appends: AppendStream,
+}
+
+/// The connection that a request uses.
+#[derive(Clone, Copy)]
+enum Lane {
+    Shared,
+    /// The client's own connection, on which a large request cannot delay heartbeats.
+    Dedicated,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
-    /// openraft creates separate clients for entries, heartbeats and snapshots. Each client has a separate connection,
-    /// so they do not block each other.
     async fn new_client(&mut self, target: u64, address: &Address) -> Peer {
         self.address_book.set_configured_address(target, &address.0);
-        let peers = self.peers.clone();
-        let address_book = self.address_book.clone();
-        Peer { id: self.id, target, peers, address_book, client: None, appends: AppendStream::Closed }
+        Peer { network: self.clone(), target, address: None, dedicated: None, appends: AppendStream::Closed }
     }
 }
 
@@ -122,33 +161,36 @@ type RpcResult = Result<Response<RaftMessage>, Status>;
 
 impl Peer {
     fn message(&self, body: &impl Message) -> RaftMessage {
-        let address = self.peers.local_address.borrow().clone();
-        let body = body.encode_to_vec();
-        let level = self.address_book.level;
-        RaftMessage { format: FORMAT, target: self.target, body, sender: self.id, address, level }
+        self.network.message(self.target, body)
     }
 
     /// Returns a client for the peer's current address, reconnecting if the address has changed.
-    fn client(&mut self) -> Option<RaftClient<Channel>> {
-        let address = self.address_book.address(self.target)?;
-        if self.client.as_ref().is_none_or(|(at, _)| *at != address) {
-            let client = RaftClient::new(api::remote::raft_channel(address, self.peers.tls()));
-            let client = client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX);
-            (self.client, self.appends) = (Some((address, client)), AppendStream::Closed);
+    fn client(&mut self, lane: Lane) -> Option<RaftClient<Channel>> {
+        let address = self.network.address_book.address(self.target)?;
+        if self.address.replace(address) != Some(address) {
+            self.dedicated = None;
+            self.appends = AppendStream::Closed;
         }
-        self.client.as_ref().map(|(_, client)| client.clone())
+
+        let connections = &self.network.connections;
+        Some(match lane {
+            Lane::Shared => connections.shared(address),
+            Lane::Dedicated => self.dedicated.get_or_insert_with(|| connections.dedicated(address)).clone(),
+        })
     }
 
     async fn call<'a, A: Message + Default, F: Future<Output = RpcResult>>(
         &'a mut self,
         action: RPCTypes,
+        lane: Lane,
         timeout: Duration,
         call: impl FnOnce(RaftClient<Channel>, &'a mut AppendStream) -> F,
     ) -> Result<A, RPCError<Types>> {
-        let client = self.client().ok_or_else(|| Unreachable::from_string("peer address is unknown"))?;
-        let address = || self.address_book.address(self.target).map(|address| address.to_string());
+        let client = self.client(lane).ok_or_else(|| Unreachable::from_string("peer address is unknown"))?;
+        let address_book = &self.network.address_book;
+        let address = || address_book.address(self.target).map(|address| address.to_string());
         let record_failure = |reason: &str| {
-            if self.address_book.record_failure(self.target) {
+            if address_book.record_failure(self.target) {
                 tracing::warn!(address = address(), reason, "another manager is unreachable; see `orca node ls`");
             }
         };
@@ -169,14 +211,14 @@ impl Peer {
             }
             Err(_) => {
                 record_failure("the request timed out");
-                return Err(Timeout { action, id: self.id, target: self.target, timeout }.into());
+                return Err(Timeout { action, id: self.network.id, target: self.target, timeout }.into());
             }
         };
-        if self.address_book.record_response(self.target) {
+        if address_book.record_response(self.target) {
             tracing::info!(address = address(), "another manager is reachable again");
         }
 
-        self.address_book.set_level(self.target, response.level);
+        address_book.set_level(self.target, response.level);
         record::decode(&response.body).map_err(network_error)
     }
 }
@@ -191,14 +233,22 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
         let range = AppendRange::of(&request);
         let message = self.message(&AppendMessage::from(request));
-        let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(message.body.len()) };
+        let bytes = message.body.len();
+        let timeout = if is_heartbeat { HEARTBEAT_TIMEOUT } else { append_timeout(bytes) };
+        let lane = if bytes > MAX_STREAMED_LEN { Lane::Dedicated } else { Lane::Shared };
+
+        let sent_at = Instant::now();
         let call = |client, appends| AppendStream::send(appends, client, message).map_ok(Response::new);
-        let response: AppendResponse = self.call(RPCTypes::AppendEntries, timeout, call).await?;
+        let response: AppendResponse = self.call(RPCTypes::AppendEntries, lane, timeout, call).await?;
+        if is_heartbeat {
+            self.network.address_book.record_round_trip(self.target, sent_at.elapsed());
+        }
+
         response.into_result(range).map_err(network_error)
     }
 
@@ -213,22 +263,22 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
         let call = |mut client: RaftClient<Channel>, _| async move { client.vote(message).await };
-        let response: VoteResponseMessage = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        let response: VoteResponseMessage = self.call(RPCTypes::Vote, Lane::Shared, VOTE_TIMEOUT, call).await?;
         response.try_into().map_err(network_error)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
         let call = |mut client: RaftClient<Channel>, _| async move { client.pre_vote(message).await };
-        let response: VoteResponseMessage = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        let response: VoteResponseMessage = self.call(RPCTypes::Vote, Lane::Shared, VOTE_TIMEOUT, call).await?;
         response.try_into().map_err(network_error)
     }
 
@@ -256,7 +306,8 @@ impl RaftNetworkV2<Types> for Peer {
         let call = |mut client: RaftClient<Channel>, _| async move { client.snapshot(stream).await };
 
         // No overall timeout: the transfer is aborted only if it stalls.
-        let sent = self.call::<SnapshotResponseMessage, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
+        let sent =
+            self.call::<SnapshotResponseMessage, _>(RPCTypes::InstallSnapshot, Lane::Dedicated, Duration::MAX, call);
         tokio::select! {
             response = sent => match response {
                 Ok(response) => response.try_into().map_err(|flaw: crate::error::DecryptError| unreachable(flaw.to_string())),
@@ -270,10 +321,11 @@ impl RaftNetworkV2<Types> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<Result<(), TransferLeaderError<Types>>, RPCError<Types>> {
         let message = self.message(&TransferMessage::from(request));
         let call = |mut client: RaftClient<Channel>, _| async move { client.transfer_leader(message).await };
-        self.call::<SnapshotResponseMessage, _>(RPCTypes::TransferLeader, option.soft_ttl(), call).await.map(|_| Ok(()))
+        let sent = self.call::<SnapshotResponseMessage, _>(RPCTypes::TransferLeader, Lane::Shared, VOTE_TIMEOUT, call);
+        sent.await.map(|_| Ok(()))
     }
 }

@@ -1,6 +1,7 @@
 //! The local Raft node: this manager's member of the Raft group.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,6 +200,18 @@ impl Raft {
     /// Returns the gRPC service that handles Raft requests from other managers.
     pub fn service(&self) -> PeerApi {
         PeerApi::new(self.raft.clone(), self.address_book.clone(), self.snapshots.clone(), self.outages.clone())
+    }
+
+    /// Looks for the other members at `addresses`, and exchanges addresses with those that respond. This needs no
+    /// leader, so it reconnects managers that have all moved.
+    pub async fn locate_members(&self, addresses: &[SocketAddr]) {
+        let network = Network::new(self.id(), self.peers.clone(), self.address_book.clone());
+        let mut probes = Vec::new();
+        for member in self.members().into_iter().filter(|member| member.raft_id != self.id()) {
+            probes.extend(addresses.iter().map(|address| network.locate(member.raft_id, *address)));
+        }
+
+        futures::future::join_all(probes).await;
     }
 
     /// Returns the members of the Raft group.
@@ -493,7 +506,7 @@ async fn start_node(
     }
 
     let address_book = Arc::new(AddressBook::new(peers.level()));
-    let network = Network { id, peers, address_book: address_book.clone() };
+    let network = Network::new(id, peers, address_book.clone());
     let machine = StateMachine::new(replica, snapshots.clone(), log.committed_index());
     let checkpoints = machine.checkpoints();
     let raft = match start_openraft(network, &log, machine, joins.is_some()).await {
@@ -552,7 +565,7 @@ pub(super) async fn member_id(log: &Log, path: &Path, node: NodeId) -> Result<u6
 }
 
 async fn start_openraft(network: Network, log: &Log, machine: StateMachine, joins: bool) -> Result<OpenRaft, Error> {
-    let id = network.id;
+    let id = network.id();
     let stopped = |error: &dyn std::fmt::Display| Error::Stopped { reason: error.to_string() };
     let config = Arc::new(config().validate().map_err(|error| stopped(&error))?);
     let raft = OpenRaft::new(id, config, network, log.clone(), machine).await.map_err(|error| stopped(&error))?;

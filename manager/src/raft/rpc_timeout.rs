@@ -12,6 +12,12 @@ use super::COMMIT_SIBLINGS;
 use super::runtime::Runtime;
 use super::types::{Types, count_requests};
 
+/// The timeout for an append request without entries. The next heartbeat waits for this one, so the timeout is shorter
+/// than the leader lease: a follower whose disk delays its responses must still hear from the leader.
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(600);
+/// The timeout for a vote, a pre-vote or a leadership transfer, including connecting. openraft starts further rounds
+/// meanwhile, and counts a late response.
+pub const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for a follower to write a received snapshot to disk and restore it.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a commit notification is held back, so that it can be merged into the next append request.
@@ -37,7 +43,7 @@ pub fn coalesce_commits(
 }
 
 /// Returns the timeout for an append request of `bytes` bytes, long enough for a 2 Mbit/s link and the follower's disk
-/// write. openraft's own timeout is only long enough for heartbeats.
+/// write.
 pub fn append_timeout(bytes: usize) -> Duration {
     Duration::from_secs(5 + (bytes as u64 >> 18))
 }

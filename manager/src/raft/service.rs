@@ -7,6 +7,7 @@ use api::swarm::RaftMessage;
 use api::swarm::raft_server::Raft as RaftApi;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::raft::AppendError;
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use super::address_book::AddressBook;
 use super::node::OpenRaft;
 use super::outage::OutageTracker;
 use super::record;
+use super::round_trip::RoundTrip;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::Types;
 use super::wire::{
@@ -38,6 +40,8 @@ pub struct PeerApi {
     started: Instant,
     snapshots: Arc<SnapshotStore>,
     outages: Arc<Mutex<OutageTracker>>,
+    /// The time until which this follower supports its leader by refusing pre-votes.
+    follows_until: Arc<Mutex<Instant>>,
 }
 
 fn invalid(error: impl ToString) -> Status {
@@ -56,13 +60,14 @@ impl PeerApi {
         snapshots: Arc<SnapshotStore>,
         outages: Arc<Mutex<OutageTracker>>,
     ) -> Self {
-        Self { raft, address_book, started: Instant::now(), snapshots, outages }
+        let started = Instant::now();
+        Self { raft, address_book, started, snapshots, outages, follows_until: Arc::new(Mutex::new(started)) }
     }
 
     /// Validates a message's format and target Raft ID, and returns the message body. The target can be wrong if this
     /// manager's address previously belonged to another manager.
     fn body(&self, message: RaftMessage) -> Result<Vec<u8>, Status> {
-        let RaftMessage { format, target, body, sender, address, level: _ } = message;
+        let RaftMessage { format, target, body, sender, address, level: _, round_trip_ms: _ } = message;
         check_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
         if target != *self.raft.node_id() {
             return Err(Status::not_found(format!("this node is not manager {target:x}")));
@@ -79,6 +84,20 @@ impl PeerApi {
             true => Err(Status::unavailable("this manager has just started, and does not vote yet")),
             false => Ok(()),
         }
+    }
+
+    /// Rejects pre-votes while the silence between the leader and its followers may only be a few lost packets.
+    fn check_leader_is_silent(&self) -> Result<(), Status> {
+        let is_following = Instant::now() < *self.follows_until.lock();
+
+        let slowest = self.raft.voter_ids().map(|id| self.address_book.round_trip(id)).max().unwrap_or_default();
+        let acknowledged = self.raft.metrics().borrow_watched().last_quorum_acked;
+        let is_leading = acknowledged.is_some_and(|at| at.elapsed() < slowest.leader_grace());
+
+        if is_following || is_leading {
+            return Err(Status::unavailable("this manager had contact with a leader too recently to vote"));
+        }
+        Ok(())
     }
 
     fn decode_request<M: Message + Default>(&self, request: Request<RaftMessage>) -> Result<M, Status> {
@@ -98,13 +117,16 @@ impl RaftApi for PeerApi {
     type AppendStreamStream = BoxStream<'static, Result<RaftMessage, Status>>;
 
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
+        let round_trip = RoundTrip::from_millis(request.get_ref().round_trip_ms);
         let message: AppendMessage = self.decode_request(request)?;
         let request = message.try_into().map_err(invalid)?;
         let sent = AppendRange::of(&request);
 
         let result = self.raft.append_entries(request).await.map_err(unavailable)?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
-            self.outages.lock().follow(Instant::now());
+            let now = Instant::now();
+            self.outages.lock().follow(now);
+            *self.follows_until.lock() = now + round_trip.leader_grace();
         }
         self.respond(&AppendResponse::new(result, sent))
     }
@@ -129,8 +151,15 @@ impl RaftApi for PeerApi {
     }
 
     async fn pre_vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message: VoteMessage = self.decode_request(request)?;
+        let body = self.body(request.into_inner())?;
+        // Without a body, the sender only asks whether its target is at this address.
+        if body.is_empty() {
+            return self.respond(&());
+        }
+
+        let message: VoteMessage = record::decode(&body).map_err(invalid)?;
         self.check_can_vote()?;
+        self.check_leader_is_silent()?;
         let response = self.raft.pre_vote(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
         self.respond(&VoteResponseMessage::from(response))
     }

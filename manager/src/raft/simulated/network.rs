@@ -22,7 +22,7 @@ use testkit::Random;
 
 use super::OpenRaft;
 use super::record;
-use super::rpc_timeout::{append_timeout, coalesce_commits};
+use super::rpc_timeout::{HEARTBEAT_TIMEOUT, VOTE_TIMEOUT, append_timeout, coalesce_commits};
 use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::test_consensus::Proposer;
@@ -168,13 +168,13 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
         let range = AppendRange::of(&request);
         let message = AppendMessage::from(request);
         let bytes = message.encoded_len();
-        let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(bytes) };
+        let timeout = if is_heartbeat { HEARTBEAT_TIMEOUT } else { append_timeout(bytes) };
 
         // A request that times out while being sent never arrives.
         let speed = self.network.state().bytes_per_ms;
@@ -199,21 +199,21 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request: VoteRequest<Types> = round_trip(VoteMessage::from(request));
         let answer = |member: Member| async move { member.raft.vote(request).await.ok() };
-        self.call(option.soft_ttl(), answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
+        self.call(VOTE_TIMEOUT, answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request: VoteRequest<Types> = round_trip(VoteMessage::from(request));
         let answer = |member: Member| async move { member.raft.pre_vote(request).await.ok() };
-        self.call(option.soft_ttl(), answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
+        self.call(VOTE_TIMEOUT, answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
     }
 
     async fn full_snapshot(
@@ -238,10 +238,10 @@ impl RaftNetworkV2<Types> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<Result<(), TransferLeaderError<Types>>, RPCError<Types>> {
         let request: TransferLeaderRequest<Types> = round_trip(TransferMessage::from(request));
         let answer = |member: Member| async move { member.raft.handle_transfer_leader(request).await.ok() };
-        self.call(option.soft_ttl(), answer).await
+        self.call(VOTE_TIMEOUT, answer).await
     }
 }
