@@ -232,7 +232,7 @@ impl Session {
         let failures = attempts.failures;
         let start = Instant::now();
         let mut channel = managers.connect(failures, attempts.connect_timeout()).await?;
-        if let Some(timeout) = attempts.shorter_timeout(start.elapsed()) {
+        if let Some(timeout) = attempts.connected(start.elapsed()) {
             channel = managers.connect(failures, timeout).await.unwrap_or(channel);
         }
 

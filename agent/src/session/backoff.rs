@@ -10,6 +10,11 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The connect timeout as a multiple of the current backoff delay. Early timeouts are short, so that this node can try
 /// another manager before it is marked down if one manager hangs.
 const CONNECT_FACTOR: u32 = 10;
+/// The timeout that a link needs, as a multiple of the time that connecting takes. That is three round trips, and the
+/// keepalive must outlast two lost packets in a row.
+const LINK_FACTOR: u32 = 3;
+/// The longest timeout that a link can ask for.
+const LINK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 /// The backoff state of the attempts to connect to a manager.
 #[derive(Debug, Clone, Copy, Default)]
@@ -22,6 +27,8 @@ pub struct Backoff {
     pub window: Duration,
     /// Whether the latest attempt opened a session.
     had_session: bool,
+    /// The timeout that the link of the latest connection needs.
+    link_timeout: Duration,
 }
 
 impl Backoff {
@@ -31,21 +38,25 @@ impl Backoff {
 
     /// Returns the timeout for the next connection attempt. It is also that connection's keepalive timeout.
     pub fn connect_timeout(self) -> Duration {
-        (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT).max(self.window)
+        (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT).max(self.window).max(self.link_timeout)
     }
 
-    /// Returns the timeout with which to connect again, if connecting `took` so little time that the link does not need
-    /// the current one. A session would otherwise notice a lost manager late, only because it began after an outage.
-    pub fn shorter_timeout(self, took: Duration) -> Option<Duration> {
-        let needed = Self { doublings: 0, ..self }.connect_timeout().max(took * 2);
-        (needed < self.connect_timeout()).then_some(needed)
+    /// Records how long connecting `took`. Returns the timeout with which to connect again, if the one that was used is
+    /// far from what the link needs. With too long a timeout, a session would notice a lost manager late, only because
+    /// it began after an outage. With too short a one, packet loss would end it.
+    pub fn connected(&mut self, took: Duration) -> Option<Duration> {
+        let used = self.connect_timeout();
+        self.link_timeout = (took * LINK_FACTOR).min(LINK_TIMEOUT_MAX);
+
+        let needed = Self { doublings: 0, ..*self }.connect_timeout();
+        (used.max(needed) > used.min(needed) * 3 / 2).then_some(needed)
     }
 
     /// Adopts the reconnect window in a refusal, if there is one. The node then continues with a random manager, so
     /// that the managers of a large cluster share its connections.
     pub fn refused(&mut self, window: Option<Duration>, random: u16) {
         if let Some(window) = window {
-            *self = Self { window, failures: random.into(), ..Self::default() };
+            *self = Self { window, failures: random.into(), link_timeout: self.link_timeout, ..Self::default() };
         }
     }
 
@@ -86,12 +97,25 @@ mod tests {
     #[test]
     fn keepalive_depends_on_the_link_and_not_on_earlier_failures() {
         let millis = Duration::from_millis;
-        assert_eq!(Backoff::default().shorter_timeout(millis(5)), None);
+        let reconnect = |mut attempts: Backoff, took| attempts.connected(millis(took));
+        assert_eq!(reconnect(Backoff::default(), 5), None);
 
         let after_outage = Backoff { doublings: 9, ..Backoff::default() };
-        assert_eq!(after_outage.shorter_timeout(millis(5)), Some(millis(500)));
-        assert_eq!(after_outage.shorter_timeout(millis(2000)), None);
-        assert_eq!(Backoff { window: millis(5000), ..after_outage }.shorter_timeout(millis(5)), None);
+        assert_eq!(reconnect(after_outage, 5), Some(millis(500)));
+        assert_eq!(reconnect(after_outage, 2000), None);
+        assert_eq!(reconnect(Backoff { window: millis(5000), ..after_outage }, 5), None);
+    }
+
+    #[test]
+    fn slow_link_keeps_its_timeout_for_the_next_session() {
+        let millis = Duration::from_millis;
+        let mut attempts = Backoff { doublings: 1, ..Backoff::default() };
+        assert_eq!(attempts.connected(millis(600)), Some(millis(1800)));
+
+        attempts.succeeded();
+        attempts.failed(3, 0);
+        assert_eq!(attempts.connect_timeout(), millis(1800));
+        assert_eq!(attempts.connected(millis(620)), None);
     }
 
     /// `docs/guides/cluster.md` promises that a partitioned node retries at least every five seconds.
