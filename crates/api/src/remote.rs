@@ -35,13 +35,29 @@ const HANDSHAKE_RETRIES: u32 = 30;
 const HANDSHAKE_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The idle time after which an HTTP/2 keepalive ping is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// The start of the reason for a connection attempt that has timed out.
+const NO_RESPONSE: &str = "no response within";
+
+/// Adds advice to the `message` of a connection attempt that has timed out. Use it only for an address that the user
+/// gave: one that has worked before is more likely to be down than blocked.
+pub fn with_port_advice(message: &str) -> String {
+    if message.contains(NO_RESPONSE) {
+        format!("{message}: check that the machine is up, and that the port is correct and open in the firewall")
+    } else {
+        message.to_owned()
+    }
+}
 
 /// Connects to the first of `addresses` that responds, and verifies that the daemon's certificate is valid for `name`.
 ///
 /// # Errors
 /// Returns [`Error::Remote`] if no daemon is listening or either side's certificate is rejected.
 pub async fn connect(name: &str, addresses: Vec<SocketAddr>, identity: &Identity) -> Result<Channel, Error> {
-    connect_as(name, name, addresses, Arc::new(identity.client()?), CONNECT_TIMEOUT).await
+    let connected = connect_as(name, name, addresses, Arc::new(identity.client()?), CONNECT_TIMEOUT).await;
+    connected.map_err(|error| match error {
+        Error::Remote { address, reason } => Error::Remote { address, reason: with_port_advice(&reason) },
+        other => other,
+    })
 }
 
 /// Connects to a manager at `address`. Its certificate must come from the CA that `config` trusts, but need not name
@@ -193,10 +209,7 @@ async fn dial(
     });
 
     let timed_out = |_| {
-        let reason = format!(
-            "no response within {} s: check that the port is correct and open in the firewall",
-            timeout.as_secs_f32()
-        );
+        let reason = format!("{NO_RESPONSE} {:.1} s", timeout.as_secs_f32());
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };
     tokio::time::timeout(timeout, dialled).await.unwrap_or_else(timed_out)

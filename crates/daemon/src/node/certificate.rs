@@ -97,7 +97,9 @@ pub async fn join_with_token(
         let request = request.clone();
         async move { client.issue_node_certificate(request).await }
     };
-    let reply = call_manager(managers, &Arc::new(tls), call).await?;
+    let reply = call_manager(managers, &Arc::new(tls), call).await;
+    let reply = reply.map_err(|error| Status::new(error.code(), api::remote::with_port_advice(error.message())))?;
+
     let assigned = api::identity::certificate(&reply.certificate).ok().and_then(|own| api::identity::peer(&own));
     let assigned = assigned.ok_or_else(|| Status::internal("the managers issued a certificate without a node ID"))?;
     let mut membership = membership;
