@@ -13,7 +13,7 @@ use super::rtnetlink::{
 };
 use super::socket::Netlink;
 use crate::Error;
-use crate::peers::{ConntrackZone, TRANSIT_SOURCE};
+use crate::peers::{ANONYMOUS_SOURCE, ConntrackZone, TRANSIT_SOURCE};
 use crate::plan::{Family, NodeKey, Observed};
 
 const IFA_ADDRESS: u16 = 1;
@@ -66,13 +66,13 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
 
     let rules = mark_rules(&socket, key)?;
     let mesh = key.mesh_device();
-    let mut has_transit_route = false;
+    let mut unrouted_sources = vec![TRANSIT_SOURCE, ANONYMOUS_SOURCE];
     routes(&socket, |payload| {
         let of_bridge =
             prefix_route(payload).and_then(|(subnet, index)| Some((subnet, own_devices.get(&index)?.clone())));
         observed.bridge_routes.extend(of_bridge);
         let Some(route) = OwnRoute::read(payload) else { return };
-        has_transit_route |= route.destination.is_some_and(|to| to.network() == TRANSIT_SOURCE);
+        unrouted_sources.retain(|source| route.destination.is_none_or(|to| to.network() != *source));
         let zone_route = ConntrackZone::from_mark(route.table).map(|zone| (route.family, zone));
         observed.mark_routes.extend(
             zone_route.filter(|zone_route| own_devices.contains_key(&route.device) && rules.contains(zone_route)),
@@ -94,8 +94,8 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
         }
     })?;
 
-    // The transit route is part of the routing for packets whose node is not known yet.
-    if !has_transit_route {
+    // The routes to these sources are part of the routing for packets whose node is not known yet.
+    if !unrouted_sources.is_empty() {
         observed.mark_routes.remove(&(Family::V4, ConntrackZone::NONE));
     }
 

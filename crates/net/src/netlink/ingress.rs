@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use model::IpSubnet;
 
-use super::link_conf::container_conf;
+use super::link_conf::{SRC_VALID_MARK, container_conf};
 use super::message::Batch;
 use super::route::{self, Route};
 use super::rtnetlink::{self, MarkRule};
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
-use crate::peers::{ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE};
+use crate::peers::{ANONYMOUS_SOURCE, ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE};
 use crate::plan::{Family, LinkProperty, NodeKey};
 use crate::tun;
 
@@ -34,7 +34,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     let mut batch = Batch::default();
     rtnetlink::set_mac_address(&mut batch, &found, LOCAL_MAC);
     rtnetlink::set_mtu(&mut batch, found.index, mtu);
-    rtnetlink::configure(&mut batch, found.index, &container_conf());
+    rtnetlink::configure(&mut batch, found.index, &[&container_conf()[..], &[(SRC_VALID_MARK, 1)]].concat());
     if has_ipv6 {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, found.index);
     }
@@ -43,9 +43,12 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     socket.execute(&batch, &[])?;
     rtnetlink::add_placeholder_address(&socket, found.index)?;
 
-    // The proxy's replies to other proxies need a route before they get their mark (ADR 95).
+    // The proxy's replies to other proxies need a route before they get their mark (ADR 95). Reverse-path filtering
+    // needs one to both sources.
     let mut batch = Batch::default();
-    route::add_route(&mut batch, &Route::to(rtnetlink::host_subnet(TRANSIT_SOURCE)?, found.index));
+    for source in [TRANSIT_SOURCE, ANONYMOUS_SOURCE] {
+        route::add_route(&mut batch, &Route::to(rtnetlink::host_subnet(source)?, found.index));
+    }
     socket.execute(&batch, &[])?;
 
     let families = super::enabled_families();

@@ -17,6 +17,8 @@ const FORWARDING: u16 = 1;
 const SEND_REDIRECTS: u16 = 6;
 const RP_FILTER: u16 = 8;
 const ARP_IGNORE: u16 = 19;
+/// Makes reverse-path filtering look up the source with the packet's mark.
+pub(super) const SRC_VALID_MARK: u16 = 24;
 const ROUTE_LOCALNET: u16 = 26;
 
 /// The indexes of an interface's IPv6 settings, from `linux/ipv6.h`.

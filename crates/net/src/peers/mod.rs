@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
 
 pub use allowed_ips::AllowedIps;
 pub use diff::{KernelPeer, PeerDiff, PeerUpdate, diff_peers};
-pub use zone::{ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE, assign_zones, tunnel_address, tunnel_subnet};
+pub use zone::{
+    ANONYMOUS_SOURCE, ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE, assign_zones, tunnel_address, tunnel_subnet,
+};
 
 /// The maximum number of bytes that the mesh adds to a packet: IPv6 40, UDP 8, WireGuard 32.
 pub const OVERHEAD: u32 = 80;

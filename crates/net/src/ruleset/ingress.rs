@@ -14,6 +14,7 @@ use model::Protocol;
 
 use super::bridge::{BRIDGED_SUBNETS, from_bridge};
 use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
+use super::ipv6_underlay::Ipv6UnderlayRules;
 use super::ports::{PROTOCOLS, PortSets, port_key_shape};
 use super::proxy::ProxyRules;
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type};
@@ -42,6 +43,7 @@ pub(super) struct IngressRules {
     ports: [Set; 2],
     mss: u16,
     pub(super) proxy: Option<ProxyRules>,
+    ipv6_underlay: Option<Ipv6UnderlayRules>,
 }
 
 /// The names of the sets of published ports that have backends on other nodes.
@@ -83,6 +85,7 @@ impl IngressRules {
             ports,
             remote,
             proxy: ProxyRules::new(family, plan),
+            ipv6_underlay: Ipv6UnderlayRules::new(family, plan),
         })
     }
 
@@ -120,6 +123,7 @@ impl IngressRules {
             .into_iter()
             .chain(self.ports.clone())
             .chain(self.proxy.iter().flat_map(|proxy| proxy.sets.clone()))
+            .chain(self.ipv6_underlay.iter().map(Ipv6UnderlayRules::set))
             .collect()
     }
 
@@ -202,7 +206,7 @@ impl IngressRules {
     /// could not reach them. Replies cannot reach a client on this host's 127.0.0.1, a client that is itself the node
     /// on which the backend runs, or a client on a bridge, whose subnet the other node may use for a bridge too.
     pub(super) fn snat_rules(&self, family: Family, snat: impl Iterator<Item = Vec<Match>>) -> Vec<Rule> {
-        let mut rules = Vec::new();
+        let mut rules = Vec::from_iter(self.ipv6_underlay.iter().flat_map(Ipv6UnderlayRules::snat_rules));
         if family == Family::V4 {
             let loopback = vec![self.match_output(), Match::InLoopback(Field::Source)];
             rules.push(rule("host client with a loopback source address", loopback, Action::Masquerade));
@@ -250,7 +254,8 @@ impl IngressRules {
 
         let unmark = rule("clear the mark for reverse-path filters", vec![self.match_input()], Action::Mark(0));
         let unmark = (self.family == Family::V6).then_some(unmark);
-        let forwarded = unmark.into_iter().chain(from_container).chain(mark_remote).collect();
+        let to_host = self.ipv6_underlay.iter().map(Ipv6UnderlayRules::reply_rule);
+        let forwarded = unmark.into_iter().chain(to_host).chain(from_container).chain(mark_remote).collect();
 
         let syn = vec![self.match_output(), Match::IsSyn];
         let clamp = rule("clamp the MSS for tunnel overhead", syn, Action::ClampMss(self.mss));

@@ -18,6 +18,7 @@ mod host_input;
 mod host_isolation;
 mod ingress;
 mod input_probe;
+mod ipv6_underlay;
 mod load_balancer;
 mod mesh;
 mod ports;
