@@ -128,7 +128,8 @@ fn is_safe(text: &str) -> bool {
 /// Converts `[USER@]HOST[:PORT]` to the arguments of `ssh` that precede the command. Returns `None` if it is invalid.
 pub fn ssh_destination(authority: &str) -> Option<Vec<String>> {
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-    let (host, port) = match host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
+    let is_bare_ipv6 = host.parse::<std::net::Ipv6Addr>().is_ok();
+    let (host, port) = match host.rsplit_once(':').filter(|(_, port)| !is_bare_ipv6 && !port.ends_with(']')) {
         Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
         None => (host, None),
     };
@@ -479,6 +480,7 @@ mod tests {
         assert_eq!(words("ssh://host"), "-- host orca system dial-stdio");
         assert_eq!(words("ssh://ann@host:2222"), "-l ann -p 2222 -- host orca system dial-stdio");
         assert_eq!(words("ssh://[fe80::1]:22"), "-p 22 -- fe80::1 orca system dial-stdio");
+        assert_eq!(words("ssh://ann@fd00::1"), "-l ann -- fd00::1 orca system dial-stdio");
         assert_eq!(words("ssh://host/run/x.sock"), "-- host orca --host=unix:///run/x.sock system dial-stdio");
     }
 

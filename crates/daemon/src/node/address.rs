@@ -1,7 +1,7 @@
 //! The listen, advertise and data path addresses of a cluster node. The user may give a network interface instead of an
 //! address, and the interface's address may change.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -75,7 +75,7 @@ impl AddressSpec {
     /// `managers`; the source address of the default route.
     pub(super) fn resolve(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
         let (host, port) = parse_host_port("--listen-addr", &self.listen)?;
-        let listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
+        let mut listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
         let advertised = match self.advertise.as_str() {
             "" if !listen.ip().is_unspecified() => listen,
             "" => {
@@ -97,6 +97,11 @@ impl AddressSpec {
                 SocketAddr::new(host, port.unwrap_or(listen.port()))
             }
         };
+
+        // As in Docker, 0.0.0.0 stands for all addresses, so it must include the advertised one.
+        if listen.ip().is_unspecified() && advertised.is_ipv6() {
+            listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        }
 
         if listen.port() == 0 || advertised.port() == 0 {
             let reason =
@@ -207,6 +212,14 @@ fn source_towards(addresses: &[SocketAddr]) -> Option<IpAddr> {
     })
 }
 
+/// Returns the address to listen on outside a cluster: `::` if the only default route is for IPv6, or else `0.0.0.0`.
+pub fn any_address() -> IpAddr {
+    match default_route_source() {
+        Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+        _ => Ipv4Addr::UNSPECIFIED.into(),
+    }
+}
+
 /// Returns the source address of the default route.
 pub fn default_route_source() -> Option<IpAddr> {
     // Documentation addresses (RFC 5737, RFC 3849) are never assigned, so they match the default route.
@@ -231,6 +244,8 @@ mod tests {
         assert_eq!(shown("10.0.0.1:99", ""), "10.0.0.1:99 10.0.0.1:99");
         assert_eq!(shown(":99", "10.0.0.1"), "0.0.0.0:99 10.0.0.1:99");
         assert_eq!(shown("", "10.0.0.1:7"), "0.0.0.0:2377 10.0.0.1:7");
+        assert_eq!(shown("", "fd00::1"), "[::]:2377 [fd00::1]:2377");
+        assert_eq!(shown("0.0.0.0:99", "fd00::1"), "[::]:99 [fd00::1]:99");
         assert_eq!(shown("fd00::1", ""), "[fd00::1]:2377 [fd00::1]:2377");
         assert_eq!(shown("[fd00::1]:99", ""), "[fd00::1]:99 [fd00::1]:99");
 

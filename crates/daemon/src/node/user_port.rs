@@ -1,10 +1,10 @@
 //! Decides where a daemon without `--host` listens for users.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use api::client::TLS_PORT;
 
-use super::ClusterNode;
+use super::{ClusterNode, address};
 
 impl ClusterNode {
     /// Waits until the address for users differs from `current`, and returns it.
@@ -18,8 +18,7 @@ impl ClusterNode {
             let listen = membership.borrow_and_update().as_ref().map(|membership| membership.listen.ip());
             let has_users = manager.as_ref().is_some_and(|manager| manager.user_ca().is_some());
 
-            let wanted =
-                has_users.then(|| SocketAddr::new(listen.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), TLS_PORT));
+            let wanted = has_users.then(|| SocketAddr::new(listen.unwrap_or_else(address::any_address), TLS_PORT));
             if wanted != current {
                 return wanted;
             }
