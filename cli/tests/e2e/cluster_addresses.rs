@@ -91,6 +91,34 @@ fn nodes_reconnect_after_address_change() {
 }
 
 #[test]
+fn running_nodes_follow_managers_that_have_all_moved() {
+    let mut cluster = start(3);
+    cluster.host(1).ok(&["swarm", "init", "--advertise-addr", "eth0"]);
+    let manager_token = cluster.host(1).ok(&["swarm", "join-token", "-q", "manager"]);
+    let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
+    cluster.host(2).ok(&["swarm", "join", "--advertise-addr", "eth0", "--token", manager_token.trim(), "10.77.0.1"]);
+    cluster.host(3).ok(&["swarm", "join", "--advertise-addr", "10.77.0.3", "--token", token.trim(), "10.77.0.1"]);
+
+    // The worker's daemon keeps running, and remembers the addresses from its last session.
+    cluster.kill_daemon(1);
+    cluster.kill_daemon(2);
+    for number in 1..=3 {
+        change_address(cluster.host(number), &format!("10.77.0.1{number}"));
+    }
+    cluster.start_daemon(1);
+    cluster.start_daemon(2);
+
+    cluster.host(2).ok(&["swarm", "join", "--token", token.trim(), "10.77.0.11"]);
+    cluster.host(3).ok(&["swarm", "join", "--advertise-addr", "10.77.0.13", "--token", token.trim(), "10.77.0.12"]);
+
+    cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
+    cluster.wait_for("the new addresses are recorded", || {
+        ["host1", "host2", "host3"].map(|node| recorded_address(cluster.host(1), node))
+            == ["10.77.0.11 10.77.0.11:2377", "10.77.0.12 10.77.0.12:2377", "10.77.0.13"]
+    });
+}
+
+#[test]
 fn foreign_advertise_address_needs_a_local_address_and_causes_a_warning() {
     let node = crate::support::Node::start();
     let init = ["swarm", "init", "--advertise-addr=192.0.2.9", "--listen-addr=127.0.0.1"];

@@ -11,6 +11,7 @@
 //! - `cfssl`: the client for an external CA
 //! - `acme`: the client for an ACME server
 //! - `role`: transitions between standalone node, worker and manager
+//! - `reconnect`: `swarm join` on a member whose managers have moved
 //! - `projects`: the manager of the node's Compose projects
 //! - `recover`: recovery from a backup or from one manager's state
 //! - `rebuild`: the first node of a cluster that is rebuilt from a backup target
@@ -35,6 +36,7 @@ mod projects;
 mod readiness;
 mod rebuild;
 mod reconcile;
+mod reconnect;
 mod recover;
 mod removal;
 mod role;

@@ -19,7 +19,7 @@ use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind, certificate};
 
 /// The time allowed for a newly joined node to open its first session.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// An upper bound on the time that connected managers need to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -214,30 +214,6 @@ impl ClusterNode {
         }
     }
 
-    /// Reconnects to this node's cluster at new manager addresses. Needed when all managers moved while the node was
-    /// disconnected.
-    async fn rejoin_at(&self, current: &MembershipState, managers: &[SocketAddr]) -> Result<JoinResponse, Status> {
-        let mut updated = current.clone();
-        updated.managers = managers.iter().map(ToString::to_string).collect();
-        // The managers are reachable, but report that this node is no longer a member.
-        if let Err(error) = self.renew(&updated).await
-            && error.code() == Code::PermissionDenied
-        {
-            return Err(error);
-        }
-
-        self.update_managers(updated.managers).await;
-        let mut status = self.status.subscribe();
-        let connected = tokio::time::timeout(JOIN_TIMEOUT, status.wait_for(|status| status.error.is_none())).await;
-        if connected.is_err() {
-            let reason = self.status.borrow().error.clone().unwrap_or_default();
-            return Err(Status::unavailable(format!(
-                "no manager of this node's cluster responded at the given addresses: {reason}"
-            )));
-        }
-        Ok(JoinResponse { node: self.node_id().to_string(), role: api::types::NodeRole::from(current.role).into() })
-    }
-
     /// Handles `swarm join`: joins a cluster as a worker or manager.
     pub(super) async fn join(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
         let token: JoinToken = request
@@ -247,17 +223,14 @@ impl ClusterNode {
         let managers: Result<Vec<SocketAddr>, Status> =
             request.managers.iter().map(|manager| address::parse_manager(manager)).collect();
         let managers = managers?;
-        let is_disconnected_member = |current: &MembershipState| {
-            !self.has_session() && api::identity::digest_of_pem(&current.ca).is_ok_and(|digest| digest == token.digest)
-        };
-        if let Some(current) = self.membership().filter(|current| is_disconnected_member(current)) {
-            return self.rejoin_at(&current, &managers).await;
+        let address_flags =
+            AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
+        if self.is_disconnected_from(&token) {
+            return self.reconnect(&managers, address_flags).await;
         }
 
         let mut running = self.running.lock().await;
         self.require_standalone()?;
-        let address_flags =
-            AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&managers, None)?;
         Self::check_discard(&running, request.discard)?;
 
