@@ -290,6 +290,7 @@ impl Session {
                 proxy: self.proxy.status(),
                 standby_reports: Vec::new(),
                 project_backups: Vec::new(),
+                project_mounts: self.containers.project_mounts(),
                 ..self.description.borrow().clone()
             };
         }
@@ -326,6 +327,7 @@ impl Session {
             volumes,
             volume_ids,
             anonymous_volume_owners: self.volumes.by_slot().into_keys().map(|(service, _)| service).collect(),
+            project_mounts: self.containers.project_mounts(),
             handovers,
             replaced_volumes: self.volumes.replaced(),
             move_reports,

@@ -173,6 +173,7 @@ impl ContainerManagerInner {
         for volume in state.members(record.id).flat_map(|entry| &entry.record.volumes) {
             names.push(volume.name.clone());
             status.has_anonymous_volume |= volume.anonymous;
+            status.anonymous_paths.extend(volume.anonymous.then(|| volume.target.clone()));
         }
         status.volumes.extend(volumes.ids_of(names.iter()));
         status

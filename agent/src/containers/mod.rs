@@ -27,6 +27,7 @@ mod plugin_volumes;
 mod ports;
 mod preflight;
 mod probes;
+mod project_mounts;
 mod quarantine;
 mod readiness;
 mod replica_volumes;

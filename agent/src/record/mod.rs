@@ -335,6 +335,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         members: BTreeMap::new(),
         volumes: BTreeMap::new(),
         has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),
+        anonymous_paths: record.volumes.iter().filter(|it| it.anonymous).map(|it| it.target.clone()).collect(),
         storage: record.status.storage,
     }
 }

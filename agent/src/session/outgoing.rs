@@ -39,16 +39,23 @@ fn truncate(text: &mut String) {
 }
 
 /// Converts a node description to protobuf. If it is too large, its longest lists (volumes, attached containers,
-/// claims, backup policies) are truncated until it fits.
+/// claims, and those of projects) are truncated until it fits.
 pub fn description(description: model::NodeDescription) -> NodeDescription {
     let mut wire = NodeDescription::from(description);
     while wire.encoded_len() > PAYLOAD_MAX {
-        let lengths = [wire.volumes.len(), wire.attached.len(), wire.claims.len(), wire.project_backups.len()];
+        let lengths = [
+            wire.volumes.len(),
+            wire.attached.len(),
+            wire.claims.len(),
+            wire.project_backups.len(),
+            wire.project_mounts.len(),
+        ];
         let keep = lengths.into_iter().max().unwrap_or(0) / 2;
         wire.volumes.truncate(keep);
         wire.attached.truncate(keep);
         wire.claims.truncate(keep);
         wire.project_backups.truncate(keep);
+        wire.project_mounts.truncate(keep);
         if keep == 0 {
             break;
         }

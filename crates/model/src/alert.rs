@@ -75,11 +75,6 @@ impl AlertKind {
     pub fn is_immediate(self) -> bool {
         matches!(self, Self::Release | Self::Job)
     }
-
-    /// Returns whether a project manager knows of such problems.
-    pub fn occurs_in_projects(self) -> bool {
-        matches!(self, Self::Service | Self::Release | Self::Job | Self::Certificate)
-    }
 }
 
 /// A problem to report. It contains only text that a viewer may read.
@@ -99,6 +94,15 @@ pub struct Alert {
 }
 
 impl Alert {
+    /// The start of the key of an alert about data that the backups of a service lack.
+    pub const UNCOVERED_DATA: &str = "backup/uncovered:";
+
+    /// Returns whether a project manager knows of such problems.
+    pub fn occurs_in_projects(&self) -> bool {
+        use AlertKind::{Certificate, Job, Release, Service};
+        matches!(self.kind, Service | Release | Job | Certificate) || self.key.starts_with(Self::UNCOVERED_DATA)
+    }
+
     /// Creates a warning about `object`, which belongs to no node, stack or service.
     pub fn new(kind: AlertKind, object: &str, title: String, text: String) -> Self {
         Self {

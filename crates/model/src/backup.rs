@@ -95,7 +95,7 @@ pub struct BackupRepository {
     /// The node on which the volume was last seen.
     pub node: NodeId,
     pub hostname: String,
-    /// The services whose policies ask for the backups.
+    /// The services whose policies ask for the backups, or last did if `due_at` is not set.
     pub services: BTreeSet<String>,
     /// In the order in which they were made, whatever the clock said.
     pub backups: Vec<Backup>,

@@ -309,6 +309,8 @@ pub struct NodeDescription {
     pub replaced_volumes: BTreeMap<String, crate::Timestamp>,
     /// The backup policies of a swarm member's Compose projects, which the swarm's managers do not store.
     pub project_backups: Vec<crate::ProjectBackup>,
+    /// The volumes that the containers of Compose projects write to, sorted.
+    pub project_mounts: Vec<crate::ProjectMount>,
     /// The services that cannot publish a port on the node, each with the reason.
     pub port_conflicts: BTreeMap<crate::ServiceId, String>,
     pub proxy: crate::proxy::ProxyStatus,

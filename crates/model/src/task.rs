@@ -321,6 +321,9 @@ pub struct TaskStatus {
     /// Whether the container has an anonymous volume, which its image may have declared.
     #[serde(skip)]
     pub has_anonymous_volume: bool,
+    /// The paths of those volumes in their containers. An older node reports none.
+    #[serde(skip)]
+    pub anonymous_paths: BTreeSet<String>,
     /// The answer to [`Task::storage_check_since`].
     #[serde(skip)]
     pub storage: StorageCheck,

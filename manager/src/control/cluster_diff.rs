@@ -124,7 +124,9 @@ impl ClusterDiff {
         {
             bytes += self.write(change, &mut update);
         }
-        ClusterUpdate { version: self.state.version, partial: !self.is_sent(), ..update }
+
+        let is_scoped = !std::ptr::eq(self.state.whole(), Arc::as_ptr(&self.state));
+        ClusterUpdate { version: self.state.version, partial: !self.is_sent(), is_scoped, ..update }
     }
 
     /// Adds `change` to `update`, and returns its approximate size in bytes.

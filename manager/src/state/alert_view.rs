@@ -46,9 +46,9 @@ impl State {
 }
 
 fn is_about_stack(alert: &Alert, scope: &ReadScope) -> bool {
-    // A node's project is not the stack of the same name. Backups and standbys have a node too, but never name a
-    // project.
-    let is_about_project = alert.kind.occurs_in_projects() && !alert.node.is_empty();
+    // A node's project is not the stack of the same name. Repositories and standbys have a node too, but never
+    // name a project.
+    let is_about_project = alert.occurs_in_projects() && !alert.node.is_empty();
     !is_about_project && scope.includes(Some(alert.stack.as_str()))
 }
 

@@ -33,7 +33,7 @@ pub fn validate_report(node: &Node, reported: Vec<api::types::Alert>) -> Vec<Ale
         let title = format!("On {}: {}", node.name(), alert.title);
         bound(Alert { title, ..alert }.on_node(node))
     };
-    valid.filter(|alert| alert.kind.occurs_in_projects() && alert.key.is_ascii()).map(attribute).collect()
+    valid.filter(|alert| alert.occurs_in_projects() && alert.key.is_ascii()).map(attribute).collect()
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::proxy::ProxyStatus;
 use model::{
-    AddressClaim, MoveReport, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
-    StandbyCopy, StandbyReport, WireGuardEndpoint,
+    AddressClaim, MoveReport, Network, Node, NodeDescription, NodeId, NodeState, ProjectMount, ReservationStatus,
+    StandaloneEndpoint, StandbyCopy, StandbyReport, WireGuardEndpoint,
 };
 
 use super::text::{is_control, sanitize_line, take_bytes};
@@ -87,6 +87,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("volume plugins", kept.volume_plugins.len() < sent.volume_plugins.len()),
         ("volume names", kept.volumes.len() < sent.volumes.len()),
         ("backup policies of projects", kept.project_backups.len() < sent.project_backups.len()),
+        ("volumes of projects", kept.project_mounts.len() < sent.project_mounts.len()),
         ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
         ("moved volumes", kept.handovers.len() < sent.handovers.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
@@ -126,6 +127,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         missing_volume_plugins,
         volumes,
         project_backups,
+        project_mounts,
         volume_ids,
         anonymous_volume_owners,
         handovers,
@@ -152,6 +154,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
     let owners = anonymous_volume_owners.into_iter();
     let handovers = handovers.into_iter().filter(|(name, _)| is_name(name));
     let replaced_volumes = replaced_volumes.into_iter().filter(|(name, _)| is_name(name));
+    let project_mounts = project_mounts.into_iter().filter(|it| mount_names(it).into_iter().all(is_name));
+    let mount_size = |mount: &ProjectMount| mount_names(mount).map(str::len).iter().sum::<usize>();
     let project_backups = project_backups.into_iter().filter(|it| {
         [&it.volume, &it.service, &it.policy.target].into_iter().chain(&it.project).all(|name| is_name(name))
             && it.policy.to_schedule().check_limits().is_ok()
@@ -182,6 +186,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
         project_backups: take_bytes(project_backups, PROJECT_BACKUPS_MAX / divisor, project_backup_size).collect(),
+        project_mounts: take_bytes(project_mounts, PROJECT_BACKUPS_MAX / divisor, mount_size).collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
         anonymous_volume_owners: take_bytes(owners, VOLUME_IDS_MAX / divisor, |_| model::OBJECT_ID_LEN).collect(),
@@ -216,6 +221,10 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
 /// identify something else.
 fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.contains(is_control)
+}
+
+fn mount_names(mount: &ProjectMount) -> [&str; 3] {
+    [&mount.volume, &mount.project, &mount.service]
 }
 
 fn project_backup_size(model::ProjectBackup { volume, service, project, policy }: &model::ProjectBackup) -> usize {

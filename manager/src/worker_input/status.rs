@@ -7,13 +7,16 @@ use model::{Attachment, AttachmentSpec, ErrorText, Network, NetworkMode, Task, T
 
 use super::Sender;
 use super::description::is_unicast;
-use super::text::sanitize_multiline;
+use super::text::{sanitize_line, sanitize_multiline};
 use crate::assignment::is_address_owned_by;
 use crate::state::{BRIDGE, State};
 
 // Maximum lengths in bytes.
 const MESSAGE_MAX: usize = 1 << 10;
 const ERROR_MAX: usize = 8 << 10;
+const PATH_MAX: usize = 255;
+/// Maximum number of paths of anonymous volumes.
+const PATHS_MAX: usize = 16;
 /// Highest status revision accepted from an agent. The range above it is reserved for managers, which need a higher
 /// revision to orphan a task. Agents start counting from their clock in nanoseconds, which fits in an `i64`.
 const REVISION_MAX: u64 = u64::MAX - u32::MAX as u64;
@@ -40,6 +43,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         mut members,
         mut volumes,
         has_anonymous_volume,
+        anonymous_paths,
         storage,
     } = status;
     volumes.retain(|name, _| task.volumes.contains_key(name));
@@ -68,6 +72,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         members,
         volumes,
         has_anonymous_volume,
+        anonymous_paths: anonymous_paths.iter().take(PATHS_MAX).map(|path| sanitize_line(path, PATH_MAX)).collect(),
         storage: if task.storage_check_since.is_some() { storage } else { Default::default() },
     })
 }

@@ -75,6 +75,8 @@ messages! {
 
     ProjectBackup as "project_backup" { volume, service, project, policy: Required }
 
+    ProjectMount as "project_mount" { volume, project, service, is_exempt }
+
     NodeDescription as "node_description" {
         hostname,
         architecture,
@@ -95,6 +97,7 @@ messages! {
         missing_volume_plugins: List<Same>,
         volumes: List<Same>,
         project_backups: List<Message>,
+        project_mounts: List<Message>,
         volume_ids: Map<Same, Text>,
         anonymous_volume_owners: List<Text>,
         handovers: Map<Same, Text>,

@@ -34,6 +34,7 @@ messages! {
         members: Map<Same, Message>,
         volumes: Map<Same, Text>,
         has_anonymous_volume,
+        anonymous_paths: List<Same>,
         storage: Enum,
     }
 

@@ -266,6 +266,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             container: Some(container),
             members: Default::default(),
             has_anonymous_volume: false,
+            anonymous_paths: Default::default(),
             storage: model::StorageCheck::Unanswered,
         },
     }

@@ -32,7 +32,7 @@ pub async fn report_projects(cluster: &ClusterNode) -> Result<ProjectAlerts, Sta
     let reader = reader.ok_or_else(|| Status::failed_precondition("this node is not part of a swarm"))?;
     let (observer, found) = Observer::new(reader).find(NodeConditions::default()).await?;
 
-    let alerts = found.into_iter().filter(|alert| alert.kind.occurs_in_projects()).take(REPORTED_MAX);
+    let alerts = found.into_iter().filter(|alert| alert.occurs_in_projects()).take(REPORTED_MAX);
     let names = observer.snapshot.services().filter_map(|service| service.spec.owning_stack()).map(str::to_owned);
     let projects = explain::names::list(names.collect());
     Ok(ProjectAlerts { alerts: alerts.map(|alert| bound(alert).into()).collect(), projects })
@@ -111,7 +111,7 @@ impl Projects {
 
     /// Returns whether `alert` is about a project whose node has no current report.
     pub fn is_unknown(&self, alert: &Alert) -> bool {
-        alert.kind.occurs_in_projects() && self.member_of(alert).is_some_and(|member| member.alerts.is_none())
+        alert.occurs_in_projects() && self.member_of(alert).is_some_and(|member| member.alerts.is_none())
     }
 
     fn member_of(&self, alert: &Alert) -> Option<&Member> {

@@ -221,6 +221,9 @@ prop_compose! {
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
             missing_volume_plugins: plugins.iter().skip(1).cloned().collect(),
             volume_plugins: plugins.into_iter().collect(),
+            project_mounts: vec![model::ProjectMount {
+                volume: "data".into(), project: "shop".into(), service: "db".into(), is_exempt: true,
+            }],
             project_backups: vec![model::ProjectBackup {
                 volume: "data".into(), service: "db".into(), project: Some("shop".into()),
                 policy: model::BackupPolicy::new("offsite"),
@@ -317,6 +320,7 @@ prop_compose! {
     ) -> TaskStatus {
         let members = container.iter().map(|status| (message.clone(), status.clone())).collect();
         TaskStatus {
+            anonymous_paths: volumes.keys().cloned().collect(),
             state, revision, at, message, error, container, members, volumes, has_anonymous_volume, storage,
         }
     }

@@ -126,6 +126,7 @@ fn status() -> TaskStatus {
         container: None,
         members: Default::default(),
         has_anonymous_volume: false,
+        anonymous_paths: Default::default(),
         storage: model::StorageCheck::Unanswered,
     }
 }
