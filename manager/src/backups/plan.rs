@@ -298,8 +298,7 @@ impl<'a> Planner<'a> {
     fn tidy(&mut self, repository: &BackupRepository) {
         let is_covered = self.covered.contains(&repository.id) || repository.owner == BackupOwner::Cluster;
         if !is_covered && repository.due_at.is_set() {
-            let mut next =
-                BackupRepository { due_at: Timestamp::NEVER, services: BTreeSet::new(), ..repository.clone() };
+            let mut next = BackupRepository { due_at: Timestamp::NEVER, ..repository.clone() };
             records::clear_failure(&mut next, BackupOperation::Backup);
             self.put(next);
         }

@@ -210,6 +210,11 @@ fn of_projects(state: &State) -> Vec<Source> {
             service.project_backups().for_each(|wanted| add(node, wanted));
         }
     }
+    for former in state.former_services.values() {
+        if let Some(node) = former.spec.placement.node.and_then(|node| state.nodes.get(&node)) {
+            state.continued_backups(former).for_each(|wanted| add(node, wanted));
+        }
+    }
     for node in state.nodes.values().filter(|node| !state.has_left(node)) {
         node.description.project_backups.iter().for_each(|wanted| add(node, wanted.clone()));
     }

@@ -44,11 +44,12 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
 /// How long a former service is kept. Watchtower removes all outdated containers before it creates the first copy.
 const FORMER_SERVICE_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Deletes the former services that have expired.
+/// Deletes the former services that have expired, unless their backups continue.
 pub fn forget_services(state: &State, now: Timestamp, plan: &mut Plan) {
     let mut scratch = Plan { limits: plan.limits, ..Plan::default() };
     for (name, former) in &state.former_services {
-        if scratch.has_elapsed(former.meta.updated_at, FORMER_SERVICE_LIFETIME, now) {
+        let has_backups = state.continued_backups(former).next().is_some();
+        if !has_backups && scratch.has_elapsed(former.meta.updated_at, FORMER_SERVICE_LIFETIME, now) {
             plan.commands.push(Command::ForgetService { name: name.clone() });
         }
     }

@@ -7,7 +7,7 @@ use api::backup::S3Access;
 pub use backup::Password;
 use imbl::OrdMap;
 use model::access::ReadScope;
-use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, VolumeUser};
+use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, Service, VolumeUser};
 
 use super::State;
 use super::rebuild::Rebuild;
@@ -105,7 +105,18 @@ impl Backups {
 impl State {
     /// Returns the backup policies of the Compose projects in this state, for [`model::NodeDescription`].
     pub fn project_backups(&self) -> Vec<ProjectBackup> {
-        self.services.values().flat_map(model::Service::project_backups).collect()
+        let former = self.former_services.values().flat_map(|service| self.continued_backups(service));
+        self.services.values().flat_map(Service::project_backups).chain(former).collect()
+    }
+
+    /// Returns the policies of a former service whose volumes the container that took its place still writes to.
+    /// Docker's own Compose creates such containers, and knows no `x-orca-backup`.
+    pub(crate) fn continued_backups(&self, former: &Service) -> impl Iterator<Item = ProjectBackup> {
+        let node = former.spec.placement.node.and_then(|node| self.nodes.get(&node));
+        former.project_backups().filter(move |wanted| {
+            let mut mounts = node.into_iter().flat_map(|node| &node.description.project_mounts);
+            mounts.any(|mount| mount.volume == wanted.volume && mount.belongs_to(former))
+        })
     }
 
     /// Returns the repositories of the stacks in `scope`, and the targets that they use or may use.

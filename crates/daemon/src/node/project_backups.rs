@@ -18,12 +18,12 @@ impl PolicyReporter {
     pub fn start(store: Arc<Store>, description: watch::Sender<NodeDescription>) -> Self {
         let mut changes = store.watch();
         // A first session without the policies would look as if they had been removed.
-        publish(&description, policies(&store));
+        publish(&description, store.snapshot().project_backups());
 
         let published = description.clone();
         let task = tokio::spawn(async move {
             while changes.changed().await.is_ok() {
-                publish(&published, policies(&store));
+                publish(&published, store.snapshot().project_backups());
             }
         });
         Self { description, task }
@@ -43,9 +43,4 @@ fn publish(description: &watch::Sender<NodeDescription>, policies: Vec<ProjectBa
         description.project_backups = policies;
         has_changed
     });
-}
-
-fn policies(store: &Store) -> Vec<ProjectBackup> {
-    let state = store.snapshot();
-    state.services.values().flat_map(|service| service.project_backups()).collect()
 }

@@ -135,6 +135,7 @@ pub fn update_records(state: &mut State, stored: &BTreeMap<RepositoryId, Vec<Sna
         let is_companion = |it: &&BackupRepository| {
             it.target == repository.target
                 && it.node == repository.node
+                && it.due_at.is_set() == repository.due_at.is_set()
                 && !it.services.is_disjoint(&repository.services)
         };
         let is_complete = |backup: &Backup| {
