@@ -1,8 +1,12 @@
 //! Volume affinity: schedules a task on the node that holds its data (ADRs 60 and 80).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Placement, Service, SlotVolume, Task, VolumeUser};
+use model::{
+    Availability, ClusterVolume, Node, NodeId, NodeState, Placement, Service, SlotVolume, Task, VolumeFallback,
+    VolumeUser,
+};
 
 use crate::state::{State, Volumes};
 
@@ -64,7 +68,11 @@ fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &
         Some(node) if wanted.name_on(node) != volume.name => {
             let location =
                 format!("volume {} is named after {}, whose hostname has changed", volume.name, volume.hostname);
-            VolumeAffinity { nodes: BTreeSet::new(), location, remedy: choices_without_data(&volume.name, &[volume]) }
+            VolumeAffinity {
+                nodes: BTreeSet::new(),
+                location,
+                remedy: choices_without_data(state, &volume.name, &[volume]),
+            }
         }
         _ => affinity(state, &volume.name, &[volume], &[]),
     }
@@ -196,15 +204,16 @@ fn undecided(name: &str, hosts: &[String]) -> VolumeAffinity {
 }
 
 /// Returns the operator's choices for a task that cannot reach the `copies` of its volume.
-fn choices_without_data(name: &str, copies: &[&ClusterVolume]) -> String {
-    let host = match copies {
-        [only] => host_of(only),
-        _ => "NODE".into(),
-    };
-    format!(
-        "make that node available to the task, move the data with `orca volume move --to NODE {name}`, or start \
-         without the data: `orca volume rm --cluster --accept-data-loss --node {host} {name}`"
-    )
+fn choices_without_data(state: &State, name: &str, copies: &[&ClusterVolume]) -> String {
+    let standbys = || state.standbys.values().map(Arc::as_ref);
+    let mut fallbacks =
+        copies.iter().map(|copy| VolumeFallback::find(name, copy.node, standbys(), state.backups.all()));
+    let fallback = fallbacks.find(|it| *it != VolumeFallback::default()).unwrap_or_default();
+
+    match copies {
+        [only] => fallback.advice(name, &host_of(only)),
+        _ => fallback.advice(name, "NODE"),
+    }
 }
 
 fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: &[&Node]) -> VolumeAffinity {
@@ -227,14 +236,13 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
         .iter()
         .filter_map(|id| state.nodes.get(id))
         .any(|it| it.state == NodeState::Ready && !it.has_failed_disk());
-    let has_standby = recorded.iter().filter_map(|it| state.standby_of(name, it.node)).any(|it| it.newest().is_some());
-    let remedy = match (is_reachable, has_standby) {
-        (true, _) => format!(
+    let remedy = if is_reachable {
+        format!(
             "change the service or that node so that the task fits, or move the data with \
              `orca volume move --to NODE {name}`"
-        ),
-        (false, true) => format!("make that node available, or use the standby copy: `orca volume promote {name}`"),
-        (false, false) => choices_without_data(name, recorded),
+        )
+    } else {
+        choices_without_data(state, name, recorded)
     };
     VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy }
 }
