@@ -141,6 +141,8 @@ pub enum Error {
          service's `volumes` to keep them there until you have moved them"
     )]
     MovedVolume { old: String, new: String },
+    #[error("{0}")]
+    UncopiedVolume(String),
     #[error(
         "{mount} would hide the files that the replica has at {target}, in its anonymous volume {anonymous}: {remedy}"
     )]
@@ -332,6 +334,7 @@ impl Error {
             | Self::HiddenFiles { .. }
             | Self::HiddenData { .. }
             | Self::MovedVolume { .. }
+            | Self::UncopiedVolume(_)
             | Self::Log(_)
             | Self::OomScore { .. }
             | Self::NotAttachable(_)

@@ -40,6 +40,8 @@ impl ContainerManager {
         }
 
         let Ok(image) = executor.image(&spec.image).await else { return Ok(()) };
+        let declared = image.config.config.volumes.keys().map(|path| model::clean_container_path(path)).collect();
+        service.check_image_volumes(container, &declared).map_err(Error::UncopiedVolume)?;
         executor.check_paths(&spec, image.clone()).await?;
         executor.check_user(&spec, image).await
     }

@@ -69,7 +69,9 @@ impl Error {
             Self::Spec { key, .. } => &format!("invalid {key}"),
             Self::Volume { name, .. } => &format!("volume {name} cannot be used"),
             Self::HiddenFiles { .. } => "an anonymous volume would hide the new files of its image",
-            Self::HiddenData { .. } | Self::MovedVolume { .. } => "it would not find the data in its anonymous volume",
+            Self::HiddenData { .. } | Self::MovedVolume { .. } | Self::UncopiedVolume(_) => {
+                "it would not find the data in its anonymous volume"
+            }
             Self::Template { kind, name, .. } => &format!("cannot render the template of {kind} {name}"),
             Self::Network { name, .. } => &format!("network {name} cannot be used"),
             Self::NoAddress { network, .. } => &format!("cannot allocate an address in network {network}"),

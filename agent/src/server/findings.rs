@@ -70,6 +70,7 @@ fn invalid_setting(error: &Error) -> SettingFinding {
         Error::Setting(invalid) => (invalid.setting, invalid.value.as_str()),
         Error::NameInUse { .. } => (Setting::ContainerName, ""),
         Error::Volume { name, .. } => (Setting::Volume, name.as_str()),
+        Error::UncopiedVolume(_) => (Setting::VolumeTarget, ""),
         Error::OomScore { .. } => (Setting::OomScoreAdj, ""),
         Error::Log(LogError::Option { option, .. } | LogError::Value { option, .. }) => {
             (Setting::LogOption, option.as_str())

@@ -26,8 +26,7 @@ pub fn apply(project: &Project, service: Service, spec: &mut ServiceSpec, diagno
         if let Some(policy) = standby(&volume, diagnostics) {
             match spec.check_standby_volume(&name) {
                 Ok(()) => spec.volume_policies.entry(name).or_default().standby = Some(policy),
-                Err(reason) if spec.is_swarm() => volume.invalid(STANDBY_ATTRIBUTE, reason, diagnostics),
-                Err(reason) => volume.no_effect(STANDBY_ATTRIBUTE, reason, diagnostics),
+                Err(reason) => volume.invalid(STANDBY_ATTRIBUTE, reason, diagnostics),
             }
         }
     }

@@ -16,6 +16,7 @@ pub mod cluster_volumes;
 mod conflict;
 pub mod containers;
 pub mod convergence;
+pub mod declared_volumes;
 pub mod disk_usage;
 pub mod drain;
 mod error;

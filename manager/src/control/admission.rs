@@ -29,6 +29,7 @@ impl ControlApi {
             crate::backups::check_targets(state, commands)?;
         }
         super::global_services::check_placement(state, commands).map_err(|error| to_status(&Error::from(error)))?;
+        super::standby_nodes::check(state, commands)?;
         super::certificates::check_user_certificates(state, commands)
     }
 

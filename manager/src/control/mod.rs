@@ -27,6 +27,7 @@ mod secrets;
 mod services;
 mod stack_diff;
 mod stacks;
+mod standby_nodes;
 mod unlock_key;
 mod users;
 pub(crate) mod volumes;

@@ -3,6 +3,7 @@
 
 mod access;
 mod cluster_backup;
+mod declared_volumes;
 mod names;
 mod registry;
 mod registry_tunnel;

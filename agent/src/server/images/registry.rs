@@ -403,7 +403,7 @@ impl Preferred {
 }
 
 /// Looks up the tag of `name` on every manager that responds.
-async fn tag_on_managers(service: &ImagesService, name: &Reference) -> Result<Option<TagInfo>, Status> {
+pub async fn tag_on_managers(service: &ImagesService, name: &Reference) -> Result<Option<TagInfo>, Status> {
     let store = service.node().images.clone();
     let wanted = name.clone();
     let local = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
@@ -418,6 +418,15 @@ async fn provenance(service: &ImagesService, digest: Digest) -> Result<Option<Pr
 
 /// Returns when the registry's image `name` was created, in seconds since the Unix epoch.
 async fn created_in_registry(service: &ImagesService, name: &Reference, accounts: &[Credentials]) -> Option<i64> {
+    model::rfc3339::parse_utc(config_in_registry(service, name, accounts).await?.created.as_deref()?)
+}
+
+/// Returns the configuration of the registry's image `name` for this node's platform.
+pub async fn config_in_registry(
+    service: &ImagesService,
+    name: &Reference,
+    accounts: &[Credentials],
+) -> Option<ImageConfig> {
     let registries = service.registries();
     let host = Platform::host();
     let logins: Vec<Option<Credentials>> = accounts.iter().cloned().map(Some).chain([None]).collect();
@@ -425,10 +434,7 @@ async fn created_in_registry(service: &ImagesService, name: &Reference, accounts
         let remote = RemoteRef { reference: name.clone(), credentials };
         match tokio::time::timeout(RESOLVE_TIMEOUT, registries.remote_image(&remote, &host)).await.ok()? {
             Err(error) if error.is_denial() => {}
-            done => {
-                let config = ImageConfig::parse(&name.familiar(), &done.ok()?.config).ok()?;
-                return model::rfc3339::parse_utc(config.created.as_deref()?);
-            }
+            done => return ImageConfig::parse(&name.familiar(), &done.ok()?.config).ok(),
         }
     }
     None

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::access::ImageAccess;
 use super::visible::VisibleImages;
-use super::{cluster_backup, names, registry, registry_tunnel, remote, save};
+use super::{cluster_backup, declared_volumes, names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
@@ -124,6 +124,7 @@ delegate! {
     registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
     registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
     registry::pin(wire::PinRequest) -> wire::PinResponse;
+    declared_volumes::get_declared_volumes(wire::GetDeclaredVolumesRequest) -> wire::GetDeclaredVolumesResponse;
     registry::distribute(wire::DistributeRequest) -> wire::DistributeResponse;
     remote::inspect_distribution(wire::InspectDistributionRequest) -> wire::InspectDistributionResponse;
     remote::search(wire::SearchRequest) -> wire::SearchResponse;

@@ -10,7 +10,7 @@ use super::wait::change_failed;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, reporter};
-use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
+use crate::registry::{ResolveImage, credentials, credentials_to_store, pin_images, pull_private};
 
 /// Creates a service and waits for it to converge.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
@@ -29,6 +29,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     if resolves {
         pin_images(&mut client, std::slice::from_mut(&mut spec), &[], ResolveImage::Always).await?;
     }
+    client::declared_volumes::check(&client, std::slice::from_ref(&spec), credentials).await?;
     if with_registry_auth {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }

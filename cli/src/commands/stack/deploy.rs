@@ -16,7 +16,7 @@ use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
 use crate::error::Result;
 use crate::output::reporter;
-use crate::registry::{ResolveImage, credentials_to_store, pull_private};
+use crate::registry::{ResolveImage, credentials, credentials_to_store, pull_private};
 
 /// Arguments of `orca stack deploy`.
 #[derive(Debug, clap::Args)]
@@ -74,6 +74,7 @@ pub async fn build_request(
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
     let built = images::pin(client, loaded, &mut stack.services, &before, image_options).await?;
+    client::declared_volumes::check(client, &stack.services, credentials).await?;
     let request = ApplyStackRequest {
         registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,
         stack: Some(stack.into()),

@@ -68,14 +68,17 @@ fn method_and_exclusions_are_read() {
 }
 
 #[test]
-fn standby_has_defaults_in_a_stack_and_a_warning_under_up() {
+fn standby_has_defaults_in_a_stack_and_is_refused_under_up() {
     for (value, is_set) in [("{}", true), ("true", true), ("${UNSET:-true}", true), ("false", false)] {
         let text = file(&format!("x-orca-standby: {value}"));
         let spec = stack_of(text, &as_stack()).unwrap().services.remove(0);
         assert_eq!(spec.volume_policies.get("p_data").and_then(|it| it.standby), is_set.then(StandbyPolicy::default));
 
-        assert!(stack(text).services[0].volume_policies.is_empty());
-        assert_eq!(warnings(text).concat().contains("x-orca-standby has no effect"), is_set);
+        if is_set {
+            assert!(translation_errors(text).concat().contains("deploy it as a stack"));
+        } else {
+            assert!(stack(text).services[0].volume_policies.is_empty());
+        }
     }
 }
 

@@ -117,6 +117,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.image.v1.Images/Pull", ImageLookup),
     ("/orca.image.v1.Images/Resolve", ImageLookup),
     ("/orca.image.v1.Images/Pin", ImageLookup),
+    ("/orca.image.v1.Images/GetDeclaredVolumes", ImageLookup),
     ("/orca.image.v1.Images/InspectDistribution", ImageLookup),
     ("/orca.image.v1.Builder/Build", OwnImages),
     ("/orca.image.v1.Builder/ListBuildCache", Redacted),

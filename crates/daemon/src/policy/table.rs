@@ -180,6 +180,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.image.v1.Images/Pull", DEPLOYER.restrict::<image::PullRequest>().audited()),
     ("/orca.image.v1.Images/Resolve", DEPLOYER),
     ("/orca.image.v1.Images/Pin", DEPLOYER),
+    ("/orca.image.v1.Images/GetDeclaredVolumes", DEPLOYER),
     ("/orca.image.v1.Images/InspectDistribution", DEPLOYER),
     ("/orca.image.v1.Images/Tag", DEPLOYER.audited()),
     ("/orca.image.v1.Images/Distribute", DEPLOYER.audited()),

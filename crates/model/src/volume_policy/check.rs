@@ -56,7 +56,7 @@ impl ServiceSpec {
 
     fn standby_obstacle(&self, name: &str) -> Option<&'static str> {
         if !self.is_swarm() || self.belongs_to_node() {
-            Some("a Compose project stays on its node; deploy it as a stack")
+            Some("a Compose project stays on its node; deploy it as a stack, or set the key to false")
         } else if self.mode.is_global() {
             Some("a global service mounts it, and its tasks cannot change nodes; use a backup instead")
         } else if self.volume_mounts().any(|(own, spec)| own == name && !spec.driver_opts.is_empty()) {
