@@ -86,7 +86,9 @@ fn promotion_loses_only_what_it_states_and_a_drain_loses_nothing() {
     cluster.host(2).ok(&["exec", container.trim(), "sh", "-c", "echo late >/data/row"]);
     wait_for_reason(&cluster, "failover is manual");
     fails(cluster.host(1), "volume promote shop_data", "the writes to shop_data, shop_wal since");
-    fails(cluster.host(1), "volume promote --accept-data-loss shop_data", "--node-is-off");
+    for flags in ["", " --accept-data-loss", " --node-is-off"] {
+        fails(cluster.host(1), &format!("volume promote{flags} shop_data"), "--accept-data-loss --node-is-off");
+    }
 
     cluster.kill_daemon(2);
     ok(cluster.host(1), "volume promote --accept-data-loss --node-is-off shop_data");

@@ -127,19 +127,25 @@ pub fn requested_promotion(
     }
 
     let is_unfenced = state.is_unfenced(standby);
-    if !dry_run {
-        if is_lost && !accept_data_loss {
-            return Err(refused(format!("{loss}. To continue, add --accept-data-loss")));
-        } else if is_unfenced && !is_source_off {
-            let node = state.source_name(standby);
-            return Err(refused(format!(
-                "a task may still be writing on {node}. Switch it off, and add --node-is-off"
-            )));
-        }
+    let is_confirmed = (accept_data_loss || !is_lost) && (is_source_off || !is_unfenced);
+    if !dry_run && !is_confirmed {
+        return Err(refused(format!("{loss}. {}", confirmation(state, standby))));
     }
 
     let commands = if dry_run { Vec::new() } else { start(state, standby, new.clone()) };
     Ok((PromoteVolumeResponse { volume_move: Some(new.into()), loss, is_unfenced }, commands))
+}
+
+/// Names every flag that the promotion from a lost source needs.
+fn confirmation(state: &State, standby: &Standby) -> String {
+    if !state.is_unfenced(standby) {
+        return "To continue, add --accept-data-loss".into();
+    }
+
+    let node = state.source_name(standby);
+    format!(
+        "A task may still be writing on {node}. Switch it off, and repeat this with --accept-data-loss --node-is-off"
+    )
 }
 
 /// Describes the volumes that share a replica with those of `standby`, and are no longer on its source.
