@@ -130,6 +130,8 @@ pub enum Error {
     NoSuchSnapshot { volume: String, name: String },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
+    #[error("volume {name}: the copy was abandoned because it needs a pause of more than {limit:?}; {advice}")]
+    PauseExceeded { name: String, limit: std::time::Duration, advice: String },
     #[error(
         "the image has new files in {target}, which the replica's anonymous volume there would hide. If {target} holds \
          code, remove its VOLUME or mount, or give the service the label {label}=true (deploy.labels), so that each \

@@ -98,8 +98,7 @@ impl Passes {
         if let Some(omissions) = copied {
             Ok(Moment { wall, instant, pause: Some(pause), omissions })
         } else if pause >= limit {
-            let reason = format!("the copy was abandoned because it needs a pause of more than {limit:?}; {advice}");
-            Err(failure(volumes, reason))
+            Err(Error::PauseExceeded { name: volumes.join(", "), limit, advice: advice.into() })
         } else {
             Err(failure(volumes, "a container was stopped during the copy; try again"))
         }

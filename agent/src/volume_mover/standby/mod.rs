@@ -1,10 +1,12 @@
 //! This node's part in standby copies (ADR 119).
 //!
 //! - `source`: captures the volumes for their holder
+//! - `backoff`: spaces out captures that exceed their pause
 //! - `holder`: refreshes, reports and deletes a copy
 //! - `transfer`: the protocol between the two
 //! - `moves`: promotes a copy, or starts a move from it
 
+mod backoff;
 mod holder;
 mod moves;
 mod source;
@@ -31,6 +33,7 @@ pub(super) struct Standbys {
     /// Each lock is held while the files of its copy are used.
     held: KeyedLocks<StandbyId, Mutex<Cache>>,
     captures: Mutex<source::CaptureLimit>,
+    backoff: Mutex<backoff::Backoff>,
 }
 
 /// What a holder has to do with a copy.

@@ -85,11 +85,14 @@ impl VolumeMover {
 
         let volumes = &self.node.volumes;
         volumes.verify(&standby.volumes)?;
+        self.check_backoff(standby)?;
         if let Err(wait) = self.admit_capture(standby) {
             return transfer::send(connection, &Reply::NotDue(wait));
         }
 
-        let capture = self.capture(standby, connection)?;
+        let captured = self.capture(standby, connection);
+        let capture = self.standbys.backoff.lock().record(standby, captured, clock::now().monotonic)?;
+
         let mut offer = Offer { pause: capture.pause, omissions: capture.omissions.warning(), ..Offer::default() };
         for (name, directory) in &capture.directories {
             let labels = volumes.get(name).ok_or_else(|| Error::NoSuchVolume(name.clone()))?.spec.labels;
@@ -101,6 +104,12 @@ impl VolumeMover {
         transfer::send_capture(connection, offer, &capture.directories, || capture.check())
     }
 
+    fn check_backoff(&self, standby: &StandbyAssignment) -> Result<()> {
+        let mut backoff = self.standbys.backoff.lock();
+        backoff.retain(|volumes| self.assigned.borrow().standbys.values().any(|(it, _)| it.volumes == *volumes));
+        backoff.check(standby, clock::now().monotonic)
+    }
+
     fn admit_capture(&self, standby: &StandbyAssignment) -> Result<(), Duration> {
         let mut limit = self.standbys.captures.lock();
         limit.0.retain(|id, _| self.assigned.borrow().standbys.contains_key(id));
@@ -109,12 +118,13 @@ impl VolumeMover {
 
     /// Captures the volumes, unless the connection ends first.
     fn capture(&self, standby: &StandbyAssignment, connection: &mut Connection<impl Read + Write>) -> Result<Capture> {
+        let longest_wait = self.standbys.backoff.lock().next_wait(standby);
         let request = Request {
             volumes: standby.volumes.keys().cloned().collect(),
             purpose: Purpose::Standby,
             max_pause: standby.max_pause,
             hooks: Vec::new(),
-            keep_for: standby.interval.saturating_add(SHADOW_GRACE),
+            keep_for: longest_wait.saturating_add(SHADOW_GRACE),
         };
         let captures = self.node.captures.clone();
         let (sender, receiver) = mpsc::channel();

@@ -396,3 +396,29 @@ fn restore_makes_one_capture_due_immediately() {
     assert_eq!(limit.admit(&restored, now), Err(before.interval));
     assert_eq!(limit.admit(&before, now), Err(before.interval));
 }
+
+#[test]
+fn overruns_double_the_wait_until_a_success_or_a_new_setting() {
+    let standby = assignment(StandbyMode::Refresh);
+    let overrun =
+        || Err::<(), _>(Error::PauseExceeded { name: String::new(), limit: Duration::ZERO, advice: String::new() });
+    let mut backoff = backoff::Backoff::default();
+
+    let mut attempts = Vec::new();
+    for now in (0..11_000).map(Duration::from_secs) {
+        if backoff.check(&standby, now).is_ok() {
+            attempts.push(now.as_secs());
+            backoff.record(&standby, overrun(), now).unwrap_err();
+        }
+    }
+    assert_eq!(attempts, [0, 60, 180, 420, 900, 1860, 3780, 7380, 10_980]);
+
+    let now = Duration::from_secs(11_000);
+    let other_holder = StandbyAssignment { id: StandbyId::from_random(99), ..standby.clone() };
+    assert!(backoff.check(&other_holder, now).is_err());
+    let relaxed = StandbyAssignment { max_pause: Duration::from_secs(9), ..standby.clone() };
+    assert!(backoff.check(&relaxed, now).is_ok());
+
+    backoff.record(&standby, Ok(()), now).unwrap();
+    assert!(backoff.check(&standby, now).is_ok());
+}
