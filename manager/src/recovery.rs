@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use api::swarm::RestoreHeader;
 use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
 
 use crate::backup::Backup;
@@ -68,6 +69,20 @@ pub async fn issue_certificate(
     let request = ca::Request { node, role: NodeRole::Manager, cluster: cluster.id, public_key, validity };
     let issued = ca::external::issue(signers, identity, request, &seed.certificate_request, now()).await?;
     Ok((cluster.id, identity.trust_bundle(), ca::issuer_digest(identity)?, issued))
+}
+
+/// Withdraws what may have been revoked since `backup` was made: its join tokens, the certificates of its users unless
+/// `header` keeps them, and the workers that `header` names.
+///
+/// # Errors
+/// Returns [`Error::Rejected`] if the backup lacks one of those nodes.
+pub fn withdraw_access(backup: &mut State, header: &RestoreHeader) -> Result<(), Error> {
+    backup.remove_saved_workers(&header.remove_nodes, now())?;
+    backup.replace_join_secrets(ca::new_secret()?, ca::new_secret()?);
+    if !header.keep_users {
+        backup.lock_out_users(now());
+    }
+    Ok(())
 }
 
 /// Stages the state from a backup, with this node as the only manager.

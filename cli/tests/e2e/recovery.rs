@@ -6,6 +6,7 @@ use testkit::Cluster;
 
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::cluster_identity::CfsslServer;
+use crate::volume_moves::{fails, ok};
 
 fn container_pid(cluster: &Cluster, number: usize) -> String {
     let host = cluster.host(number);
@@ -148,6 +149,26 @@ fn restored_definition_does_not_return_to_older_data() {
 
     ok("service update -q --force db");
     assert_eq!(ok("ps --format {{.Mounts}}"), "old\n");
+}
+
+#[test]
+fn restore_keeps_out_a_named_worker_and_the_old_join_token() {
+    let mut cluster = start(3);
+    cluster.form(1, 1);
+    let host = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().display();
+    std::fs::write(dir.path().join("key"), ok(host, &format!("swarm backup -q {path}/backup"))).unwrap();
+    let token = ok(host, "swarm join-token -q worker");
+    ok(host, "swarm leave --force");
+
+    let restore = format!("swarm restore --key-file {path}/key --advertise-addr 10.77.0.1 {path}/backup");
+    fails(host, &format!("{restore} --remove-node typo"), "typo");
+    ok(host, &format!("{restore} --remove-node host2"));
+
+    cluster.wait_for("the worker is rejected", || ok(cluster.host(2), "info").contains("removed"));
+    assert_eq!(node_ls(host), ["host1 Ready Active Leader"]);
+    fails(cluster.host(3), &format!("swarm join --token {} 10.77.0.1", token.trim()), "token");
 }
 
 #[test]

@@ -228,16 +228,33 @@ fn every_manager_listens_while_the_cluster_has_users() {
 }
 
 #[test]
-fn restore_warns_about_the_users_of_the_backup() {
+fn restore_accepts_no_earlier_key_or_token_unless_asked() {
     let node = Node::start_with(&LISTEN);
+    let orca = |bundle: &Path| as_user(node.host_command(orca_binary()), bundle, &["secret", "ls"]);
+    let token = || node.ok(&["swarm", "join-token", "-q", "manager"]);
+    let restore = |flags: &[&str]| {
+        node.ok(&["swarm", "leave", "--force"]);
+        let restore = ["swarm", "restore", "--discard", "--key-file=key", "--advertise-addr=127.0.0.1", "backup"];
+        node.ok(&[&restore, flags].concat())
+    };
+
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
-    create(&node, &["ann", "--role=admin"]);
+    let ann = create(&node, &["ann", "--role=admin"]);
+    let old_token = token();
     node.file("key", &node.ok(&["swarm", "backup", "-q", "backup"]));
     node.ok(&["user", "revoke", "ann"]);
-    node.ok(&["swarm", "leave", "--force"]);
-    let restore = ["swarm", "restore", "--discard", "--key-file=key", "--advertise-addr=127.0.0.1", "backup"];
-    let text = run(node.orca_command(&restore)).unwrap();
-    assert!(text.contains("revoked after the backup: ann (admin)"), "{text}");
+
+    let text = restore(&[]);
+    assert!(text.contains("locked out"), "{text}");
+    assert!(text.contains("ann (admin)"), "{text}");
+    assert_ne!(token(), old_token);
+
+    let renewed = node.files().join(node.ok(&["--config=config", "user", "renew", "ann", "-o", "renewed"]).trim());
+    node.wait_for("the new key works", || run(orca(&renewed)).is_ok());
+    assert_fails(orca(&ann), "revoked");
+
+    restore(&["--keep-users"]);
+    node.wait_for("the key of the backup works", || run(orca(&ann)).is_ok());
 }
 
 #[test]

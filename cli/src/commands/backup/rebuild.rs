@@ -37,6 +37,9 @@ pub struct RebuildArgs {
     /// Check the servers, and show what the backup has
     #[arg(long)]
     dry_run: bool,
+    /// Accept the keys of the backup's users, including any that were revoked since
+    #[arg(long)]
+    keep_users: bool,
     /// Start nothing until this many nodes have joined, and then let them share all places
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
@@ -69,6 +72,7 @@ pub async fn rebuild(choice: &ConnectionOptions, host: &DaemonTarget, args: Rebu
         dry_run: args.dry_run,
         nodes: args.nodes.unwrap_or_default(),
         hostnames: Vec::new(),
+        keep_users: args.keep_users,
         listen_address: args.addresses.listen,
         advertise_address: args.addresses.advertise,
         data_path_address: args.addresses.data_path,

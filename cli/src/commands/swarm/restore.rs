@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::swarm::RestoreHeader;
+use api::swarm::{RestoreHeader, RestoreResponse};
 
 use super::backup::KEY_PROMPT;
 use super::read_key;
@@ -33,6 +33,12 @@ pub struct RestoreArgs {
     /// Leave nodes drained or paused as in the backup, even if that stops services
     #[arg(long)]
     keep_availability: bool,
+    /// Accept the keys of the backup's users, including any that were revoked since
+    #[arg(long)]
+    keep_users: bool,
+    /// Keep out a worker that was removed since the backup (repeatable)
+    #[arg(long, value_name = "NODE")]
+    remove_node: Vec<String>,
     /// Restore even if a manager of the original swarm is still reachable
     #[arg(short, long)]
     force: bool,
@@ -48,24 +54,19 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let header = RestoreHeader {
         key: key.reveal().to_vec(),
-        listen_address: args.addresses.listen,
-        advertise_address: args.addresses.advertise,
-        data_path_address: args.addresses.data_path,
+        listen_address: args.addresses.listen.clone(),
+        advertise_address: args.addresses.advertise.clone(),
+        data_path_address: args.addresses.data_path.clone(),
         discard: args.discard,
         force: args.force,
-        activate: args.activate,
+        activate: args.activate.clone(),
         keep_availability: args.keep_availability,
+        keep_users: args.keep_users,
+        remove_nodes: args.remove_node.clone(),
     };
 
     let backup = Source::open(&args.file).await?;
     let reply = client::upload::restore(&client, header, backup.chunks()).await.into_result()?;
-    if !reply.users.is_empty() {
-        crate::output::options::warn(&format!(
-            "these users have access, even if they were revoked after the backup: {}. To revoke one again, run \
-             `orca user revoke NAME`.",
-            reply.users.join(", ")
-        ));
-    }
     let removed_notice = match reply.removed.as_slice() {
         [] => String::new(),
         removed => format!(
@@ -82,6 +83,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
         "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}{differences}\n{UNCHECKED}\n",
         reply.node, reply.cluster, reply.address
     ))?;
+    format::write(&describe_access(&reply, &args))?;
 
     let key = client::swarm::change_key(&mut client, api::control::UnlockKeyChange::Keep).await?;
     if !key.is_empty() {
@@ -96,4 +98,31 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
         "the cluster is restored, but these services cannot start: {}. Deploy their current versions now",
         reply.stopped_services.join(", ")
     )))
+}
+
+/// Says who can connect to the restored cluster, and how to change that.
+fn describe_access(reply: &RestoreResponse, args: &RestoreArgs) -> String {
+    let mut lines = vec!["The join tokens are new: get one with `orca swarm join-token worker`.".to_owned()];
+
+    let users = reply.users.join(", ");
+    if !users.is_empty() && args.keep_users {
+        lines.push(format!(
+            "These users have access, even if they were revoked after the backup: {users}. To revoke one again, run \
+             `orca user revoke NAME`."
+        ));
+    } else if !users.is_empty() {
+        lines.push(format!(
+            "These users are locked out, because their keys may have been revoked after the backup: {users}. To let \
+             one in again, give it the new key from `orca user renew NAME`."
+        ));
+    }
+
+    if !reply.workers.is_empty() {
+        lines.push(format!(
+            "These workers may reconnect: {}. If one was removed after the backup, run \
+             `orca node rm --force --keep-volumes NODE` now.",
+            reply.workers.join(", ")
+        ));
+    }
+    lines.join("\n") + "\n"
 }

@@ -62,7 +62,13 @@ impl ClusterNode {
         let planned = status(&backup.state)?;
         if planned.is_swarm {
             let RebuildRequest { listen_address, advertise_address, data_path_address, .. } = request;
-            let header = RestoreHeader { listen_address, advertise_address, data_path_address, ..Default::default() };
+            let header = RestoreHeader {
+                listen_address,
+                advertise_address,
+                data_path_address,
+                keep_users: request.keep_users,
+                ..Default::default()
+            };
             self.restore(header, backup).await?;
         } else {
             self.replace_standalone(&backup).await?;

@@ -93,6 +93,9 @@ impl ClusterNode {
     pub(super) async fn restore(&self, header: RestoreHeader, mut backup: Backup) -> Result<RestoreResponse, Status> {
         let mut running = self.running.lock().await;
         self.require_standalone()?;
+        let users = backup.state.current_users(agent::clock::wall());
+        recovery::withdraw_access(&mut backup.state, &header).map_err(|error| to_status(&error))?;
+
         let address_flags = AddressSpec::new(header.listen_address, header.advertise_address, header.data_path_address);
         let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&[], None)?;
         let advertised = addresses.advertised;
@@ -138,8 +141,7 @@ impl ClusterNode {
         let stopped_services = manager.store().snapshot().stopped_by_restore().map(|(name, _)| name.clone()).collect();
         let own = advertised.to_string();
         let removed = managers(&backup.state).into_iter().filter(|address| *address != own).collect();
-        let users = backup.state.users.by_name.values().filter(|user| !user.is_expired(agent::clock::wall()));
-        let users = users.map(|user| format!("{} ({})", user.name, user.role)).collect();
+        let workers = backup.state.current_workers().map(model::Node::name).collect();
         Ok(RestoreResponse {
             node: self.node_id().to_string(),
             cluster: cluster.to_string(),
@@ -148,6 +150,7 @@ impl ClusterNode {
             users,
             differences,
             stopped_services,
+            workers,
         })
     }
 

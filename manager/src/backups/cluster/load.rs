@@ -187,9 +187,21 @@ impl SavedCluster {
         };
         report::add_notes(&mut plan, &self.state, &self.contents);
 
+        let mut saved = self.state.clone();
+        let users = saved.current_users(now());
+        if request.keep_users {
+            plan.note("These users have access, even if they were revoked later", users);
+        } else {
+            saved.lock_out_users(now());
+            plan.note(
+                "These users may have been revoked later, so each needs a new key from `orca user renew NAME`",
+                users,
+            );
+        }
+
         let id = ClusterId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
         let identity = is_swarm.then(|| ca::new_identity(id, now())).transpose().map_err(|error| to_status(&error))?;
-        let state = state::rebuild(&self.state, NewCluster { id, identity, node, until: until(request), plan }, now());
+        let state = state::rebuild(&saved, NewCluster { id, identity, node, until: until(request), plan }, now());
         Ok(Backup {
             metadata: BackupMetadata { cluster: id, ..self.metadata.clone() },
             state: state.map_err(|error| to_status(&error.into()))?,

@@ -155,7 +155,6 @@ pub fn add_notes(plan: &mut Rebuild, saved: &State, contents: &ClusterContents) 
     let unfinished = with_task(|task| !task.status.state.is_terminal()).filter(|it| saved.is_one_off(it));
     plan.note("These jobs had not finished, so check their results", unfinished.map(|it| it.spec.name.clone()));
 
-    plan.note("These users have access, even if they were revoked later", saved.users.by_name.keys().cloned());
     plan.note("Alerts and heartbeats go to the original's alert targets", saved.alerts.targets.keys().cloned());
     let others = saved.backups.targets.without(&plan.target);
     plan.note("These backup targets must also be confirmed", others.keys().cloned());

@@ -33,6 +33,7 @@ mod restore;
 mod revisions;
 mod rollback;
 mod routes;
+mod saved_access;
 mod scale_down;
 mod schedules;
 mod second_copies;
