@@ -46,6 +46,7 @@ mod volume_moves;
 mod volume_sets;
 mod volume_snapshots;
 mod volume_standbys;
+mod volume_survival;
 mod volumes;
 
 pub use inherit::Inheritance;
@@ -66,6 +67,7 @@ pub use volume_moves::is_moved_with_volume;
 pub use volume_sets::{BEFORE_RESTORE, SetMember};
 pub use volume_snapshots::{Snapshot, Staging};
 pub use volume_standbys::{StandbyFiles, StandbyState, StandbyVolume};
+pub use volume_survival::Departure;
 pub use volumes::{VolumeRecord, Volumes, anonymous_name, is_anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above

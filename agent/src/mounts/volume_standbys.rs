@@ -13,12 +13,12 @@ use model::{MoveId, StandbyId, Timestamp, VolumeClaims, VolumeSpec};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
 
-use super::Volumes;
 use super::volume_aside::{has_marker, new_record, write_marker};
 use super::volume_disk::is_blank;
 use super::volume_identity::write_id;
 use super::volume_moves::ARRIVED;
 use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
+use super::{Departure, Volumes};
 use crate::{Error, Result};
 
 const PREFIX: &str = ".standby-";
@@ -238,6 +238,16 @@ impl StandbyFiles<'_> {
 
         sync_dir(&self.volumes.root)?;
         self.volumes.verify(claims)
+    }
+
+    /// Turns the complete tree of a volume into a volume with that name and no identity. The caller saves the record.
+    ///
+    /// # Errors
+    /// Fails if the tree is missing, if the name is taken, or with [`Error::Io`].
+    pub fn keep(&self, name: &str, departure: Departure) -> Result<()> {
+        let (tree, spec) = self.complete(name).zip(self.spec(name)).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
+        departure.mark(&tree, self.state.as_of)?;
+        self.volumes.install(new_record(name, spec), &tree)
     }
 
     /// Turns the complete tree of a volume into a volume with another name, which it returns. The caller saves the

@@ -85,7 +85,14 @@ impl Simulation {
             awaited_nodes: 0,
             notes: Vec::new(),
         };
-        let new = NewCluster { id: ClusterId::from_random(6), identity: None, node: self.node, until: self.now, plan };
+        let new = NewCluster {
+            id: ClusterId::from_random(6),
+            identity: None,
+            node: self.node,
+            surviving: BTreeMap::new(),
+            until: self.now,
+            plan,
+        };
 
         self.state = state::rebuild(&self.state, new, self.now).map_err(|error| error.to_string())?;
         self.commit(Command::RegisterNode { node: self.node, description: NodeDescription::default() })

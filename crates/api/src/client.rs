@@ -316,6 +316,11 @@ pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 /// The error that a worker returns for cluster management requests.
 pub const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 
+/// The way out for a worker, as a sentence of an error.
+pub const IF_MANAGER_IS_LOST: &str = "If the only manager is lost, switch it off and run `orca swarm leave --force` \
+    here, which turns this node's standby copies into volumes. Then run `backup rebuild` on this node, or deploy your \
+    files on it again (docs/runbooks/two-servers.md)";
+
 /// Metadata key that sends a request to the manager of the node's Compose projects instead of the swarm's (ADR 85).
 pub const PROJECTS_HEADER: &str = "orca-projects";
 

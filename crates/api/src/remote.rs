@@ -73,6 +73,11 @@ pub async fn connect_manager(
     connect_as(&address.to_string(), MANAGER_NAME, vec![address], config, timeout).await
 }
 
+/// Returns whether a node answers at `address` with a certificate for `name`, from the CA that `config` trusts.
+pub async fn is_answering(address: SocketAddr, name: &str, config: Arc<ClientConfig>, timeout: Duration) -> bool {
+    connect_as(name, name, vec![address], config, timeout).await.is_ok()
+}
+
 /// Returns a channel for Raft messages to the manager at `address`. It connects on first use and reconnects after
 /// failures, each time with the latest `config`.
 pub fn raft_channel(address: SocketAddr, config: watch::Receiver<Option<Arc<ClientConfig>>>) -> Channel {

@@ -15,6 +15,9 @@ use prost::Message;
 use registry::Proxies;
 use tonic::Status;
 
+/// An ID that no node has, so that a preview also works on a node of the original.
+pub(crate) const PREVIEW_NODE: NodeId = NodeId::from_random(0);
+
 /// A backup's metadata and the number of objects of each kind in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSummary {
@@ -52,10 +55,8 @@ pub fn verify(input: impl Read, key: &UnlockKey) -> Result<BackupSummary, Backup
 /// # Errors
 /// Fails if the target cannot be read, or the request does not select one cluster.
 pub async fn preview_rebuild(request: &RebuildRequest, proxies: &Proxies) -> Result<RebuildStatus, Status> {
-    // With an ID that no node has, this also works on a node of the original.
-    let node = NodeId::from_random(0);
-    let saved = SavedCluster::load(request, node, proxies).await?;
-    let rebuilt = saved.rebuilt(request, node)?;
+    let saved = SavedCluster::load(request, PREVIEW_NODE, proxies).await?;
+    let rebuilt = saved.rebuilt(request, PREVIEW_NODE)?;
     cluster::status(&rebuilt.state).ok_or_else(|| Status::internal("the state has no rebuild"))
 }
 

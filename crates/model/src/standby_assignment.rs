@@ -12,7 +12,8 @@ use crate::{NodeId, PortSpec, StandbyId, Timestamp, VolumeClaims};
 /// `replaced_at` increases.
 ///
 /// A holder deletes a complete copy only in [`StandbyMode::Discard`]. If the managers assign a copy neither here nor in
-/// a move, or the node has left the cluster, it may be the last one. The holder then [sets it aside](aside_name).
+/// a move, or the node has left the cluster, it may be the last one. The holder then [sets it aside](aside_name), or
+/// keeps it as a [`crate::SurvivingVolume`] if no manager is left to promote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyAssignment {
     pub id: StandbyId,

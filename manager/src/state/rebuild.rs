@@ -67,6 +67,15 @@ impl Rebuild {
         }
     }
 
+    /// Returns the time of the backup that is chosen for a lost copy, or [`Timestamp::NEVER`] if there is none.
+    pub(super) fn backup_time(&self, saved: &State, copy: &ClusterVolume) -> Timestamp {
+        let chosen = self.volumes.get(&(copy.name.clone(), copy.node)).copied().flatten();
+        let backup = chosen.and_then(|(repository, id)| {
+            saved.backups.repositories.get(&repository)?.backups.iter().find(|backup| backup.id == id)
+        });
+        backup.map_or(Timestamp::NEVER, |backup| backup.at)
+    }
+
     pub(super) fn has_successor(&self, node: NodeId) -> bool {
         self.places.iter().any(|place| place.successor == Some(node))
     }
@@ -171,7 +180,9 @@ impl State {
     pub fn describe_lost(&self, copy: &ClusterVolume) -> String {
         let ClusterVolume { name, hostname, .. } = copy;
         let successor = self.successor_of(copy).and_then(|id| self.nodes.get(&id));
-        let holder = successor.filter(|node| node.description.volumes.contains(name)).map(Node::name);
+        let holder = successor.filter(|node| node.description.volumes.contains(name));
+        let holder =
+            holder.or_else(|| self.nodes.values().find(|node| self.volumes.is_spare(name, node))).map(Node::name);
         let has_backup = || self.backups.all().any(|it| is_backup_of(it, copy) && it.last_good().is_some());
 
         match self.backup_of_lost(copy) {

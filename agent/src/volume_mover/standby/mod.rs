@@ -5,11 +5,13 @@
 //! - `holder`: refreshes, reports and deletes a copy
 //! - `transfer`: the protocol between the two
 //! - `moves`: promotes a copy, or starts a move from it
+//! - `survival`: turns the copies into volumes when the managers are lost
 
 mod backoff;
 mod holder;
 mod moves;
 mod source;
+mod survival;
 #[cfg(test)]
 mod tests;
 mod transfer;

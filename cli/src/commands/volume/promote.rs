@@ -1,6 +1,8 @@
 //! `orca volume promote`.
 
+use api::client::IF_MANAGER_IS_LOST;
 use api::control::{PromoteVolumeRequest, PromoteVolumeResponse};
+use api::missing::Missing;
 use client::cluster_volumes::ClusterVolumes;
 use client::persistently;
 use client::volume_moves::{Slots, failing_slots, follow, wait_for_tasks};
@@ -34,7 +36,7 @@ pub struct PromoteArgs {
 /// States what a promotion would lose, asks for the confirmations that it needs, and follows it.
 pub async fn run(host: &DaemonTarget, args: PromoteArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let cluster = ClusterVolumes::fetch(&mut client).await?;
+    let cluster = ClusterVolumes::fetch(&mut client).await.map_err(explain_worker)?;
     let copy = find_copy(&cluster, &args.volume, args.node.as_deref())?;
     let mut request = PromoteVolumeRequest {
         name: copy.name.clone(),
@@ -62,6 +64,13 @@ pub async fn run(host: &DaemonTarget, args: PromoteArgs) -> Result<()> {
         wait_for_tasks(&mut client, &moved, &moving, &failing, &Lines).await?;
     }
     format::write(&format!("{}\n", args.volume))
+}
+
+fn explain_worker(status: tonic::Status) -> Error {
+    if !Missing::Manager.is_cause_of(&status) {
+        return status.into();
+    }
+    Error::Precondition(format!("this node is not a manager: promote the copy on one. {IF_MANAGER_IS_LOST}"))
 }
 
 async fn send(client: &mut Client, request: &PromoteVolumeRequest) -> Result<PromoteVolumeResponse> {

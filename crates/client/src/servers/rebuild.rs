@@ -100,8 +100,9 @@ async fn check_blank(servers: &mut [Server], request: &Request, frontend: &impl 
         if is_done || server.is_new() && !server.facts.has_data {
             return Ok(());
         }
-        let reason = "it is not blank: it has containers or volumes, or is in a cluster. Use another server, or erase \
-                      it: run `orca system reset`, move its data directory away, and start its daemon. \
+        let reason = "it is not blank: it has containers or volumes, or is in a cluster. If it has survived the lost \
+                      cluster, keep its newer data (docs/runbooks/two-servers.md). Otherwise use another server, or \
+                      erase it: run `orca system reset`, move its data directory away, and start its daemon. \
                       To continue a rebuild, list the servers in the same order";
         Err(Failure::new(server.name(), "check", reason))
     };

@@ -15,6 +15,7 @@
 //! - `projects`: the manager of the node's Compose projects
 //! - `recover`: recovery from a backup or from one manager's state
 //! - `rebuild`: the first node of a cluster that is rebuilt from a backup target
+//! - `survivor`: keeps the data of a node that has outlived its managers
 //! - `removal`: stops a node that was removed from its cluster
 //! - `rolling`: the health checks of a rolling upgrade
 //! - `readiness`: waits until the node can serve the next command
@@ -43,6 +44,7 @@ mod role;
 mod rolling;
 mod service;
 mod state_file;
+mod survivor;
 mod user_port;
 
 use std::net::SocketAddr;

@@ -1,6 +1,9 @@
-//! Makes this blank node the first one of a cluster that is rebuilt from a backup target (ADR 122).
+//! Makes this node the first one of a cluster that is rebuilt from a backup target (ADR 122). It must be blank, or have
+//! survived that cluster.
 //!
 //! Images and local networks come first. Activating the state is the commit point, and the leader does the rest.
+
+use std::sync::Arc;
 
 use agent::managers::SessionStatus;
 use api::backup::{RebuildStatus, SavedImage};
@@ -17,6 +20,7 @@ use manager::control::to_status;
 use manager::recovery;
 use manager::state::State;
 use manager::state::rebuild::Rebuild;
+use model::SurvivingVolumes;
 use oci::{Digest, Reference};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -25,6 +29,8 @@ use tonic::{Code, Status};
 use super::ClusterNode;
 use super::recover::live_managers;
 use super::role::internal;
+use super::survivor::check_no_survivor;
+use crate::backup::PREVIEW_NODE;
 
 impl ClusterNode {
     /// Handles `backup rebuild`. If this cluster is already the result of such a request, only returns its progress.
@@ -32,7 +38,9 @@ impl ClusterNode {
         // The request of a killed client may still be running.
         let _alone = self.rebuilding.lock().await;
         if request.dry_run {
-            return crate::backup::preview_rebuild(&request, &self.proxies).await;
+            let mut saved = SavedCluster::load(&request, PREVIEW_NODE, &self.proxies).await?;
+            saved.surviving = self.surviving_volumes(&saved.state).await?;
+            return status(&saved.rebuilt(&request, PREVIEW_NODE)?.state);
         }
 
         let state = self.manager().await.map(|manager| manager.store().snapshot());
@@ -40,23 +48,26 @@ impl ClusterNode {
             && let Some(rebuild) = &state.backups.rebuild
         {
             let Some(difference) = difference(state, rebuild, &request) else { return status(state) };
-            if self.check_blank().await.is_err() {
+            if self.check_blank(&SurvivingVolumes::new()).await.is_err() {
                 return Err(Status::failed_precondition(format!(
                     "this cluster was rebuilt with other arguments: {difference}. Repeat the original command to \
                      continue, or use blank servers to start again"
                 )));
             }
         }
-        self.check_blank().await?;
+        self.check_replaceable().await?;
 
         let node = self.node_id();
         let mut saved = SavedCluster::load(&request, node, &self.proxies).await?;
+        saved.surviving = self.surviving_volumes(&saved.state).await?;
+        self.check_blank(&saved.surviving).await?;
         // An unsuitable request must fail before any image is restored.
         saved.rebuilt(&request, node)?;
 
         check_rehearsal(&saved.state).await?;
+        check_no_survivor(&saved.state).await?;
         self.restore_contents(&mut saved).await?;
-        self.check_blank().await?;
+        self.check_blank(&saved.surviving).await?;
 
         let backup = saved.rebuilt(&request, node)?;
         let planned = status(&backup.state)?;
@@ -67,6 +78,8 @@ impl ClusterNode {
                 advertise_address,
                 data_path_address,
                 keep_users: request.keep_users,
+                // A survivor has kept the cluster's firewall rules, and now gets them from the backup.
+                discard: !saved.surviving.is_empty(),
                 ..Default::default()
             };
             self.restore(header, backup).await?;
@@ -76,15 +89,47 @@ impl ClusterNode {
         Ok(planned)
     }
 
-    async fn check_blank(&self) -> Result<(), Status> {
-        let state = self.manager().await.map(|manager| manager.store().snapshot()).unwrap_or_default();
+    async fn own_state(&self) -> State {
+        self.manager().await.map(|manager| State::clone(&manager.store().snapshot())).unwrap_or_default()
+    }
+
+    /// Refuses a node that would lose its cluster or its stacks. The advice keeps its volumes.
+    async fn check_replaceable(&self) -> Result<(), Status> {
+        if self.membership().is_some() {
+            return Err(Status::failed_precondition(
+                "this node is not blank: it is part of a swarm. Rebuild on new servers. If the cluster's managers are \
+                 lost, run `orca swarm leave --force`, which keeps this node's volumes and standby copies, and repeat \
+                 the command (docs/runbooks/two-servers.md)",
+            ));
+        }
+
+        let mut state = self.own_state().await;
+        if let Some(cluster) = &mut state.cluster {
+            Arc::make_mut(cluster).firewall = Default::default();
+        }
+
+        let own = state.summary_without_projects();
+        if own.is_empty() {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "this node is not blank: it has {own}. Rebuild on new servers, or remove these first, which keeps its volumes"
+        )))
+    }
+
+    /// Refuses a node that is in use, unless it has `surviving` volumes of the cluster.
+    async fn check_blank(&self, surviving: &SurvivingVolumes) -> Result<(), Status> {
+        self.check_replaceable().await?;
+        if !surviving.is_empty() {
+            return Ok(());
+        }
+
+        let state = self.own_state().await;
         let findings = [
-            ("is part of a swarm", self.membership().is_some()),
             ("has containers", !self.containers.list().is_empty()),
             ("has volumes", state.nodes.values().any(|node| !node.description.volumes.is_empty())),
             ("has services", !state.services.is_empty()),
-            ("has backup targets", !state.backups.targets.is_empty()),
-            ("has secrets, configs, networks or firewall rules", !state.summary_without_projects().is_empty()),
+            ("has firewall rules", !state.summary_without_projects().is_empty()),
         ];
 
         let Some((finding, _)) = findings.into_iter().find(|(_, applies)| *applies) else { return Ok(()) };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::managers::SessionStatus;
+use api::client::IF_MANAGER_IS_LOST;
 use api::control::BackupRequest;
 use api::control::control_client::ControlClient;
 use api::identity::NodeKey;
@@ -26,7 +27,7 @@ use super::{ClusterNode, Components, address, bind};
 /// The maximum size of a backup in bytes.
 const MAX_BACKUP_BYTES: usize = 4 << 30;
 /// The connection timeout for checking whether another manager of the cluster is still alive.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the leader to commit a change, when checking whether the cluster still has a quorum.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -194,10 +195,10 @@ impl ClusterNode {
     async fn check_force_new_cluster(&self, running: &Components) -> Result<Arc<MembershipState>, Status> {
         let current = self.membership().filter(|current| current.role == NodeRole::Manager);
         let current = current.ok_or_else(|| {
-            Status::failed_precondition(
+            Status::failed_precondition(format!(
                 "this node is not a cluster manager, so it has no state to recover from: run --force-new-cluster on a \
-                 former manager, or run `orca swarm restore FILE` on this node",
-            )
+                 former manager, or `orca swarm restore FILE` on a node that is in no cluster. {IF_MANAGER_IS_LOST}"
+            ))
         })?;
         if *self.locked.borrow() {
             return Err(to_status(&manager::Error::Locked));

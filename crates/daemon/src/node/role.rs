@@ -127,7 +127,7 @@ impl ClusterNode {
         match self.membership() {
             None => Ok(()),
             Some(_) => Err(Status::failed_precondition(
-                "this node is already part of a swarm: use `orca swarm leave` to leave it first",
+                self.with_way_out("this node is already part of a swarm: use `orca swarm leave` to leave it first"),
             )),
         }
     }
@@ -390,16 +390,18 @@ impl ClusterNode {
             Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
             _ => self.notify_leave(&membership).await,
         };
+        let is_last = !self.is_clone() && running.manager.as_deref().is_some_and(is_last_manager);
+        let is_unanswered = |error: &Status| !matches!(error.code(), Code::PermissionDenied | Code::FailedPrecondition);
+        let leaves_no_manager = is_last || notified.as_ref().is_err_and(is_unanswered);
+
         let mut warnings = notified.clone().unwrap_or_default();
         let lost = match notified {
             Ok(_) => String::new(),
             // A node that was already removed does not need to notify the managers.
             Err(error) if error.code() == Code::PermissionDenied => String::new(),
             Err(error) if !request.force => {
-                return Err(Status::unavailable(format!(
-                    "failed to notify a manager ({}); use --force to leave anyway",
-                    error.message()
-                )));
+                let text = format!("failed to notify a manager ({}); use --force to leave anyway", error.message());
+                return Err(Status::unavailable(self.with_way_out(&text)));
             }
             Err(error) if error.code() == Code::FailedPrecondition => error.message().to_owned(),
             Err(error) => unnotified_leave_warning(&membership, error.message()),
@@ -411,6 +413,9 @@ impl ClusterNode {
         warnings.insert(0, lost);
         warnings.extend(lost_networks);
         warnings.extend(lost_target_warnings(&running));
+        if leaves_no_manager {
+            warnings.extend(self.keep_data(&membership).await?);
+        }
         self.become_standalone(&mut running).await?;
         Ok(warnings.join("\n").trim().to_owned())
     }

@@ -9,7 +9,7 @@ use api::swarm::RebuildRequest;
 use backup::job::{Init, ListSnapshots, Snapshot};
 use backup::{Directory, Error, ErrorKind, Password, Prefix, SharedStore};
 use bytes::Bytes;
-use model::{BackupOwner, BackupRepository, ClusterId, NodeId, Timestamp};
+use model::{BackupOwner, BackupRepository, ClusterId, NodeId, SurvivingVolumes, Timestamp};
 use oci::Digest;
 use prost::Message;
 use registry::Proxies;
@@ -34,6 +34,8 @@ pub struct SavedCluster {
     pub contents: ClusterContents,
     /// What the operator should know. It becomes part of the new state.
     pub notes: Vec<String>,
+    /// The volumes that the first node has kept from the cluster.
+    pub surviving: SurvivingVolumes,
     metadata: BackupMetadata,
     history: String,
     /// The name that the target has in `state`.
@@ -116,7 +118,16 @@ impl SavedCluster {
         // This password needs no slow key derivation.
         reader.password = stored.password_of(&found.path);
         let contents = ClusterContents::decode(reader.read(CONTENTS_FILE).await?.as_slice()).map_err(damaged)?;
-        Ok(Self { state, contents, notes: Vec::new(), metadata, history: found.history(), target, reader })
+        Ok(Self {
+            state,
+            contents,
+            notes: Vec::new(),
+            surviving: SurvivingVolumes::new(),
+            metadata,
+            history: found.history(),
+            target,
+            reader,
+        })
     }
 
     /// Updates the records of the target `name`. Since the state was saved, backups may have been made or pruned.
@@ -201,7 +212,8 @@ impl SavedCluster {
 
         let id = ClusterId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
         let identity = is_swarm.then(|| ca::new_identity(id, now())).transpose().map_err(|error| to_status(&error))?;
-        let state = state::rebuild(&saved, NewCluster { id, identity, node, until: until(request), plan }, now());
+        let new = NewCluster { id, identity, node, surviving: self.surviving.clone(), until: until(request), plan };
+        let state = state::rebuild(&saved, new, now());
         Ok(Backup {
             metadata: BackupMetadata { cluster: id, ..self.metadata.clone() },
             state: state.map_err(|error| to_status(&error.into()))?,

@@ -1,4 +1,6 @@
-use model::{ClusterId, NodeDescription, NodeId, RouteSpec, RouteTls, TaskState, Timestamp};
+use model::{
+    ClusterId, NodeDescription, NodeId, RouteSpec, RouteTls, SurvivingVolume, SurvivingVolumes, TaskState, Timestamp,
+};
 
 use super::*;
 use crate::backups::cluster::choice;
@@ -29,6 +31,11 @@ fn back_up_all(world: &mut TestCluster) {
 }
 
 pub(super) fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
+    rebuild_with(world, awaited_nodes, SurvivingVolumes::new());
+}
+
+/// Rebuilds the cluster on node 11, which has the volumes `surviving`.
+fn rebuild_with(world: &mut TestCluster, awaited_nodes: u32, surviving: SurvivingVolumes) {
     let plan = Rebuild {
         source: ClusterId::from_random(1),
         history: String::new(),
@@ -41,7 +48,7 @@ pub(super) fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
         notes: Vec::new(),
     };
     let id = ClusterId::from_random(2);
-    let new = NewCluster { id, identity: None, node: node(11), until: Timestamp(i64::MAX), plan };
+    let new = NewCluster { id, identity: None, node: node(11), surviving, until: Timestamp(i64::MAX), plan };
 
     let rebuilt = state::rebuild(&world.state, new, world.now).unwrap();
     world.state = codec::decode_state(&codec::encode_state(&rebuilt)).unwrap();
@@ -487,4 +494,48 @@ fn repeated_rebuild_must_name_the_same_history() {
     rebuild.history.clone_from(&names[1]);
 
     assert_eq!(names.map(|name| rebuild.is_from(&name)), [true, true, false]);
+}
+
+/// Rebuilds the cluster on a node whose standby copy of `data` is from `as_of`, and connects that node.
+fn survive(world: &mut TestCluster, as_of: Timestamp) {
+    let volume = SurvivingVolume { node: node(3), as_of, id: None };
+    rebuild_with(world, 1, [("data".to_owned(), volume)].into());
+    join_with_data(world, 11, "survivor");
+    world.reconcile();
+}
+
+#[test]
+fn surviving_copy_is_used_instead_of_an_older_backup() {
+    let mut world = deployed(database(&["data"]));
+    back_up_all(&mut world);
+    let as_of = world.now.plus(HOUR);
+    survive(&mut world, as_of);
+
+    assert!(restore_all(&mut world).is_empty());
+    assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11)]));
+}
+
+#[test]
+fn operator_chooses_between_a_surviving_copy_and_a_newer_backup() {
+    let mut world = deployed(database(&["data"]));
+    let as_of = world.now;
+    back_up_all(&mut world);
+    survive(&mut world, as_of);
+
+    assert!(restore_all(&mut world).is_empty());
+    assert!(nodes_with_tasks(&world).is_empty());
+    let reason = crate::backups::cluster::status(&world.state).unwrap().volumes.remove(0).reason;
+    assert!(reason.contains("survivor has its own"), "{reason}");
+}
+
+#[test]
+fn standby_copy_of_a_node_that_joins_is_not_passed_over() {
+    let mut world = deployed(database(&["data"]));
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 2);
+    join(&mut world, 11);
+    join_with_data(&mut world, 12, "survivor");
+
+    assert!(restore_all(&mut world).is_empty());
+    assert!(nodes_with_tasks(&world).is_empty());
 }

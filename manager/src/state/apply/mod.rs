@@ -45,6 +45,7 @@ mod stack_label;
 mod standbys;
 mod storage_changes;
 mod storage_starts;
+mod survivors;
 mod tasks;
 #[cfg(test)]
 mod tests;

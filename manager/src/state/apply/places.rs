@@ -198,13 +198,19 @@ impl Draft<'_> {
     fn take_place(&mut self, old: &Node, mut node: Node) {
         // A server that has survived has newer data than any backup.
         let is_first_place = !self.state.backups.rebuild.iter().any(|it| it.has_successor(node.id));
-        let names = self.state.volumes.on(old.id).map(|copy| copy.name.clone());
-        // A copy that is bound to another slot has only the name in common.
-        let names = names.filter(|name| self.state.volumes.get(name, node.id).is_none());
-        let present = Vec::from_iter(names.filter(|name| is_first_place && node.description.volumes.contains(name)));
+        let is_present = |copy: &&ClusterVolume| {
+            // A copy that is bound to another slot has only the name in common.
+            let is_free = self.state.volumes.get(&copy.name, node.id).is_none();
+            // The server may have held the standby of another node's copy.
+            let is_original = copy.node == old.id || self.state.volumes.named(&copy.name).count() == 1;
+            is_first_place && is_free && is_original && node.description.volumes.contains(&copy.name)
+        };
+
+        let present = Vec::from_iter(self.state.lost_volumes().filter(is_present).map(|it| (it.name.clone(), it.node)));
         self.change_rebuild(|rebuild| {
-            rebuild.volumes.extend(present.iter().map(|name| ((name.clone(), old.id), None)));
-            rebuild.note(&format!("{} has joined with these volumes, so they are not restored", node.name()), present);
+            rebuild.volumes.extend(present.iter().map(|copy| (copy.clone(), None)));
+            let text = format!("{} has joined with these volumes, so they are not restored", node.name());
+            rebuild.note(&text, present.into_iter().map(|(name, _)| name));
             for place in rebuild.places.iter_mut().filter(|place| place.node.id == old.id) {
                 place.successor = Some(node.id);
             }

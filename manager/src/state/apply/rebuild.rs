@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use model::{
     BackupId, BackupOwner, BackupRepository, Cluster, ClusterId, ClusterVolume, Node, NodeId, NodeRole, RepositoryId,
-    RootCa, RunRequest, Service, Task, TaskState, TaskStatus, Timestamp,
+    RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
 };
 
-use super::{ApplyError, Draft, schedules};
+use super::{ApplyError, Draft, schedules, survivors};
 use crate::state::State;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild, is_backup_of, pinned_volumes};
@@ -20,6 +20,8 @@ pub struct NewCluster {
     pub identity: Option<RootCa>,
     /// The first node.
     pub node: NodeId,
+    /// The volumes that it has kept from the lost cluster.
+    pub surviving: SurvivingVolumes,
     /// Later backups of volumes are not restored.
     pub until: Timestamp,
     /// The plan, without places and volumes.
@@ -32,11 +34,12 @@ pub struct NewCluster {
 /// # Errors
 /// Fails if `saved` has no cluster, or has the new node.
 pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, ApplyError> {
-    let NewCluster { id, identity, node, until, mut plan } = new;
+    let NewCluster { id, identity, node, surviving, until, mut plan } = new;
     let cluster = saved.cluster.as_deref().ok_or(ApplyError::NotInSwarm)?;
     if saved.nodes.contains_key(&node) {
-        let reason = "it was part of the cluster in the backup; to give it a new ID, run `orca system reset` on it, \
-                      move its data directory away, and start its daemon";
+        let reason = "it was part of the cluster in the backup; to keep its volumes, rebuild on another server with \
+                      --nodes 2, and join this one; to erase it, run `orca system reset` on it, move its data \
+                      directory away, and start its daemon";
         return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
@@ -69,6 +72,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     Arc::make_mut(&mut state.alerts).log = Default::default();
     inherit_backups(&mut state, now);
     record_lost_copies(saved, &mut state, &mut plan, until);
+    survivors::keep(saved, &mut state, &mut plan, (node, &surviving), until);
     note_former_members(saved, &mut plan);
 
     plan.places = places(saved);
