@@ -93,6 +93,43 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
     assert_eq!(ok(new, "backup target ls --format {{.Retention}}"), "active\n");
 }
 
+#[test]
+fn migration_that_the_backup_lacks_runs_again_before_the_new_code() {
+    const STACK: &str = "
+services:
+  migrate: {image: busybox, command: [sh, -c, 'sleep 1; echo RELEASE >/d/schema'], volumes: ['data:/d'], restart: 'no'}
+  web:
+    image: busybox
+    command: [sh, -c, 'echo code RELEASE, schema $$(cat /d/schema) >/d/log; exec sleep 600']
+    stop_grace_period: 0s
+    volumes: ['data:/d']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {monitor: 1ms}}
+volumes:
+  data:
+";
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().display();
+    let mut cluster = start(2);
+    let old = cluster.host(1);
+    ok(old, &format!("import {} busybox", busybox(dir.path()).display()));
+    fs::write(dir.path().join("password"), ok(old, &format!("backup target create disk {path}/disk"))).unwrap();
+    let deploy = |release: &str| {
+        fs::write(dir.path().join("compose.yml"), STACK.replace("RELEASE", release)).unwrap();
+        ok(old, &format!("stack deploy -c {path}/compose.yml shop"));
+    };
+
+    deploy("1");
+    ok(old, "backup create --target disk shop_data");
+    deploy("2");
+    ok(old, "backup create --cluster");
+    cluster.cut_power(1);
+
+    let report = ok(cluster.host(2), &format!("backup rebuild {path}/disk --password-file {path}/password"));
+    assert!(report.contains("shop_migrate"), "{report}");
+    wait_for_log(&cluster, 2, "code 2, schema 2\n");
+}
+
 /// Runs the helper that `--dry-run` uses on a server without Orca.
 fn preview_without_daemon(host: &Host, dir: &Path) -> RebuildStatus {
     let password = fs::read_to_string(dir.join("password")).unwrap().trim().to_owned();

@@ -113,7 +113,7 @@ impl ClusterNode {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "this node is not blank: it has {own}. Rebuild on new servers, or remove these first, which keeps its volumes"
+            "this node is not blank: it has {own}. Rebuild on new servers, or remove these, which keeps its volumes"
         )))
     }
 

@@ -1,5 +1,6 @@
 use model::{
-    ClusterId, NodeDescription, NodeId, RouteSpec, RouteTls, SurvivingVolume, SurvivingVolumes, TaskState, Timestamp,
+    ClusterId, DependencyCondition, NodeDescription, NodeId, RouteSpec, RouteTls, SurvivingVolume, SurvivingVolumes,
+    TaskState, Timestamp,
 };
 
 use super::*;
@@ -8,7 +9,7 @@ use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
 use crate::backups::sources::Source;
 use crate::state::rebuild::Rebuild;
 use crate::state::{self, NewCluster, NodeVolumes, ScaleService};
-use crate::test_fixture::description;
+use crate::test_fixture::{dependency, description};
 
 /// Returns the first plan for the cluster that changes no record.
 fn settle(world: &mut TestCluster, delay: Duration) -> cluster::Plan {
@@ -538,4 +539,59 @@ fn standby_copy_of_a_node_that_joins_is_not_passed_over() {
 
     assert!(restore_all(&mut world).is_empty());
     assert!(nodes_with_tasks(&world).is_empty());
+}
+
+/// Deploys a migration of the database and a web server that waits for it, and completes the migration.
+fn migrate(world: &mut TestCluster) {
+    let mut migration = ServiceSpec { mode: replicas(1).to_job(), ..rolling("migrate", |_| ()) };
+    migration.normalize_job_restart();
+    migration.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceStarted));
+    let mut web = rolling("web", |_| ());
+    web.depends_on.insert("migrate".into(), dependency(DependencyCondition::ServiceCompletedSuccessfully));
+
+    world.now = world.now.plus(Duration::from_secs(1));
+    world.up(stack([database(&["data"]), migration, web])).unwrap();
+    world.converge();
+    world.exit(&world.task("migrate"), TaskState::Complete, 0);
+    world.finish();
+}
+
+fn is_running(world: &TestCluster, key: &str) -> bool {
+    world.live(key).iter().any(|task| task.status.state == TaskState::Running)
+}
+
+#[test]
+fn migration_after_the_backup_runs_between_the_restore_and_the_new_code() {
+    let mut world = deployed(database(&["data"]));
+    back_up_all(&mut world);
+    migrate(&mut world);
+    lose_all_nodes(&mut world, 0);
+
+    join(&mut world, 11);
+    world.converge();
+    assert!(!is_running(&world, "migrate"));
+    assert!(!is_running(&world, "web"));
+
+    restore_all(&mut world);
+    world.converge();
+    assert!(is_running(&world, "migrate"));
+    assert!(!is_running(&world, "web"));
+
+    world.exit(&world.task("migrate"), TaskState::Complete, 0);
+    world.converge();
+    assert!(is_running(&world, "web"));
+}
+
+#[test]
+fn migration_before_the_backup_does_not_run_again() {
+    let mut world = deployed(database(&["data"]));
+    migrate(&mut world);
+    back_up(&mut world, HOUR, 1);
+    lose_all_nodes(&mut world, 0);
+
+    join(&mut world, 11);
+    restore_all(&mut world);
+    world.finish();
+    assert_eq!(world.task("migrate").status.state, TaskState::Complete);
+    assert!(is_running(&world, "web"));
 }

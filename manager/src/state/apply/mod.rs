@@ -14,6 +14,7 @@ mod error;
 mod grants;
 mod ipam;
 mod jobs;
+mod lost_migrations;
 mod maintenance;
 mod moves;
 mod needs;

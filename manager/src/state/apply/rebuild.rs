@@ -8,7 +8,7 @@ use model::{
     RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
 };
 
-use super::{ApplyError, Draft, schedules, survivors};
+use super::{ApplyError, Draft, lost_migrations, schedules, survivors};
 use crate::state::State;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild, is_backup_of, pinned_volumes};
@@ -73,6 +73,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     inherit_backups(&mut state, now);
     record_lost_copies(saved, &mut state, &mut plan, until);
     survivors::keep(saved, &mut state, &mut plan, (node, &surviving), until);
+    lost_migrations::repeat(saved, &mut state, &mut plan, &surviving);
     note_former_members(saved, &mut plan);
 
     plan.places = places(saved);

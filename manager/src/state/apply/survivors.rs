@@ -45,7 +45,7 @@ pub(super) fn keep(
         is_unused.then(|| format!("{} (on {holder})", standby.names()))
     });
     plan.note(
-        "These volumes had standby copies. If such a node has survived, rebuild on it instead, because its data is newer",
+        "These volumes had standby copies. If such a node has survived, rebuild on it, because its data is newer",
         unused,
     );
 }
