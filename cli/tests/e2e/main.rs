@@ -127,6 +127,7 @@ mod system_containers;
 mod terminal;
 mod tls;
 mod traffic;
+mod two_servers;
 mod userns_remap;
 mod users;
 mod vm;

@@ -160,3 +160,22 @@ fn power_cut_causes_a_failover_and_a_daemon_restart_does_not() {
     wait_for_row(&cluster, "host1", "committed");
     wait_for_reason(&cluster, "failed over from host2 to host1");
 }
+
+#[test]
+fn standby_that_exceeds_its_pause_backs_off_until_the_limit_is_raised() {
+    let (cluster, _) = with_database("interval: 1s");
+    let host = cluster.host(1);
+    let deploy = |max_pause: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), STACK.replace("SETTINGS", "interval: 1s").replace("30s", max_pause)).unwrap();
+        host.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
+    };
+
+    deploy("1ms");
+    host.ok(&["exec", "shop_db.1", "sh", "-c", "cd /data && seq 5000 | xargs touch"]);
+    ok(host, "node update --availability active host1");
+    wait_for_reason(&cluster, "backs off, and waits 4s between attempts; raise max_pause");
+
+    deploy("30s");
+    wait_for_copy(&cluster, "host1", Timestamp::NEVER);
+}
