@@ -45,6 +45,7 @@ pub mod user_database;
 pub use capabilities::permitted_capabilities;
 pub use confine::reset_signal_dispositions;
 pub use create::create;
+pub use descriptors::close_all_except;
 pub use error::{Error, Result};
 pub use error_pipe::{ErrorPipe, LaunchStatus};
 pub use exec::{Target, exec};

@@ -3,6 +3,7 @@
 //! - [`clients`]: connections and their buffers
 //! - [`requests`]: request handling
 //! - [`execs`]: exec processes
+//! - [`exec_tree`], [`tracee`], [`stopwatch`]: ending an exec with its descendants
 //! - [`holds`]: temporary pauses
 //! - [`streams`]: standard input and output
 //! - [`exit`]: shutdown after the init process exits
@@ -13,6 +14,7 @@
 
 mod backlog;
 mod clients;
+mod exec_tree;
 mod execs;
 mod exit;
 mod holds;
@@ -21,7 +23,9 @@ mod lease;
 mod poll;
 mod requests;
 mod splice;
+mod stopwatch;
 mod streams;
+mod tracee;
 
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;

@@ -5,11 +5,25 @@ use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// A process that has not exited (proc_pid_stat(5)). Times are in clock ticks.
+/// What a process does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProcessState {
+    /// It runs or waits.
+    Active,
+    /// A signal or a tracer has stopped its first thread, or that thread has exited alone.
+    Stopped,
+    /// Its parent has yet to reap it.
+    Exited,
+}
+
+/// A process (proc_pid_stat(5)). Times are in clock ticks.
 #[derive(Debug, Clone, Copy)]
 pub struct Process {
     pub pid: i32,
     pub parent: i32,
+    pub session: i32,
+    pub state: ProcessState,
+    pub ignores_hangup: bool,
     pub started: u64,
     pub cpu: u64,
     /// The CPU time of the children that it has reaped.
@@ -21,14 +35,23 @@ pub struct Process {
 }
 
 impl Process {
-    /// Reads all processes.
+    /// Reads all processes that have not exited.
     pub fn all() -> impl Iterator<Item = Self> {
+        Self::all_with_zombies().filter(|process| process.state != ProcessState::Exited)
+    }
+
+    /// Reads all processes that have not been reaped.
+    pub fn all_with_zombies() -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| Self::read(entry.file_name().to_str()?.parse().ok()?))
+        entries.filter_map(|entry| Self::read_any(entry.file_name().to_str()?.parse().ok()?))
     }
 
     /// Reads a process. Returns `None` if it has exited.
     pub fn read(pid: i32) -> Option<Self> {
+        Self::read_any(pid).filter(|process| process.state != ProcessState::Exited)
+    }
+
+    fn read_any(pid: i32) -> Option<Self> {
         // The process chooses its name, which may contain any bytes.
         let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
         let text = String::from_utf8_lossy(&bytes);
@@ -37,13 +60,18 @@ impl Process {
 
         // A process whose first thread has exited also looks like a zombie.
         let threads = field(20)?;
-        if matches!(fields[0], "Z" | "X") && threads <= 1 {
-            return None;
-        }
+        let state = match fields[0] {
+            "Z" | "X" if threads <= 1 => ProcessState::Exited,
+            "Z" | "X" | "T" | "t" => ProcessState::Stopped,
+            _ => ProcessState::Active,
+        };
 
         Some(Self {
             pid,
             parent: i32::try_from(field(4)?).ok()?,
+            session: i32::try_from(field(6)?).ok()?,
+            state,
+            ignores_hangup: field(33).is_some_and(|ignored| ignored & 1 == 1),
             started: field(22)?,
             cpu: field(14)? + field(15)?,
             reaped_cpu: field(16)? + field(17)?,

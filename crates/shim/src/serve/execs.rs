@@ -1,15 +1,14 @@
 //! Exec processes. Each exec belongs to the client connection that requested it.
 
-use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use model::shim::frame::Kind;
 use model::shim::{ExecRequest, Reply, StdinMode};
-use nix::unistd::{Pid, getsid};
 use runtime::{ErrorPipe, LaunchStatus};
 
 use super::clients::Role;
+use super::exec_tree::{self, Ending};
 use super::splice::{Splicer, unread_bytes};
 use super::streams::{ReadOutcome, StdinSink, connect, create_stdio, read};
 use super::{Phase, READ_CHUNK, Supervisor};
@@ -25,8 +24,6 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pipe capacity that an unprivileged process can set (pipe(7)).
 const PIPE_MAX: usize = 1 << 20;
-/// How often to look for further descendants of an exec. Without a limit, a container could keep the shim busy.
-const SEARCHES_MAX: usize = 16;
 
 /// An exec process in the container.
 pub struct Exec {
@@ -72,11 +69,6 @@ impl Exec {
     pub fn is_alive(&self) -> bool {
         self.exited.is_none()
     }
-}
-
-fn parent_of(pid: i32) -> Option<i32> {
-    let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
-    String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
 }
 
 impl Supervisor {
@@ -265,47 +257,8 @@ impl Supervisor {
         exec.splicer = None;
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
-            let pid = exec.pid;
-            if exec.is_terminal {
-                crate::cgroup::send_signal(pid, libc::SIGKILL);
-                self.hang_up_session(pid);
-            } else {
-                self.kill_tree(pid);
-            }
-        }
-    }
-
-    /// Kills `leader`, its descendants and their sessions. One session is not enough, because `su -c` starts another.
-    fn kill_tree(&self, leader: i32) {
-        // A stopped process neither forks nor reacts to the death of another, and its children keep their parent.
-        crate::cgroup::send_signal(leader, libc::SIGSTOP);
-        let mut stopped = BTreeSet::from([leader]);
-
-        for _ in 0..SEARCHES_MAX {
-            let known = stopped.len();
-            for pid in self.members.processes() {
-                let session = getsid(Some(Pid::from_raw(pid))).ok().map(Pid::as_raw);
-                let is_related = [session, parent_of(pid)].iter().flatten().any(|other| stopped.contains(other));
-                if is_related && stopped.insert(pid) {
-                    crate::cgroup::send_signal(pid, libc::SIGSTOP);
-                }
-            }
-            if stopped.len() == known {
-                break;
-            }
-        }
-
-        for pid in stopped {
-            crate::cgroup::send_signal(pid, libc::SIGKILL);
-        }
-    }
-
-    /// Sends SIGHUP to the session of `leader`. The kernel signals only the foreground job when a shell is killed.
-    fn hang_up_session(&self, leader: i32) {
-        for pid in self.members.processes() {
-            if getsid(Some(Pid::from_raw(pid))) == Ok(Pid::from_raw(leader)) {
-                crate::cgroup::send_signal(pid, libc::SIGHUP);
-            }
+            let ending = if exec.is_terminal { Ending::HangUp } else { Ending::Kill };
+            exec_tree::end(exec.pid, ending, &self.members);
         }
     }
 
@@ -336,12 +289,13 @@ impl Supervisor {
         }
     }
 
-    /// Sends `signal` to an exec's process.
+    /// Sends `signal` to an exec's process. SIGKILL also ends its descendants, because the process cannot do that.
     pub(super) fn kill_exec(&mut self, id: u64, signal: i32) {
-        if let Some(exec) = self.exec_mut(id)
-            && exec.is_alive()
-        {
-            crate::cgroup::send_signal(exec.pid, signal);
+        let Some(pid) = self.exec_mut(id).filter(|exec| exec.is_alive()).map(|exec| exec.pid) else { return };
+        if signal == libc::SIGKILL {
+            exec_tree::end(pid, Ending::Kill, &self.members);
+        } else {
+            crate::cgroup::send_signal(pid, signal);
         }
     }
 
