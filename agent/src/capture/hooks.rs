@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, remove_synced, write_atomic};
 
 use super::shadows::make_private_dir;
+use super::shell::Phase;
 use super::{Captures, Purpose};
 use crate::health::truncate_output;
 use crate::offload::blocking;
@@ -83,7 +84,7 @@ impl Captures {
                 after.push(pending.clone());
                 self.save(&pending).await?;
             }
-            let ended = self.exec(container, "before", &commands.before, commands.timeout).await;
+            let ended = self.exec(container, Phase::Before, &commands.before, commands.timeout).await;
             ended.map_err(|reason| hooks.failure(reason))?;
         }
         Ok(())
@@ -108,8 +109,18 @@ impl Captures {
         ))
     }
 
+    /// Runs and removes the hooks in `after`, the last one first. Returns the first error.
+    pub(super) async fn run_all_after(&self, after: &mut Vec<Pending>) -> Result<()> {
+        let mut ended = Ok(());
+        while let Some(pending) = after.pop() {
+            let result = self.run_after(&pending).await;
+            ended = ended.and(result);
+        }
+        ended
+    }
+
     /// Runs the `after` hook. If its container has stopped, the hook is postponed until the service runs again.
-    pub(super) async fn run_after(&self, pending: &Pending) -> Result<()> {
+    async fn run_after(&self, pending: &Pending) -> Result<()> {
         let ended = self.exec_after(pending.container, pending).await;
         if ended.is_err() && self.containers.pid(pending.container).is_none() {
             self.hook_postponed.notify_one();
@@ -208,7 +219,7 @@ impl Captures {
 
     async fn exec_after(&self, container: ContainerId, pending: &Pending) -> Result<()> {
         let commands = &pending.hooks.commands;
-        self.exec(container, "after", &commands.after, commands.timeout).await.map_err(|reason| {
+        self.exec(container, Phase::After, &commands.after, commands.timeout).await.map_err(|reason| {
             // The caller may be gone, or have an earlier error to report.
             tracing::warn!(volume = pending.key(), container = %container.short(), "the backup hook `after` failed");
             pending.hooks.failure(reason)
@@ -219,7 +230,7 @@ impl Captures {
     async fn exec(
         &self,
         container: ContainerId,
-        name: &str,
+        phase: Phase,
         command: &str,
         limit: Duration,
     ) -> std::result::Result<(), String> {
@@ -227,7 +238,7 @@ impl Captures {
             return Ok(());
         }
 
-        let hook = Hook { command: vec!["/bin/sh".into(), "-c".into(), command.into()], ..Hook::default() };
+        let hook = Hook { command: phase.arguments(command), ..Hook::default() };
         let problem = match tokio::time::timeout(limit, self.containers.exec_hook(container, &hook)).await {
             Ok(Ok((0, _))) => return Ok(()),
             Ok(Ok((code, output))) if output.is_empty() => format!("exited with status {code}"),
@@ -235,7 +246,7 @@ impl Captures {
             Ok(Err(error)) => format!("failed to run: {error}"),
             Err(_) => format!("timed out after {limit:?}; raise its timeout"),
         };
-        Err(format!("the backup hook `{name}` in container {} {problem}", container.short()))
+        Err(format!("the backup hook `{phase}` in container {} {problem}", container.short()))
     }
 }
 

@@ -2,11 +2,14 @@
 //!
 //! - `passes`: copies while the containers run, and then while they are paused
 //! - `shadows`: the copies on disk, their lifetime and their disk space
-//! - `hooks`: the commands before and after the pause
+//! - `originals`: the volumes that a backup reads without a copy
+//! - `hooks`, `shell`: the commands before and after the pause
 
 mod hooks;
+mod originals;
 mod passes;
 mod shadows;
+mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,14 +17,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use image::fs_archive::exact::Omissions;
-use model::Timestamp;
+use model::dockerignore::IgnoreRules;
+use model::{BackupHeadroom, BackupPolicy, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::containers::ContainerManager;
+use crate::containers::{ContainerManager, ExclusiveVolume};
 use crate::mounts::Volumes;
-use crate::offload::blocking;
+use crate::offload::{blocking, on_dedicated_thread};
 use crate::{Error, Result};
+use hooks::Pending;
 pub use hooks::VolumeHooks;
+use originals::Original;
 pub(crate) use passes::stage;
 use passes::{Moment, Passes, SHORT_PASS};
 use shadows::{Claim, Shadows};
@@ -47,15 +54,23 @@ pub struct Request {
     pub max_pause: Duration,
     /// Only for [`Purpose::Backup`].
     pub hooks: Vec<VolumeHooks>,
+    /// The volumes that are read while their writers run. Only for [`Purpose::Backup`].
+    pub live: BTreeSet<String>,
+    /// The paths that each volume's shadow omits.
+    pub exclusions: BTreeMap<String, IgnoreRules>,
     /// How long the shadows stay after the capture is dropped. With zero, they stay only if an earlier request wants
     /// them.
     pub keep_for: Duration,
 }
 
+/// Receives the result of the `after` hooks.
+type Closed = oneshot::Sender<Result<()>>;
+
 /// Copies that stay unchanged until this is dropped. Another capture of one of the volumes for the same purpose waits
 /// until then.
 pub struct Capture {
-    /// The copy of each volume, by name. It is a directory named `_data`, at the same path each time.
+    /// The copy of each volume, by name. It is a directory named `_data`, at the same path each time. For a backup,
+    /// it may be the volume itself, so use [`Self::read`].
     pub directories: BTreeMap<String, PathBuf>,
     /// Every write that was acknowledged before this time on the node's clock is in the copies.
     pub moment: Timestamp,
@@ -66,7 +81,13 @@ pub struct Capture {
     pub had_no_writer: bool,
     /// What the copies lack. The caller must report it.
     pub omissions: Omissions,
+    /// Only for [`Purpose::Backup`].
+    pub headroom: BackupHeadroom,
     claims: Arc<[Claim]>,
+    originals: BTreeMap<String, Original>,
+    interrupted: Arc<Mutex<BTreeSet<String>>>,
+    /// Signals the end of the reading, also by being dropped.
+    close: oneshot::Sender<Closed>,
 }
 
 impl Capture {
@@ -77,6 +98,16 @@ impl Capture {
     pub fn check(&self) -> Result<()> {
         self.claims.iter().try_for_each(Claim::check)
     }
+
+    /// Ends the reading, and waits for the `after` hooks of a request with live volumes.
+    ///
+    /// # Errors
+    /// Fails if such a hook fails.
+    pub async fn close(self) -> Result<()> {
+        let (closed, result) = oneshot::channel();
+        drop(self.close.send(closed));
+        result.await.map_err(|_| Error::Thread("copying volumes"))?
+    }
 }
 
 /// Captures the volumes of this node.
@@ -86,12 +117,14 @@ pub struct Captures {
     shadows: Arc<Shadows>,
     /// Signals that an `after` hook could not run yet.
     hook_postponed: Notify,
+    /// The volumes whose last backup read them directly, and was interrupted.
+    interrupted: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Captures {
     pub(crate) fn new(containers: ContainerManager, volumes: Arc<Volumes>, measure: MeasureSpace) -> Self {
         let shadows = Arc::new(Shadows::new(volumes.clone(), measure));
-        Self { containers, volumes, shadows, hook_postponed: Notify::new() }
+        Self { containers, volumes, shadows, hook_postponed: Notify::new(), interrupted: Arc::default() }
     }
 
     /// Copies volumes at one moment. The caller must not have locked them.
@@ -107,81 +140,97 @@ impl Captures {
 
         let mut claims = Vec::new();
         for name in &request.volumes {
-            claims.push(self.shadows.claim(name, request.purpose, request.keep_for).await?);
+            let mut claim = self.shadows.claim(name, request.purpose, request.keep_for).await?;
+            claim.exclusions = request.exclusions.remove(name).unwrap_or_default();
+            claims.push(claim);
         }
 
         let captures = self.clone();
-        let (mut sender, receiver) = oneshot::channel();
-        tokio::spawn(async move {
-            let captured = captures.capture_claimed(&request, claims.into(), sender.closed()).await;
-            drop(sender.send(captured));
-        });
+        let (sender, receiver) = oneshot::channel();
+        tokio::spawn(async move { captures.serve(&request, claims.into(), sender).await });
         receiver.await.map_err(|_| Error::Thread("copying volumes"))?
     }
 
-    async fn capture_claimed(
+    /// Sends the capture, and cleans up after it, even if the receiver is gone.
+    async fn serve(&self, request: &Request, claims: Arc<[Claim]>, mut sender: oneshot::Sender<Result<Capture>>) {
+        let (close, closing) = oneshot::channel();
+        let mut after = Vec::new();
+        let mut captured = tokio::select! {
+            captured = self.take(request, &claims, &mut after, close) => captured,
+            () = sender.closed() => Err(failure(&request.volumes, "the copy was cancelled")),
+        };
+
+        // A hook may delete what `before` has written to a live volume.
+        if captured.is_err() || request.live.is_empty() {
+            let ended = self.run_all_after(&mut after).await;
+            captured = captured.and_then(|capture| ended.and(capture.check()).map(|()| capture));
+        }
+        drop(sender.send(captured));
+
+        let closed = closing.await;
+        let ended = self.run_all_after(&mut after).await;
+        let release = move || {
+            claims.iter().filter(|claim| !claim.has_shadow()).for_each(Claim::release);
+            Ok(())
+        };
+        let released = on_dedicated_thread("releasing volumes", release).await;
+        if let Ok(closed) = closed {
+            drop(closed.send(ended.and(released)));
+        }
+    }
+
+    /// Runs the `before` hooks, and updates the shadows that are needed.
+    async fn take(
         &self,
         request: &Request,
-        claims: Arc<[Claim]>,
-        cancelled: impl Future<Output = ()>,
+        claims: &Arc<[Claim]>,
+        after: &mut Vec<Pending>,
+        close: oneshot::Sender<Closed>,
     ) -> Result<Capture> {
+        let originals = self.open_originals(request, claims).await?;
+        let shadowed = Vec::from_iter(request.volumes.iter().filter(|name| !originals.contains_key(*name)).cloned());
+
         let copied = claims.clone();
         let passes = Passes::new(move |writers, stop| {
             let mut omissions = Omissions::default();
-            for claim in copied.iter() {
+            for claim in copied.iter().filter(|claim| claim.has_shadow()) {
                 omissions.merge(&claim.update(writers, stop)?);
             }
             Ok(omissions)
         });
 
-        let mut after = Vec::new();
-        let copy = async {
+        passes.catch_up().await?;
+        self.run_before(&request.hooks, after).await?;
+        if request.hooks.iter().any(|hooks| !hooks.commands.before.is_empty()) {
             passes.catch_up().await?;
-            self.run_before(&request.hooks, &mut after).await?;
-            if request.hooks.iter().any(|hooks| !hooks.commands.before.is_empty()) {
-                passes.catch_up().await?;
-            }
-            self.finish(request, &passes).await
-        };
-        let moment = tokio::select! {
-            moment = copy => moment,
-            () = cancelled => Err(failure(&request.volumes, "the copy was cancelled")),
-        };
-        drop(passes);
-
-        let mut ended: Result<()> = Ok(());
-        for pending in after.iter().rev() {
-            let result = self.run_after(pending).await;
-            ended = ended.and(result);
         }
-        let Moment { wall, instant, pause, omissions } = moment?;
-        ended?;
+        let Moment { wall, instant, pause, omissions } = self.finish(request, &shadowed, &passes).await?;
 
-        let capture = Capture {
-            directories: claims.iter().map(|claim| (claim.volume().to_owned(), claim.data())).collect(),
+        let headroom = headroom(request, claims.clone(), pause.unwrap_or_default()).await?;
+        let directory = |claim: &Claim| originals.get(claim.volume()).map_or(claim.data(), |it| it.directory.clone());
+        Ok(Capture {
+            directories: claims.iter().map(|claim| (claim.volume().to_owned(), directory(claim))).collect(),
             moment: wall,
             instant,
             pause: pause.unwrap_or_default(),
             had_no_writer: pause.is_none(),
             omissions,
-            claims,
-        };
-        capture.check().map(|()| capture)
+            headroom,
+            claims: claims.clone(),
+            originals,
+            interrupted: self.interrupted.clone(),
+            close,
+        })
     }
 
-    /// Locks the volumes and runs the last pass.
-    async fn finish(&self, request: &Request, passes: &Passes) -> Result<Moment> {
+    /// Locks `volumes` and runs the last pass.
+    async fn finish(&self, request: &Request, volumes: &[String], passes: &Passes) -> Result<Moment> {
         let started = Instant::now();
         let mut locks = Vec::new();
         let mut writers = BTreeSet::new();
-        for name in &request.volumes {
-            let Ok(locked) = tokio::time::timeout(LOCK_TIMEOUT, self.containers.lock_volume(name)).await else {
-                let reason =
-                    format!("a snapshot, container start or health check has kept it busy for {LOCK_TIMEOUT:?}");
-                return Err(Error::Volume { name: name.clone(), reason });
-            };
+        for name in volumes {
+            locks.push(self.lock(name).await?);
             writers.extend(self.containers.writers_of_volume(name));
-            locks.push(locked);
         }
 
         // What was written during the wait for a lock would otherwise be flushed and copied in the pause.
@@ -189,8 +238,20 @@ impl Captures {
             passes.catch_up().await?;
         }
 
-        let advice = "raise max_pause, or keep Orca's data directory and the volume on one XFS or Btrfs file system";
-        passes.finish(&self.containers, &request.volumes, writers, request.max_pause, advice).await
+        let advice = match request.purpose {
+            Purpose::Backup => format!("raise max_pause; or {}", BackupPolicy::REMEDIES),
+            Purpose::Standby => {
+                "raise max_pause, or keep Orca's data directory and the volume on one XFS or Btrfs file system".into()
+            }
+        };
+        passes.finish(&self.containers, volumes, writers, request.max_pause, &advice).await
+    }
+
+    async fn lock(&self, name: &str) -> Result<ExclusiveVolume> {
+        tokio::time::timeout(LOCK_TIMEOUT, self.containers.lock_volume(name)).await.map_err(|_| {
+            let reason = format!("a snapshot, container start or health check has kept it busy for {LOCK_TIMEOUT:?}");
+            Error::Volume { name: name.into(), reason }
+        })
     }
 
     /// Gives up a shadow before its `keep_for` has passed. Waits until no capture holds it.
@@ -223,6 +284,22 @@ impl Captures {
             tokio::time::sleep(SWEEP_INTERVAL).await;
         }
     }
+}
+
+/// Measures how close the shadows of a backup are to their limits.
+async fn headroom(request: &Request, claims: Arc<[Claim]>, pause: Duration) -> Result<BackupHeadroom> {
+    if request.purpose != Purpose::Backup {
+        return Ok(BackupHeadroom::default());
+    }
+
+    let max_pause = request.max_pause;
+    on_dedicated_thread("measuring volumes", move || {
+        let shadowed = || claims.iter().filter(|claim| claim.has_shadow());
+        let copy_bytes = shadowed().map(Claim::size).fold(0, u64::saturating_add);
+        let spare_bytes = shadowed().next().map_or(0, Claim::spare_bytes);
+        Ok(BackupHeadroom { pause, max_pause, copy_bytes, spare_bytes })
+    })
+    .await
 }
 
 fn failure(volumes: &[String], reason: impl Into<String>) -> Error {

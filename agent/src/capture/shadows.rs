@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use image::fs_archive::exact::{Omissions, Shadow, Writers};
 use image::fs_archive::remove_directory;
-use model::Timestamp;
+use model::dockerignore::IgnoreRules;
+use model::{BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
@@ -133,7 +134,15 @@ impl Shadows {
         let turn = slot.turn.clone().lock_owned().await;
         *slot.created_at.lock() = self.created_at(volume);
         let epoch = slot.epoch.load(Ordering::SeqCst);
-        Ok(Claim { shadows: self.clone(), slot, epoch, keep_for, _turn: turn })
+        Ok(Claim {
+            shadows: self.clone(),
+            slot,
+            epoch,
+            keep_for,
+            exclusions: IgnoreRules::default(),
+            is_forgone: AtomicBool::new(false),
+            _turn: turn,
+        })
     }
 
     /// Deletes the shadows that have expired, have lost their volume, or take space that containers need.
@@ -197,6 +206,10 @@ pub(super) struct Claim {
     slot: Arc<Slot>,
     epoch: u64,
     keep_for: Duration,
+    /// The paths that the shadow omits.
+    pub exclusions: IgnoreRules,
+    /// Whether the volume itself is read instead.
+    is_forgone: AtomicBool,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -214,8 +227,45 @@ impl Claim {
         *self.slot.keep_until.lock() = Timestamp::NEVER;
     }
 
+    /// Gives up the shadow, and returns the volume's directory. The caller must [`release`](Self::release) it. Blocks
+    /// the thread.
+    pub fn open_original(&self) -> Result<PathBuf> {
+        self.is_forgone.store(true, Ordering::SeqCst);
+        self.expire();
+        self.source()
+    }
+
+    /// Returns whether the shadow is used.
+    pub fn has_shadow(&self) -> bool {
+        !self.is_forgone.load(Ordering::SeqCst)
+    }
+
+    fn holder(&self) -> String {
+        self.slot.dir.display().to_string()
+    }
+
+    fn source(&self) -> Result<PathBuf> {
+        self.shadows.volumes.existing_source(self.volume(), &self.holder())
+    }
+
+    /// Unmounts the volume if it was mounted only for this claim. Blocks the thread.
+    pub fn release(&self) {
+        self.shadows.volumes.mounts().release(&self.holder());
+    }
+
+    /// Returns the disk space of the shadow in bytes. Blocks the thread.
+    pub fn size(&self) -> u64 {
+        self.slot.files.lock().size()
+    }
+
+    /// Returns how many more bytes the disk can hold before the shadow has to go, in whole MiB. Blocks the thread.
+    pub fn spare_bytes(&self) -> u64 {
+        let fits = |bytes| (self.shadows.measure)(&self.slot.dir, bytes) >= self.slot.purpose.space_to_leave(false);
+        (20..60).rev().fold(0, |spare: u64, bit| if fits(spare | (1 << bit)) { spare | (1 << bit) } else { spare })
+    }
+
     fn is_revoked(&self) -> bool {
-        self.slot.epoch.load(Ordering::SeqCst) != self.epoch
+        self.has_shadow() && self.slot.epoch.load(Ordering::SeqCst) != self.epoch
     }
 
     /// Checks that the volume exists, and that nothing has been deleted since the claim began.
@@ -227,29 +277,39 @@ impl Claim {
     }
 
     fn no_space(&self, what: &str) -> Error {
-        let reason = format!(
-            "the disk of Orca's data directory has no space to spare for {what}; free some with `orca system prune`, \
-             or enlarge the disk"
+        let mut reason = format!(
+            "the disk of Orca's data directory has no space to spare for {what}; `orca system df` shows what takes it"
         );
+        if self.slot.purpose == Purpose::Backup {
+            reason += &format!("; to need less, {}", BackupPolicy::REMEDIES);
+        }
         Error::Volume { name: self.slot.volume.clone(), reason }
+    }
+
+    /// Checks that the disk has space for the shadow. Blocks the thread.
+    pub fn reserve(&self) -> Result<()> {
+        self.with_files(|files, source| self.prepare(files, source))
     }
 
     /// Runs one pass, unless `stop` is set meanwhile. Blocks the thread.
     pub fn update(&self, writers: Writers, stop: &AtomicBool) -> Result<Omissions> {
+        self.with_files(|files, source| {
+            if writers == Writers::Running {
+                self.prepare(files, source)?;
+            }
+            self.copy(files, source, writers, stop)
+        })
+    }
+
+    /// Runs `work` on the shadow and the volume's directory.
+    fn with_files<T>(&self, work: impl FnOnce(&mut Shadow, &Path) -> Result<T>) -> Result<T> {
         let mut files = self.slot.files.lock();
         self.check()?;
+        files.exclude(self.exclusions.clone());
 
-        let volumes = &self.shadows.volumes;
-        let holder = self.slot.dir.display().to_string();
-        let updated = volumes.existing_source(self.volume(), &holder).and_then(|source| {
-            if writers == Writers::Running {
-                self.prepare(&files, &source)?;
-            }
-            self.copy(&mut files, &source, writers, stop)
-        });
-        volumes.mounts().release(&holder);
-
-        self.check().and(updated)
+        let done = self.source().and_then(|source| work(&mut files, &source));
+        self.release();
+        self.check().and(done)
     }
 
     /// Creates the directory of a new shadow if the copy will fit, and saves the expiry.
@@ -294,7 +354,7 @@ impl Claim {
     /// Starts the time for which the shadow is kept again, and returns its end.
     fn renew(&self) -> Timestamp {
         let mut keep_until = self.slot.keep_until.lock();
-        if !self.keep_for.is_zero() {
+        if !self.keep_for.is_zero() && self.has_shadow() {
             *keep_until = clock::wall().plus(self.keep_for);
         }
         *keep_until
@@ -389,6 +449,26 @@ mod tests {
         SPACE.set(Space::Ample);
         copy(&shadows, Purpose::Standby, DAY).unwrap();
         assert!(idle.join("file").exists());
+    }
+
+    #[test]
+    fn volume_that_is_read_directly_loses_its_shadow_and_needs_no_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let shadows = open(&dir);
+        let shadow = copy(&shadows, Purpose::Backup, DAY).unwrap().data();
+        let claim = || shadows.claim("data", Purpose::Backup, DAY).now_or_never().unwrap().unwrap();
+
+        assert!(claim().open_original().unwrap().join("file").exists());
+        shadows.sweep();
+        assert!(!shadow.exists());
+
+        copy(&shadows, Purpose::Backup, DAY).unwrap();
+        let direct = claim();
+        direct.open_original().unwrap();
+        SPACE.set(Space::Critical);
+        shadows.sweep();
+        assert!(!shadow.exists());
+        direct.check().unwrap();
     }
 
     #[test]

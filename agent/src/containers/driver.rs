@@ -354,6 +354,7 @@ impl ContainerManagerInner {
         }
 
         let volumes = self.share_volumes(id).await;
+        self.announce_writer(&record);
         let attach = self.unless_shut_down(id, self.take_attach_hook(id));
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, self.db.checkpoint(), attach).await,
@@ -479,6 +480,7 @@ impl ContainerManagerInner {
             state.check_volume_unused(name, except)?;
 
             let mut detached = volumes.detach(name)?;
+            self.announce_replacement(name);
             if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
                 detached.durability = sys::fs::Durability::Unsynced;
             }

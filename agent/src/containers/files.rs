@@ -7,6 +7,7 @@ use model::shim::LOCK_FILE;
 use tokio::sync::OwnedMutexGuard;
 
 use super::ContainerManager;
+use super::volume_writes::ActiveCopy;
 use crate::archive::{ArchiveRequest, FileOperation, HelperProcess, Output, RootfsSource};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, shim_client};
@@ -40,6 +41,7 @@ pub struct FileTask {
 pub struct MountGuard {
     executor: Arc<crate::executor::Executor>,
     holder: String,
+    _copy: Option<ActiveCopy>,
 }
 
 impl Drop for MountGuard {
@@ -74,7 +76,8 @@ impl ContainerManager {
         }
 
         let holder = format!("files-{}", crate::random::bits128()?);
-        let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone() };
+        let copy = (scope == FileScope::Write).then(|| self.shared.announce_copy(&record));
+        let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone(), _copy: copy };
         let source = self.rootfs_source(&record, scope, holder).await?;
         let stored_ids = crate::bundle::KeepId::of(&record.spec, executor.host()).map(|kept| kept.map);
         let request = ArchiveRequest { site: source, stored_ids, task };

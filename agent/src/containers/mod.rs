@@ -45,6 +45,7 @@ mod tasks;
 mod update;
 mod view;
 mod volume_access;
+mod volume_writes;
 mod volumes_from;
 mod wait;
 
@@ -75,6 +76,7 @@ pub(crate) use drain::PROPAGATION_DELAY;
 pub use files::{FileScope, FileTask};
 pub use update::LimitChange;
 pub use volume_access::{ExclusiveVolume, VolumeStarts};
+pub(crate) use volume_writes::{VolumeChange, VolumeWatch};
 pub use wait::{WaitCondition, WaitResult};
 
 use state::State;

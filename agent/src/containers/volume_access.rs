@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use model::{ContainerId, MoveId};
 use registry::Requester;
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 
 use super::state::Entry;
+use super::volume_writes::{Writes, writable_volumes};
 use super::{ContainerManager, ContainerManagerInner};
 use crate::{Error, Result};
 
@@ -24,6 +25,7 @@ pub(super) struct Gate {
     lock: Arc<RwLock<()>>,
     /// How often the lock has been shared.
     uses: AtomicU64,
+    pub(super) writes: watch::Sender<Writes>,
 }
 
 /// Keeps the containers of a volume from starting, until it is dropped.
@@ -31,7 +33,7 @@ pub struct ExclusiveVolume {
     /// The containers that run with the volume.
     pub running: Vec<ContainerId>,
     _guard: OwnedRwLockWriteGuard<()>,
-    gate: Arc<Gate>,
+    pub(super) gate: Arc<Gate>,
 }
 
 /// Detects whether a container starts with a volume.
@@ -80,25 +82,23 @@ impl ContainerManager {
 
     /// Returns the running containers that can write to a volume.
     pub(crate) fn writers_of_volume(&self, name: &str) -> BTreeSet<ContainerId> {
-        let writes = |record: &crate::record::ContainerRecord| {
-            let is_read_only = |target: &str| record.spec.mounts.iter().any(|it| it.target == target && it.read_only);
-            record.volumes.iter().any(|used| used.name == name && !is_read_only(&used.target))
-        };
-
+        let writes = |record: &crate::record::ContainerRecord| writable_volumes(record).any(|own| own == name);
         let running = self.users_of_volume(name).into_iter().filter(|id| self.pid(*id).is_some());
         running.filter_map(|id| self.shared.record(id)).filter(writes).map(|record| record.id).collect()
     }
 
-    /// Locks a volume that no running container uses.
+    /// Locks a volume that no running container uses, to replace or move its files.
     ///
     /// # Errors
     /// Returns [`Error::VolumeMounted`].
     pub async fn lock_unmounted_volume(&self, name: &str) -> Result<ExclusiveVolume> {
         let locked = self.lock_volume(name).await;
-        match locked.running.iter().find_map(|id| self.shared.record(*id)) {
-            Some(record) => Err(Error::VolumeMounted { name: name.into(), container: record.name }),
-            None => Ok(locked),
+        if let Some(record) = locked.running.iter().find_map(|id| self.shared.record(*id)) {
+            return Err(Error::VolumeMounted { name: name.into(), container: record.name });
         }
+
+        self.shared.announce_replacement(name);
+        Ok(locked)
     }
 
     /// Checks that every container that uses a volume belongs to a task that follows it to another node.

@@ -19,6 +19,8 @@ fn backup(before: &str, after: &str) -> Request {
         purpose: Purpose::Backup,
         max_pause: Duration::from_secs(600),
         hooks: vec![hooks("first"), hooks("second")],
+        live: Default::default(),
+        exclusions: Default::default(),
         keep_for: Duration::ZERO,
     }
 }

@@ -94,11 +94,23 @@ pub struct Label {
     pub tags: Vec<String>,
 }
 
-/// Backs up a directory, which must not change meanwhile. Fails at an I/O error.
+/// Who can write to the directory of a [`Backup`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    /// Only the caller, and not during the job.
+    Copy,
+    /// Any process. Files may change or vanish during the job, which stores what it reads.
+    Original,
+}
+
+/// Backs up a directory. Fails at an I/O error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub password: Password,
     pub directory: PathBuf,
+    pub origin: Origin,
+    /// Patterns of the paths to skip, as in a `.dockerignore` file.
+    pub exclude: Vec<String>,
     /// Files with the same inode, size, mtime and ctime as in this snapshot are not read. It may be missing or damaged.
     pub parent: Option<String>,
     pub label: Label,

@@ -1,11 +1,12 @@
-//! Backs up volumes: captures them at one moment, and uploads the copies.
+//! Backs up volumes: captures them at one moment, and uploads their files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::backup::{BackupOrder, OrderedVolume, RunResult, VolumeResult};
 use backup::Password;
-use backup::job::{Backup, Label};
-use model::{BackupPolicy, Timestamp, VolumeClaims, VolumeId};
+use backup::job::{Backup, Label, Origin};
+use model::{BackupMethod, BackupPolicy, Timestamp, VolumeClaims, VolumeId};
 use tonic::Status;
 
 use super::Run;
@@ -29,15 +30,19 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
     let label = Label { unix_seconds: order.unix_seconds, hostname: run.node.host.hostname.clone(), tags: order.tags };
     let mut volumes = Vec::new();
     let mut warning = capture.omissions.warning();
-    for volume in &order.volumes {
-        let uploaded = upload(run, &capture, volume, label.clone()).await;
+    // Copies can wait, whereas a writer may start at any time.
+    let mut ordered = Vec::from_iter(&order.volumes);
+    ordered.sort_by_key(|volume| !capture.is_original(&volume.name));
+    for volume in ordered {
         // A deleted copy explains a failed upload, and makes a successful one incomplete.
-        capture.check()?;
-
-        let (result, omitted) = uploaded?;
+        let (result, omitted) = capture.read(&volume.name, upload(run, &capture, volume, label.clone())).await??;
         volumes.push(result);
         warning = warning.or(omitted);
     }
+
+    let read = Vec::from_iter(order.volumes.iter().filter(|volume| capture.is_original(&volume.name)).cloned());
+    check_identities(run, &read).await?;
+    capture.close().await?;
 
     if let Some(warning) = &warning {
         let names = Vec::from_iter(order.volumes.iter().map(|volume| &volume.name));
@@ -62,6 +67,8 @@ async fn check_identities(run: &Run, ordered: &[OrderedVolume]) -> Result<(), St
 fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Status> {
     let mut policies = Vec::new();
     let mut hooks = Vec::new();
+    let mut live = BTreeSet::new();
+    let mut exclusions = BTreeMap::new();
     for volume in &order.volumes {
         let policy = volume.policy.clone().ok_or_else(|| Status::invalid_argument("the order lacks a policy"))?;
         let policy = BackupPolicy::try_from(policy)?;
@@ -71,15 +78,20 @@ fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Statu
             owner: volume.hook_owner.clone(),
             confined_stack: volume.confined_stack.clone(),
         });
+        live.extend((policy.method == BackupMethod::Live).then(|| volume.name.clone()));
+        exclusions.insert(volume.name.clone(), policy.exclusions().map_err(Status::invalid_argument)?);
         policies.push(policy);
     }
 
     let next = policies.iter().filter_map(|policy| policy.to_schedule().timetable().ok()?.after(now)).min();
+    let paused = policies.iter().filter(|policy| policy.method == BackupMethod::Pause);
     Ok(Request {
         volumes: order.volumes.iter().map(|volume| volume.name.clone()).collect(),
         purpose: Purpose::Backup,
-        max_pause: policies.iter().map(|policy| policy.max_pause).min().unwrap_or_default(),
+        max_pause: paused.map(|policy| policy.max_pause).min().unwrap_or_default(),
         hooks,
+        live,
+        exclusions,
         keep_for: next.filter(|_| order.is_scheduled).map_or(Duration::ZERO, |next| next.since(now) + SHADOW_MARGIN),
     })
 }
@@ -93,9 +105,12 @@ async fn upload(
 ) -> Result<(VolumeResult, Option<String>), Status> {
     let missing = || Error::NoSuchVolume(volume.name.clone());
     let record = run.node.volumes.get(&volume.name).ok_or_else(missing)?;
+    let origin = if capture.is_original(&volume.name) { Origin::Original } else { Origin::Copy };
     let job = Backup {
         password: Password(volume.password.clone()),
         directory: capture.directories.get(&volume.name).ok_or_else(missing)?.clone(),
+        origin,
+        exclude: volume.policy.as_ref().map(|policy| policy.exclude.clone()).unwrap_or_default(),
         parent: volume.snapshot.clone(),
         label,
     };
@@ -109,6 +124,7 @@ async fn upload(
         added_bytes: saved.added_bytes,
         created_at: record.created_at.0.unsigned_abs(),
         labels: record.spec.labels,
+        headroom: (origin == Origin::Copy).then(|| capture.headroom.into()),
         ..VolumeResult::default()
     };
     Ok((result, saved.warning))

@@ -124,6 +124,8 @@ impl VolumeMover {
             purpose: Purpose::Standby,
             max_pause: standby.max_pause,
             hooks: Vec::new(),
+            live: Default::default(),
+            exclusions: BTreeMap::new(),
             keep_for: longest_wait.saturating_add(SHADOW_GRACE),
         };
         let captures = self.node.captures.clone();

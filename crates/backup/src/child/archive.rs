@@ -10,7 +10,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::Bytes;
 use image::archive::{Entry, Kind};
-use image::fs_archive::exact::{Inode, Omissions, Walk};
+use image::fs_archive::exact::{IgnoreRules, Inode, Omissions, Walk};
 use rustic_core::Id;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
@@ -19,7 +19,7 @@ use rustix::io::Errno;
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::Error;
-use crate::job::{Backup, BackupStreams, Label, ROOT, Saved};
+use crate::job::{Backup, BackupStreams, Label, Origin, ROOT, Saved};
 use crate::layout::{FileKind, hash, id_text, parse_id};
 use crate::repository::chunker::Chunker;
 use crate::repository::index::{self, Index};
@@ -44,12 +44,13 @@ const MAX_FILE_PIECES: usize = if cfg!(test) { 1000 } else { 3_000_000 };
 type Batch = Vec<(BlobName, Vec<u8>)>;
 
 pub fn directory(files: &Files, job: &Backup) -> Result<Saved, Error> {
+    let exclusions = IgnoreRules::from_patterns(&job.exclude).map_err(Error::invalid)?;
     let mut omissions = Omissions::default();
     let saved = snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
-        let mut walk = Walk::new(&job.directory)?;
+        let mut walk = Walk::new(&job.directory)?.excluding(exclusions);
         for item in &mut walk {
             let (entry, inode) = item?;
-            archiver.add_inode(entry, &inode, &mut omissions)?;
+            archiver.add_inode(entry, &inode, job.origin, &mut omissions)?;
         }
         omissions.merge(walk.omissions());
         Ok(())
@@ -167,6 +168,10 @@ fn save_snapshot(repository: &Repository, tree: Id, parent: Option<&str>, label:
 struct Content {
     blobs: Vec<Id>,
     omitted_holes: Vec<(usize, u64)>,
+    /// How much shorter the file became while it was read.
+    missing_bytes: u64,
+    /// Whether the file may have changed since, and kept its ctime.
+    is_unsettled: bool,
 }
 
 /// A directory whose files are being added.
@@ -200,8 +205,8 @@ struct Archiver<'a> {
     chunker: Chunker,
     current: Level,
     ancestors: Vec<Level>,
-    /// The files with several names, by device and inode.
-    linked: HashMap<(u64, u64), Content>,
+    /// The files with several names, by device, inode, size and ctime.
+    linked: HashMap<(u64, u64, u64, i128), Content>,
     hole_bytes_left: u64,
     added: HashSet<BlobName>,
     batch: Batch,
@@ -301,7 +306,13 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    fn add_inode(&mut self, entry: Entry, inode: &Inode, omissions: &mut Omissions) -> Result<(), Error> {
+    fn add_inode(
+        &mut self,
+        entry: Entry,
+        inode: &Inode,
+        origin: Origin,
+        omissions: &mut Omissions,
+    ) -> Result<(), Error> {
         let entry = if matches!(entry.kind, Kind::HardLink(_)) { inode.describe(&entry.path)? } else { entry };
         let mut names = entry.path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty());
         self.leave_until(names.clone().count())?;
@@ -322,7 +333,7 @@ impl<'a> Archiver<'a> {
         }
 
         let failed = |error: io::Error| Error::io(format!("back up {}", String::from_utf8_lossy(&entry.path)), error);
-        let content = self.content_of(&node, inode).map_err(failed)?;
+        let content = self.content_of(&node, inode, origin).map_err(failed)?;
         if content.blobs.len() + content.omitted_holes.len() > MAX_FILE_PIECES {
             omissions.add(&entry.path, format_args!("a file of more than {MAX_FILE_PIECES} chunks and holes"));
             return Ok(());
@@ -330,13 +341,19 @@ impl<'a> Archiver<'a> {
         self.add_file(node, content)
     }
 
-    fn content_of(&mut self, node: &Node, inode: &Inode) -> io::Result<Content> {
-        let identity = (node.device_id, node.inode);
+    fn content_of(&mut self, node: &Node, inode: &Inode, origin: Origin) -> io::Result<Content> {
+        let identity = (node.device_id, node.inode, node.size, node.ctime.as_nanosecond());
         let known = self.linked.get(&identity).cloned().or_else(|| self.in_parent(node));
         let content = match self.reuse(known, node.size) {
             Some(content) => content,
-            None => self.read_file(inode.open()?, node.size)?,
+            None => {
+                let is_unsettled = origin == Origin::Original && !inode.settle();
+                Content { is_unsettled, ..self.read_file(inode.open()?, node.size)? }
+            }
         };
+        if origin == Origin::Copy {
+            expect_all(&content)?;
+        }
 
         if node.links > 1 {
             self.linked.insert(identity, content.clone());
@@ -348,7 +365,7 @@ impl<'a> Archiver<'a> {
     fn in_parent(&mut self, node: &Node) -> Option<Content> {
         let old = self.old_node(node).filter(|old| node.is_unchanged(old))?;
         let blobs = old.content.filter(|blobs| blobs.iter().all(|id| self.index.has((BlobKind::Data, *id))))?;
-        Some(Content { blobs, omitted_holes: old.orca_holes })
+        Some(Content { blobs, omitted_holes: old.orca_holes, ..Content::default() })
     }
 
     /// Accounts for content that need not be read, unless its holes no longer fit.
@@ -361,6 +378,12 @@ impl<'a> Archiver<'a> {
     }
 
     fn add_file(&mut self, mut node: Node, content: Content) -> Result<(), Error> {
+        if content.is_unsettled {
+            // No file has this ctime, so the next backup reads it again.
+            node.ctime = timestamp((0, 0));
+        }
+
+        node.size -= content.missing_bytes;
         node.size -= content.omitted_holes.iter().map(|(_, size)| size).sum::<u64>();
         node.content = Some(content.blobs);
         node.orca_holes = content.omitted_holes;
@@ -370,7 +393,8 @@ impl<'a> Archiver<'a> {
 
     fn read_stream(&mut self, source: &mut dyn Read, size: u64) -> io::Result<Content> {
         let mut content = Content::default();
-        self.read_part(source, size, &mut content)?;
+        content.missing_bytes = size - self.read_part(source, size, &mut content)?;
+        expect_all(&content)?;
         expect_end(source).map(|()| content)
     }
 
@@ -380,7 +404,10 @@ impl<'a> Archiver<'a> {
         while position < size {
             let hole = next_hole(&file, position, size)?;
             file.seek(io::SeekFrom::Start(position))?;
-            self.read_part(&mut file, hole.start - position, &mut content)?;
+            position += self.read_part(&mut file, hole.start - position, &mut content)?;
+            if position < hole.start {
+                return Ok(Content { missing_bytes: size - position, ..content });
+            }
 
             if !hole.is_empty() {
                 self.add_hole(hole.end - hole.start, &mut content)?;
@@ -390,13 +417,14 @@ impl<'a> Archiver<'a> {
         Ok(content)
     }
 
-    fn read_part(&mut self, source: &mut dyn Read, size: u64, content: &mut Content) -> io::Result<()> {
+    /// Reads up to `size` bytes, and returns their number.
+    fn read_part(&mut self, source: &mut dyn Read, size: u64, content: &mut Content) -> io::Result<u64> {
         let mut part = Read::take(source, size);
         while let Some(chunk) = self.chunker.next_chunk(&mut part)? {
             self.files.advance(0, chunk.len() as u64);
             content.blobs.push(self.store(BlobKind::Data, chunk)?);
         }
-        if part.limit() == 0 { Ok(()) } else { Err(io::Error::other("it is shorter than its stated size")) }
+        Ok(size - part.limit())
     }
 
     fn add_hole(&mut self, size: u64, content: &mut Content) -> Result<(), Error> {
@@ -444,6 +472,10 @@ fn widen(count: impl Into<u64>) -> u64 {
     count.into()
 }
 
+fn expect_all(content: &Content) -> io::Result<()> {
+    if content.missing_bytes == 0 { Ok(()) } else { Err(io::Error::other("it is shorter than its stated size")) }
+}
+
 fn expect_end(source: &mut dyn Read) -> io::Result<()> {
     if source.read(&mut [0])? == 0 { Ok(()) } else { Err(io::Error::other("it is longer than its stated size")) }
 }
@@ -451,9 +483,14 @@ fn expect_end(source: &mut dyn Read) -> io::Result<()> {
 /// Returns the next hole whose size is a multiple of [`HOLE_BYTES`], or the empty range at the end of the file.
 fn next_hole(file: &File, mut position: u64, size: u64) -> io::Result<Range<u64>> {
     while size.saturating_sub(position) >= HOLE_BYTES {
-        let start = rustix::fs::seek(file, SeekFrom::Hole(position))?.clamp(position, size);
+        let start = match rustix::fs::seek(file, SeekFrom::Hole(position)) {
+            // The file has shrunk.
+            Err(Errno::NXIO) => break,
+            start => start?.clamp(position, size),
+        };
         let end = match rustix::fs::seek(file, SeekFrom::Data(start)) {
             Err(Errno::NXIO) if file.metadata()?.len() >= size => size,
+            Err(Errno::NXIO) => break,
             end => end?.clamp(start, size),
         };
 

@@ -137,7 +137,14 @@ impl Fixture {
 
     fn backup_job(&self, parent: Option<&Saved>) -> Backup {
         let parent = parent.map(|saved| saved.snapshot.clone());
-        Backup { password: password(), directory: self.path("source"), parent, label: Label::default() }
+        Backup {
+            password: password(),
+            directory: self.path("source"),
+            origin: Origin::Copy,
+            exclude: Vec::new(),
+            parent,
+            label: Label::default(),
+        }
     }
 
     async fn backup(&self, parent: Option<&Saved>) -> Saved {
@@ -184,6 +191,46 @@ async fn orca_and_restic_restore_every_kind_of_file() {
     fixture.check();
     fixture.sh("restic --no-cache restore latest -t plain; diff -r --no-dereference -x 'special*' source plain/data");
     assert_eq!(entries(&fixture.path("plain/data")), entries(&fixture.path("source")));
+}
+
+#[tokio::test]
+async fn original_may_have_files_that_are_shorter_than_their_size() {
+    let fixture = Fixture::new().await;
+    // These files state a size of one page, like files that shrink while they are read.
+    let job = |origin| Backup { directory: "/sys/class/net/lo/statistics".into(), origin, ..fixture.backup_job(None) };
+    assert!(run(job(Origin::Copy), &fixture.store).await.unwrap_err().message.contains("shorter"));
+
+    let saved = run(job(Origin::Original), &fixture.store).await.unwrap();
+    fixture.restore(&saved.snapshot).await.unwrap();
+    assert_eq!(fs::read_to_string(fixture.path("restored/collisions")).unwrap(), "0\n");
+    fixture.check();
+}
+
+#[tokio::test]
+async fn write_through_a_mapping_reaches_the_next_backup_of_an_original() {
+    use std::io::{Read, Write};
+    use std::process::Stdio;
+
+    let fixture = Fixture::new().await;
+    fixture.write("mapped", b"0");
+    let script = "import mmap, os\npage = mmap.mmap(os.open('mapped', os.O_RDWR), 1)\n\
+                  while byte := os.read(0, 1): page[:] = byte; os.write(1, byte)";
+    let mut command = Command::new("python3");
+    command.args(["-c", script]).current_dir(fixture.path("source")).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut writer = command.spawn().unwrap();
+
+    let mut parent = None;
+    // The second write finds the page dirty, and changes no timestamp.
+    for byte in [b"1", b"2"] {
+        writer.stdin.as_mut().unwrap().write_all(byte).unwrap();
+        writer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        let job = Backup { origin: Origin::Original, ..fixture.backup_job(parent.as_ref()) };
+        let saved = run(job, &fixture.store).await.unwrap();
+        fixture.assert_restores(&saved).await;
+        parent = Some(saved);
+    }
+    writer.wait().unwrap();
 }
 
 #[tokio::test]

@@ -174,12 +174,21 @@ impl Cursor {
     /// Opens the next file, and leaves the directories that have no more. After an error, it continues behind the file
     /// or directory that caused it.
     pub(super) fn next_file(&mut self) -> Result<Option<(CString, Node)>, Errno> {
+        self.next_file_if(|_, _| true)
+    }
+
+    /// Like [`next_file`](Self::next_file), but opens only the files whose directory and name `is_wanted` accepts.
+    pub(super) fn next_file_if(
+        &mut self,
+        is_wanted: impl Fn(&[u8], &CStr) -> bool,
+    ) -> Result<Option<(CString, Node)>, Errno> {
         while !self.levels.is_empty() {
             let Some(name) = self.next_name(None)? else {
                 self.leave()?;
                 continue;
             };
-            if let Ok(directory) = self.directory()
+            if is_wanted(&self.path, &name)
+                && let Ok(directory) = self.directory()
                 && let Some(node) = directory.child(&name)?
             {
                 return Ok(Some((name, node)));

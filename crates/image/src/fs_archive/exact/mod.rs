@@ -29,6 +29,7 @@ mod wire;
 
 pub use backup::{export, import};
 pub use mirror::{Mirror, copy};
+pub use model::dockerignore::IgnoreRules;
 pub use omissions::Omissions;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Fingerprint, Writers, fingerprint, fingerprint_of_copy, listing_digest, send};

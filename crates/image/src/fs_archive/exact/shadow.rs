@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use model::dockerignore::IgnoreRules;
 use rustix::fs::{Mode, OFlags, SeekFrom, Stat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
@@ -16,7 +17,7 @@ use super::inode::{mtime, open_root, set_metadata};
 use super::mirror::Mirror;
 use super::omissions::Omissions;
 use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES, Writers};
-use super::walk::walk;
+use super::walk::Walk;
 use crate::archive::{Entry, Kind};
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
@@ -42,12 +43,55 @@ pub struct Shadow {
     stamps: HashMap<u64, u64>,
     hasher: RandomState,
     has_cloned: bool,
+    exclusions: IgnoreRules,
+    size: u64,
+}
+
+/// Adds up the disk space that the copies of files take.
+#[derive(Default)]
+struct Usage {
+    has_reflinks: Option<bool>,
+    bytes: u64,
+}
+
+impl Usage {
+    fn add(&mut self, shadow: &Shadow, entry: &Entry, original: &Node) {
+        let is_shared = match entry.kind {
+            Kind::File(1..) => *self.has_reflinks.get_or_insert_with(|| shadow.can_clone(original)),
+            Kind::HardLink(_) => true,
+            _ => false,
+        };
+        if !is_shared {
+            self.bytes = self.bytes.saturating_add(original.stat.st_blocks.cast_unsigned().saturating_mul(512));
+        }
+    }
 }
 
 impl Shadow {
     /// Creates a shadow that writes to the directory `root`, which must exist before it is used.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, stamps: HashMap::new(), hasher: RandomState::new(), has_cloned: false }
+        Self {
+            root,
+            stamps: HashMap::new(),
+            hasher: RandomState::new(),
+            has_cloned: false,
+            exclusions: IgnoreRules::default(),
+            size: 0,
+        }
+    }
+
+    /// Makes the next passes skip the paths that `exclusions` match, and delete their copies.
+    pub fn exclude(&mut self, exclusions: IgnoreRules) {
+        self.exclusions = exclusions;
+    }
+
+    /// Returns what [`Self::space_needed`] was at the last complete pass with [`Writers::Running`].
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn walk(&self, from: &Path) -> Result<Walk> {
+        Ok(Walk::new(from)?.excluding(self.exclusions.clone()))
     }
 
     /// Estimates the disk space that a first copy of the tree at `from` takes, in bytes.
@@ -55,24 +99,12 @@ impl Shadow {
     /// # Errors
     /// Fails if the tree cannot be read.
     pub fn space_needed(&self, from: &Path) -> Result<u64> {
-        let mut has_reflinks = None;
-        let mut total = 0_u64;
-        walk(
-            from,
-            |_| true,
-            |entry, node| {
-                let is_shared = match entry.kind {
-                    Kind::File(1..) => *has_reflinks.get_or_insert_with(|| self.can_clone(node)),
-                    Kind::HardLink(_) => true,
-                    _ => false,
-                };
-                if !is_shared {
-                    total = total.saturating_add(node.stat.st_blocks.cast_unsigned().saturating_mul(512));
-                }
-                Ok(())
-            },
-        )?;
-        Ok(total)
+        let mut usage = Usage::default();
+        self.walk(from)?.visit_all(|entry, original| {
+            usage.add(self, &entry, original);
+            Ok(())
+        })?;
+        Ok(usage.bytes)
     }
 
     fn can_clone(&self, original: &Node) -> bool {
@@ -95,6 +127,8 @@ impl Shadow {
         let has_stamps =
             rustix::fs::fstatfs(&top.fd).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
         let mut mirror = Mirror::new(&self.root)?;
+        let walk = self.walk(from)?;
+        let mut usage = Usage::default();
         let mut pass = Update {
             unvisited: std::mem::take(&mut self.stamps),
             shadow: self,
@@ -108,20 +142,21 @@ impl Shadow {
             buffers: [vec![0; CHUNK], vec![0; CHUNK]],
         };
 
-        let walked = walk(
-            from,
-            |_| true,
-            |entry, original| {
-                step(pass.proceed, BLOCK)?;
-                if original.id() == own {
-                    let reason = "it contains the directory that it is copied to".into();
-                    return Err(Error::Rootfs { path: from.display().to_string(), reason });
-                }
+        let walked = walk.visit_all(|entry, original| {
+            step(pass.proceed, BLOCK)?;
+            if original.id() == own {
+                let reason = "it contains the directory that it is copied to".into();
+                return Err(Error::Rootfs { path: from.display().to_string(), reason });
+            }
 
-                let Some((copy, size)) = mirror.put(&entry)? else { return Ok(()) };
-                pass.file(&entry, original, copy, size)
-            },
-        );
+            // The test for reflinks waits for the disk, which must not happen in a pause.
+            if writers == Writers::Running {
+                usage.add(pass.shadow, &entry, original);
+            }
+
+            let Some((copy, size)) = mirror.put(&entry)? else { return Ok(()) };
+            pass.file(&entry, original, copy, size)
+        });
 
         if walked.is_err() {
             let room = STAMPS_MAX.saturating_sub(pass.shadow.stamps.len());
@@ -132,6 +167,9 @@ impl Shadow {
         omissions.merge(&pass.omissions);
         omissions.merge(mirror.omissions());
         mirror.finish()?;
+        if writers == Writers::Running {
+            pass.shadow.size = usage.bytes;
+        }
 
         // The next pass may run in a pause, and its clones would wait for every page that became dirty during this one.
         for file in &pass.busy {

@@ -120,6 +120,25 @@ fn shadow_follows_hidden_changes_and_leaves_other_files_alone() {
 }
 
 #[test]
+fn shadow_neither_holds_nor_counts_excluded_paths() {
+    let source = tempdir().unwrap();
+    let copy = tempdir().unwrap();
+    shell(source.path(), "mkdir -p cache/keep tmp d; touch cache/keep/a d/a.log d/b; seq 200000 | tee tmp/a >cache/a");
+    let mut shadow = Shadow::new(copy.path().into());
+    shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+
+    let patterns = ["cache", "!cache/keep", "/tmp", "**/*.log"].map(String::from);
+    shadow.exclude(model::dockerignore::IgnoreRules::from_patterns(&patterns).unwrap());
+    shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+
+    let paths =
+        Vec::from_iter(Walk::new(copy.path()).unwrap().map(|it| String::from_utf8(it.unwrap().0.path).unwrap()));
+    assert_eq!(paths, ["", "cache", "cache/keep", "cache/keep/a", "d", "d/b"]);
+    assert!(shadow.size() < 100_000);
+    assert_eq!(shadow.space_needed(source.path()).unwrap(), shadow.size());
+}
+
+#[test]
 fn shadow_inside_its_source_is_refused() {
     let source = tempdir().unwrap();
     shell(source.path(), "mkdir copy");

@@ -1,16 +1,21 @@
 //! Visits the files of a tree, depth first and sorted by name.
 
+use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use model::dockerignore::IgnoreRules;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
+use rustix::time::{ClockId, clock_gettime};
+use sys::extents::write_back;
 
 use super::inode::{describe, describe_reporting, open_root};
 use super::links::Links;
 use super::omissions::Omissions;
+use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES};
 use crate::archive::{Entry, Kind};
 use crate::error::Result;
 use crate::fs_archive::cursor::{Cursor, PATH_MAX, for_each_regular_file};
@@ -25,14 +30,9 @@ const LEASE_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(super) fn walk(
     root: &Path,
     is_included: fn(&[u8]) -> bool,
-    mut visit: impl FnMut(Entry, &Node) -> Result<()>,
+    visit: impl FnMut(Entry, &Node) -> Result<()>,
 ) -> Result<Omissions> {
-    let mut walk = Walk { is_included, ..Walk::new(root)? };
-    for found in &mut walk {
-        let (entry, inode) = found?;
-        visit(entry, &inode.0)?;
-    }
-    Ok(walk.omissions)
+    Walk { is_included, ..Walk::new(root)? }.visit_all(visit)
 }
 
 /// A file that a [`Walk`] has found. It holds one descriptor.
@@ -55,6 +55,17 @@ impl Inode {
         Ok(self.0.content()?)
     }
 
+    /// Makes sure that any further write to a regular file changes the ctime in [`Self::stat`], and returns whether
+    /// that has worked. It may wait for the disk.
+    pub fn settle(&self) -> bool {
+        let is_tracked =
+            |file: &File| rustix::fs::fstatfs(file).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
+
+        // Only a write to a clean mapped page changes the ctime.
+        self.0.stat.st_ctime <= clock_gettime(ClockId::RealtimeCoarse).tv_sec - MIN_AGE
+            && self.open().is_ok_and(|file| is_tracked(&file) && write_back(&file).is_ok())
+    }
+
     /// Returns an entry with the file's own kind and xattrs, even if the walk has called it a hard link.
     ///
     /// # Errors
@@ -71,6 +82,7 @@ pub struct Walk {
     has_started: bool,
     cursor: Cursor,
     is_included: fn(&[u8]) -> bool,
+    exclusions: IgnoreRules,
     links: Links,
     pub(super) lease_wait: Duration,
     omissions: Omissions,
@@ -87,10 +99,41 @@ impl Walk {
             has_started: false,
             cursor: Cursor::new(),
             is_included: |_| true,
+            exclusions: IgnoreRules::default(),
             links: Links::default(),
             lease_wait: Duration::ZERO,
             omissions: Omissions::default(),
         })
+    }
+
+    /// Skips the paths that `exclusions` match. They are not omissions.
+    pub fn excluding(self, exclusions: IgnoreRules) -> Self {
+        Self { exclusions, ..self }
+    }
+
+    /// Calls `visit` for each entry, and returns what has been left out.
+    pub(super) fn visit_all(mut self, mut visit: impl FnMut(Entry, &Node) -> Result<()>) -> Result<Omissions> {
+        for found in &mut self {
+            let (entry, inode) = found?;
+            visit(entry, &inode.0)?;
+        }
+        Ok(self.omissions)
+    }
+
+    /// Opens the next file that is not excluded. An excluded directory counts if a rule includes a path below it.
+    fn next_file(&mut self) -> Result<Option<(CString, Node)>, Errno> {
+        let rules = &self.exclusions;
+        if rules.is_empty() {
+            return self.cursor.next_file();
+        }
+
+        let join = |directory: &[u8], name: &CStr| [directory, name.to_bytes()].join(&b'/');
+        while let Some((name, node)) = self.cursor.next_file_if(|parent, name| !rules.prunes(&join(parent, name)))? {
+            if node.kind() == FileType::Directory || !rules.ignores(&join(self.cursor.path(), &name)) {
+                return Ok(Some((name, node)));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns what has been left out so far.
@@ -107,7 +150,7 @@ impl Walk {
                 .map_err(|error| read_error(b".", error));
         }
 
-        while let Some((name, node)) = self.cursor.next_file().map_err(|error| read_error(self.cursor.path(), error))? {
+        while let Some((name, node)) = self.next_file().map_err(|error| read_error(self.cursor.path(), error))? {
             let path = match self.cursor.path() {
                 [] if !(self.is_included)(name.to_bytes()) => continue,
                 [] => name.into_bytes(),
