@@ -22,7 +22,7 @@ const FAILOVER_WARNING: Duration = Duration::from_secs(24 * 3600);
 pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     let now = snapshot.now;
     let mut found = Vec::from_iter(limit(snapshot));
-    found.extend(snapshot.repositories().filter_map(|it| repository(it, now)));
+    found.extend(snapshot.repositories().filter_map(|it| repository(it, now).or_else(|| super::growth::finding(it))));
     found.extend(snapshot.repositories().filter_map(old_versions));
     found.extend(snapshot.backup_targets.values().filter_map(|it| hold(it, now)));
     found.extend(snapshot.standbys().flat_map(|it| [standby(it, now), failover(it, now)]).flatten());
@@ -372,6 +372,30 @@ mod tests {
         partial.backups[0].is_incomplete = true;
         assert!(repository(&partial, START).unwrap().title.contains("lacks files"));
         assert!(repository(&partial, START).unwrap().explain(&cluster(0, None)).to_string().contains("lacks files"));
+    }
+
+    #[test]
+    fn scheduled_backup_near_a_limit_is_reported_with_the_remedies() {
+        let alerts_of = |pause_ms, spare_bytes, due_at| {
+            let pause = Duration::from_millis(pause_ms);
+            let mut repository = BackupRepository { due_at, ..record(1, None) };
+            repository.backups[0].headroom =
+                model::BackupHeadroom { pause, max_pause: Duration::from_secs(5), copy_bytes: 1000, spare_bytes };
+
+            let mut snapshot = cluster(0, None);
+            snapshot.state.put_repository(repository);
+            alerts::find(&snapshot)
+        };
+        assert!(alerts_of(2500, 500, START).is_empty());
+        assert!(alerts_of(4000, 0, Timestamp::NEVER).is_empty());
+
+        let slow = alerts_of(2600, 500, START).remove(0);
+        assert_eq!(slow.title, "Backups of volume v1 (n1) will fail if it keeps growing");
+        assert!(slow.text.contains("for 2.6s, and backups fail at 5s"), "{}", slow.text);
+
+        let full = alerts_of(0, 499, START).remove(0);
+        assert!(full.text.contains("holds another 499B"), "{}", full.text);
+        assert!(full.text.contains("`pause: false`"), "{}", full.text);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What needs attention in a cluster, and why. Pure.
 
 pub(crate) mod data;
+mod growth;
 pub mod rules;
 
 use std::cmp::Reverse;

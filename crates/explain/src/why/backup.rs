@@ -51,6 +51,7 @@ impl Explainer<'_> {
                     .into(),
             );
         }
+        lines.extend(super::growth::describe(repository));
         lines
     }
 

@@ -3,6 +3,7 @@
 mod autoscale;
 mod backup;
 pub mod container;
+pub(crate) mod growth;
 mod node;
 pub mod routes;
 mod scheduling;
