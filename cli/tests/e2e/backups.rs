@@ -11,15 +11,15 @@ use crate::cluster_volumes::wait_for_starts;
 use crate::support::Node;
 use crate::volume_moves;
 
-fn words(command: &str) -> Vec<&str> {
+pub fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
-fn ok(node: &Node, command: &str) -> String {
+pub fn ok(node: &Node, command: &str) -> String {
     node.ok(&words(command)).trim().to_owned()
 }
 
-fn fails(node: &Node, command: &str, expected: &str) {
+pub fn fails(node: &Node, command: &str, expected: &str) {
     let error = node.fails(1, &words(command));
     assert!(error.contains(expected), "{command}: {error}");
 }
@@ -34,7 +34,7 @@ fn restic(location: &str, password: &Path, command: &str) -> String {
 }
 
 /// Creates the target `disk`, and returns the file with its password.
-fn create_target(node: &Node) -> PathBuf {
+pub fn create_target(node: &Node) -> PathBuf {
     let directory = node.files().join("disk");
     node.file("password", &node.ok(&["backup", "target", "create", "disk", directory.to_str().unwrap()]))
 }
@@ -46,7 +46,7 @@ fn field(node: &Node, volume: &str, id: &str, name: &str) -> String {
     rows.find(|row| row["ID"] == id).unwrap()[name].as_str().unwrap().to_owned()
 }
 
-fn in_volume(node: &Node, volume: &str, file: &str) -> PathBuf {
+pub fn in_volume(node: &Node, volume: &str, file: &str) -> PathBuf {
     node.data_dir().join("volumes").join(volume).join("_data").join(file)
 }
 

@@ -6,6 +6,7 @@ mod alerts;
 mod attach;
 mod autolock;
 mod autoscaling;
+mod backup_methods;
 mod backups;
 mod bad_input;
 mod build;

@@ -1,7 +1,7 @@
-//! Makes a stopped process call wait4(2) or exit_group(2) in place of its next system call, with ptrace(2).
+//! Makes a stopped process call wait4(2) or exit_group(2), and nothing else, with ptrace(2).
 //!
 //! No signal can do that: a shell that continues to reap its child also starts its next command. The process loses its
-//! registers, so it must end afterwards.
+//! registers and part of its code, so it must end afterwards.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use sys::process::Process;
 
 use super::stopwatch::Stopwatch;
 
-/// How long a process has for all its calls. One that only computes never makes any.
+/// How long a process has for all its calls.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The signal that reports a system call, with `PTRACE_O_TRACESYSGOOD`.
 const SYSCALL_STOP: i32 = libc::SIGTRAP | 0x80;
@@ -27,14 +27,29 @@ struct Layout {
     number: Option<usize>,
     arguments: [usize; 4],
     program_counter: usize,
-    /// The length of the instruction that makes a system call.
+    /// The instruction that makes a system call, as a little-endian word.
+    instruction: usize,
     instruction_bytes: i64,
 }
 
 const LAYOUT: Option<Layout> = if cfg!(target_arch = "x86_64") {
-    Some(Layout { words: 27, number: Some(15), arguments: [14, 13, 12, 7], program_counter: 16, instruction_bytes: 2 })
+    Some(Layout {
+        words: 27,
+        number: Some(15),
+        arguments: [14, 13, 12, 7],
+        program_counter: 16,
+        instruction: 0x050f,
+        instruction_bytes: 2,
+    })
 } else if cfg!(target_arch = "aarch64") {
-    Some(Layout { words: 34, number: None, arguments: [0, 1, 2, 3], program_counter: 32, instruction_bytes: 4 })
+    Some(Layout {
+        words: 34,
+        number: None,
+        arguments: [0, 1, 2, 3],
+        program_counter: 32,
+        instruction: 0xd400_0001,
+        instruction_bytes: 4,
+    })
 } else {
     None
 };
@@ -47,14 +62,25 @@ pub(super) struct Tracee<'a, 'b> {
 }
 
 impl<'a, 'b> Tracee<'a, 'b> {
-    /// Starts to trace a stopped process. Returns `None` if that is not allowed, or the process has exited.
+    /// Traces a stopped process, and makes its next instruction a system call. Returns `None` if that is not allowed.
     pub fn attach(process: &Process, stopwatch: &'a mut Stopwatch<'b>) -> Option<Self> {
         let mut tracee = Self { pid: process.pid, deadline: stopwatch.elapsed() + TIMEOUT, stopwatch };
-        tracee.request(libc::PTRACE_SEIZE, libc::PTRACE_O_TRACESYSGOOD as usize)?;
+        tracee.request(libc::PTRACE_SEIZE, 0, libc::PTRACE_O_TRACESYSGOOD as usize)?;
         Process::find((process.pid, process.started))?;
 
         tracee.wait()?;
+
+        // The write goes to a private copy of the page. If it fails, the process's own next call serves instead.
+        let layout = LAYOUT?;
+        let next = usize::try_from(tracee.registers(&layout)?[layout.program_counter]).ok()?;
+        tracee.request(libc::PTRACE_POKETEXT, next, layout.instruction);
         Some(tracee)
+    }
+
+    fn registers(&self, layout: &Layout) -> Option<Vec<i64>> {
+        let mut registers = vec![0; layout.words];
+        self.transfer(libc::PTRACE_GETREGSET, NT_PRSTATUS, &mut registers)?;
+        Some(registers)
     }
 
     /// Makes the process reap one exited child, and returns whether it has tried.
@@ -72,8 +98,7 @@ impl<'a, 'b> Tracee<'a, 'b> {
         let layout = LAYOUT?;
         self.run_to_syscall_stop()?;
 
-        let mut registers = vec![0_i64; layout.words];
-        self.transfer(libc::PTRACE_GETREGSET, NT_PRSTATUS, &mut registers)?;
+        let mut registers = self.registers(&layout)?;
         registers[layout.program_counter] = registers[layout.program_counter].wrapping_sub(layout.instruction_bytes);
         for (index, value) in layout.arguments.into_iter().zip(arguments) {
             registers[index] = value;
@@ -90,7 +115,7 @@ impl<'a, 'b> Tracee<'a, 'b> {
     /// Runs the process until it enters or leaves a system call, and discards its signals.
     fn run_to_syscall_stop(&mut self) -> Option<()> {
         loop {
-            self.request(libc::PTRACE_SYSCALL, 0)?;
+            self.request(libc::PTRACE_SYSCALL, 0, 0)?;
             if self.wait()? == SYSCALL_STOP {
                 return Some(());
             }
@@ -111,9 +136,9 @@ impl<'a, 'b> Tracee<'a, 'b> {
     }
 
     /// Makes a request whose data is a number. The type of `request` depends on the C library.
-    fn request(&self, request: impl Into<i64>, data: usize) -> Option<()> {
+    fn request(&self, request: impl Into<i64>, address: usize, data: usize) -> Option<()> {
         // SAFETY: the requests of this module that take no register set access no memory of this process.
-        (unsafe { libc::syscall(libc::SYS_ptrace, request.into(), i64::from(self.pid), 0_usize, data) } == 0)
+        (unsafe { libc::syscall(libc::SYS_ptrace, request.into(), i64::from(self.pid), address, data) } == 0)
             .then_some(())
     }
 
