@@ -18,6 +18,10 @@ use crate::store::Entry;
 
 /// The directory in a snapshot that holds the files or streams, as in `restic restore latest:/data`.
 pub const ROOT: &str = "data";
+/// The name of the only file of [`BackupDump`], as in `restic dump latest /data/dump`.
+pub const DUMP_FILE: &str = "dump";
+/// The tag that marks the snapshot of a volume as a dump.
+pub const DUMP_TAG: &str = "orca-content=dump";
 
 /// A password of a repository. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +146,26 @@ pub struct NamedStream {
 
 pub(crate) fn no_data() -> BoxStream<'static, io::Result<Bytes>> {
     Box::pin(futures::stream::empty())
+}
+
+/// Backs up the output of a command as the file [`DUMP_FILE`]. If `data` yields an error, no snapshot is written.
+#[derive(Serialize, Deserialize)]
+pub struct BackupDump {
+    pub password: Password,
+    pub label: Label,
+    /// May be silent for any time.
+    #[serde(skip, default = "no_data")]
+    pub data: BoxStream<'static, io::Result<Bytes>>,
+}
+
+/// Sends the file of [`BackupDump`] to `output`. The data is complete only if the job succeeds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReadDump {
+    pub password: Password,
+    pub snapshot: String,
+    /// May be full for any time.
+    #[serde(skip, default = "no_output")]
+    pub output: mpsc::Sender<Bytes>,
 }
 
 /// The result of a backup.
@@ -289,6 +313,8 @@ jobs! {
     Abandon -> (),
     Backup -> Saved,
     BackupStreams -> Saved,
+    BackupDump -> Saved,
+    ReadDump -> (),
     ListSnapshots -> Vec<Snapshot>,
     ListStreams -> Vec<Entry>,
     ReadStream -> (),

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::remote::FRAME_BYTES;
 
 /// The directory that holds the repository.
@@ -20,6 +20,8 @@ pub const REPOSITORY: &str = "repository";
 pub const INPUT: &str = "input";
 /// Writing appends to the job's output.
 pub const OUTPUT: &str = "output";
+/// The answer to a call to the input or output that has had no effect, and is to be repeated.
+pub const IDLE: ErrorKind = ErrorKind::Exists;
 pub const JOB: &str = "job";
 pub const PROGRESS: &str = "progress";
 pub const RESULT: &str = "result";

@@ -24,6 +24,9 @@ use crate::store::{Entry, SharedStore, Store, join, relative};
 
 /// Longer than the timeout of a call to a store, whose error says more.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// How long a call to the stream of a dump waits before it is repeated. A database may be busy for hours, which would
+/// otherwise count as a stall.
+const IDLE_INTERVAL: Duration = if cfg!(test) { Duration::from_millis(50) } else { Duration::from_secs(60) };
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a job on the repository at the root of `store`. Dropping the future kills the helper process.
@@ -126,21 +129,38 @@ struct Host {
     job: Bytes,
     inputs: Vec<Mutex<Input>>,
     output: Option<mpsc::Sender<Bytes>>,
+    /// Set if the streams may be idle for any time.
+    idle_interval: Option<Duration>,
     reports: mpsc::Sender<Report>,
 }
 
 impl Host {
     fn new(job: AnyJob, repository: SharedStore, reports: mpsc::Sender<Report>) -> Result<Self, Error> {
-        let mut host = Self { repository, job: to_json(&job)?.into(), inputs: Vec::new(), output: None, reports };
+        let mut host = Self {
+            repository,
+            job: to_json(&job)?.into(),
+            inputs: Vec::new(),
+            output: None,
+            idle_interval: matches!(job, AnyJob::BackupDump(_) | AnyJob::ReadDump(_)).then_some(IDLE_INTERVAL),
+            reports,
+        };
         match job {
             AnyJob::BackupStreams(job) => {
                 let inputs = job.streams.into_iter().map(|stream| Input { stream: stream.data, unread: Bytes::new() });
                 host.inputs = inputs.map(Mutex::new).collect();
             }
             AnyJob::ReadStream(job) => host.output = Some(job.output),
+            AnyJob::BackupDump(job) => host.inputs.push(Mutex::new(Input { stream: job.data, unread: Bytes::new() })),
+            AnyJob::ReadDump(job) => host.output = Some(job.output),
             _ => {}
         }
         Ok(host)
+    }
+
+    /// Waits for a call to a stream, which must be cancel safe.
+    async fn unless_idle<T>(&self, call: impl Future<Output = T>) -> Result<T, Error> {
+        let Some(interval) = self.idle_interval else { return Ok(call.await) };
+        tokio::time::timeout(interval, call).await.map_err(|_| Error::new(link::IDLE, "the stream is idle"))
     }
 
     fn input(&self, name: &str) -> Option<&Mutex<Input>> {
@@ -161,7 +181,7 @@ impl Store for Host {
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
         match self.input(name) {
-            Some(input) => input.lock().await.next_part().await,
+            Some(input) => self.unless_idle(input.lock().await.next_part()).await?,
             None if name == link::JOB => Ok(self.job.clone()),
             None => self.repository.read(in_repository(name)?, range).await,
         }
@@ -171,7 +191,7 @@ impl Store for Host {
         let is_sent = match (name, &self.output) {
             (link::PROGRESS, _) => self.reports.send(Report::Progress(from_json(&data)?)).await.is_ok(),
             (link::RESULT, _) => self.reports.send(Report::Result(data)).await.is_ok(),
-            (link::OUTPUT, Some(output)) => output.send(data).await.is_ok(),
+            (link::OUTPUT, Some(output)) => self.unless_idle(output.send(data)).await?.is_ok(),
             _ => return self.repository.write(in_repository(name)?, data).await,
         };
         if is_sent { Ok(()) } else { Err(Error::failed("the reader of the backup has stopped")) }

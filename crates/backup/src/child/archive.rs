@@ -2,6 +2,8 @@
 //!
 //! The snapshot is written last, so an interrupted backup leaves only packs, which the next one uses.
 
+pub mod dump;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -93,7 +95,7 @@ struct Input<'a> {
 impl Read for Input<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unread.is_empty() {
-            self.unread = self.files.wait(self.files.host.read(&self.name, None))?;
+            self.unread = self.files.wait_for_stream(|| self.files.host.read(&self.name, None))?;
         }
 
         let length = buffer.len().min(self.unread.len());

@@ -20,7 +20,7 @@ use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use tokio::net::UnixStream;
 
 use crate::error::Error;
-use crate::job::AnyJob;
+use crate::job::{AnyJob, DUMP_FILE, ReadDump, ReadStream};
 use crate::link::{self, from_json, to_json};
 use crate::remote;
 use crate::repository::{Activity, Files, keys};
@@ -99,6 +99,11 @@ fn execute(files: &Files, job: AnyJob) -> Result<serde_json::Value, Error> {
         AnyJob::Abandon(_) => return repair::abandon(files).map(|()| serde_json::Value::Null),
         AnyJob::Backup(job) => serde_json::to_value(archive::directory(files, &job)?),
         AnyJob::BackupStreams(job) => serde_json::to_value(archive::streams(files, &job)?),
+        AnyJob::BackupDump(job) => serde_json::to_value(archive::dump::save(files, &job)?),
+        AnyJob::ReadDump(ReadDump { password, snapshot, output }) => {
+            let job = ReadStream { password, snapshot, name: DUMP_FILE.to_owned(), output };
+            return execute(files, job.into());
+        }
         AnyJob::ListSnapshots(job) => serde_json::to_value(restore::list_snapshots(files, &job)?),
         AnyJob::ListStreams(job) => serde_json::to_value(restore::list_streams(files, &job)?),
         AnyJob::ReadStream(job) => return restore::stream(files, &job).map(|()| serde_json::Value::Null),

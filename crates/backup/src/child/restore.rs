@@ -72,7 +72,7 @@ pub fn stream(files: &Files, job: &ReadStream) -> Result<(), Error> {
     parallel::map(blobs, fetch, |fetched| {
         for data in fetched {
             for part in data?.chunks(FRAME_BYTES) {
-                files.wait(files.host.write(link::OUTPUT, part.to_vec().into()))?;
+                files.wait_for_stream(|| files.host.write(link::OUTPUT, part.to_vec().into()))?;
                 files.advance(0, part.len() as u64);
             }
         }

@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use crate::error::{Error, ErrorKind};
 use crate::job::{Password, Progress};
 use crate::layout::{FileKind, LOST, hash, id_text, parse_id};
-use crate::link::{REPOSITORY, to_json};
+use crate::link::{IDLE, REPOSITORY, to_json};
 use crate::parallel;
 use crate::store::{SharedStore, join, relative};
 use keys::Key;
@@ -71,6 +71,16 @@ impl Files {
         let result = self.runtime.block_on(call);
         self.activity.lock().calls += 1;
         result
+    }
+
+    /// Repeats a call to the job's input or output while the daemon answers that the stream is idle.
+    pub fn wait_for_stream<T, F: Future<Output = Result<T, Error>>>(&self, call: impl Fn() -> F) -> Result<T, Error> {
+        loop {
+            match self.wait(call()) {
+                Err(error) if error.kind == IDLE => {}
+                result => return result,
+            }
+        }
     }
 
     pub fn advance(&self, files: u64, bytes: u64) {

@@ -335,6 +335,43 @@ async fn streams_are_saved_whole_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn dump_is_deduplicated_and_may_be_idle_but_not_cut_short() {
+    let fixture = Fixture::new().await;
+    let data = noise(1, 12 << 20);
+    let job = |parts: Vec<std::io::Result<Bytes>>| {
+        let slowly = futures::stream::iter(parts).then(|part| async {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            part
+        });
+        BackupDump { password: password(), label: Label::default(), data: slowly.boxed() }
+    };
+
+    let cut = job(vec![Ok(data.slice(..100)), Err(std::io::Error::other("killed"))]);
+    assert!(run(cut, &fixture.store).await.unwrap_err().message.contains("killed"));
+    assert_eq!(run(ListSnapshots { password: password() }, &fixture.store).await.unwrap(), []);
+
+    run(job(vec![Ok(data.clone())]), &fixture.store).await.unwrap();
+    let shifted = run(job(vec![Ok("new row".into()), Ok(data.clone())]), &fixture.store).await.unwrap();
+    assert_eq!(shifted.bytes, (12 << 20) + 7);
+    assert!(shifted.added_bytes < 9 << 20);
+    fixture.check();
+
+    let (output, mut parts) = tokio::sync::mpsc::channel::<Bytes>(1);
+    let read_slowly = async {
+        let mut all = parts.recv().await.unwrap().to_vec();
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        while let Some(part) = parts.recv().await {
+            all.extend_from_slice(&part);
+        }
+        all
+    };
+    let job = ReadDump { password: password(), snapshot: shifted.snapshot, output };
+    let (ended, read) = tokio::join!(run(job, &fixture.store), read_slowly);
+    ended.unwrap();
+    assert!(read[7..] == data);
+}
+
+#[tokio::test]
 async fn the_backup_after_a_verification_repairs_a_corrupt_pack() {
     let fixture = Fixture::new().await;
     let empty = fixture.backup(None).await;
