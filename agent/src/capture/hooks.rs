@@ -44,7 +44,7 @@ impl VolumeHooks {
         }
     }
 
-    fn failure(&self, reason: impl Into<String>) -> Error {
+    pub(super) fn failure(&self, reason: impl Into<String>) -> Error {
         Error::Volume { name: self.volume.clone(), reason: reason.into() }
     }
 }
@@ -191,7 +191,7 @@ impl Captures {
 
     /// Returns the oldest running container of the hooks' service that mounts their volume. If they name no service,
     /// any that writes to it will do, except an init step or a sidecar whose main container also does.
-    fn choose_container(&self, hooks: &VolumeHooks) -> Option<ContainerId> {
+    pub(super) fn choose_container(&self, hooks: &VolumeHooks) -> Option<ContainerId> {
         let containers = &self.containers;
         let users = containers.users_of_volume(&hooks.volume).into_iter();
         let users = Vec::from_iter(users.filter_map(|id| containers.record(id).ok()));

@@ -4,7 +4,9 @@
 //! - `shadows`: the copies on disk, their lifetime and their disk space
 //! - `originals`: the volumes that a backup reads without a copy
 //! - `hooks`, `shell`: the commands before and after the pause
+//! - `dump`: the commands that write and load a dump, which needs no copy
 
+mod dump;
 mod hooks;
 mod originals;
 mod passes;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{ContainerManager, ContainerManagerInner};
 use crate::health::truncate_output;
 use crate::record::ContainerRecord;
-use crate::shim_client::{self, ShimClientError};
+use crate::shim_client::{self, Session, ShimClientError};
 use crate::task::{Event, HookPhase, HookResult};
 use crate::{Error, Result, random};
 
@@ -19,6 +19,20 @@ use crate::{Error, Result, random};
 const KILLED: u8 = 137;
 /// How often the timeout of a running hook is looked up again.
 const TIMEOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The standard input of a hook.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HookInput {
+    Closed,
+    Open,
+}
+
+/// A hook that has started. Dropping both halves of the session kills it.
+pub(crate) struct RunningHook {
+    pub session: Session,
+    /// The ID in its events.
+    pub exec: String,
+}
 
 impl ContainerManagerInner {
     /// Runs one hook to completion and reports the result to the state machine.
@@ -111,18 +125,29 @@ impl ContainerManagerInner {
         entry.machine.hook_timeout(phase, is_automatic)
     }
 
-    /// Executes a hook and returns its exit code and output. The shim kills the hook if the daemon disconnects, because
-    /// a restarted daemon reruns unfinished hooks.
+    /// Executes a hook and returns its exit code and output.
     async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
+        let RunningHook { mut session, exec } = self.start_hook(id, hook, HookInput::Closed).await?;
+        let ended = session.output.collect(crate::health::OUTPUT_MAX).await?;
+        self.end_hook(id, exec, ended.0);
+        Ok(ended)
+    }
+
+    /// Starts a hook. The shim kills it if the daemon disconnects, because a restarted daemon reruns unfinished hooks.
+    async fn start_hook(&self, id: ContainerId, hook: &Hook, input: HookInput) -> Result<RunningHook> {
         let exec = ContainerId::from_random(random::bits256()?).to_string();
         let command = hook.command.join(" ");
         self.emit_event(id, &format!("exec_create: {command}"), &[("execID", exec.clone())]);
+
         let bundle = self.executor.paths().bundle(id);
-        let (mut session, _) = shim_client::exec(&bundle, request(hook)).await?;
+        let request = ExecRequest { stdin: input == HookInput::Open, ..request(hook) };
+        let (session, _) = shim_client::exec(&bundle, request).await?;
         self.emit_event(id, &format!("exec_start: {command}"), &[("execID", exec.clone())]);
-        let ended = session.output.collect(crate::health::OUTPUT_MAX).await?;
-        self.emit_event(id, "exec_die", &[("execID", exec), ("exitCode", ended.0.to_string())]);
-        Ok(ended)
+        Ok(RunningHook { session, exec })
+    }
+
+    fn end_hook(&self, id: ContainerId, exec: String, code: u8) {
+        self.emit_event(id, "exec_die", &[("execID", exec), ("exitCode", code.to_string())]);
     }
 }
 
@@ -130,6 +155,16 @@ impl ContainerManager {
     /// Executes a hook and returns its exit code and output. Dropping the future kills the hook.
     pub(crate) async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
         self.shared.exec_hook(id, hook).await
+    }
+
+    /// Starts a hook whose streams the caller handles.
+    pub(crate) async fn start_hook(&self, id: ContainerId, hook: &Hook, input: HookInput) -> Result<RunningHook> {
+        self.shared.start_hook(id, hook, input).await
+    }
+
+    /// Emits the event for the exit of a hook from [`Self::start_hook`].
+    pub(crate) fn end_hook(&self, id: ContainerId, exec: String, code: u8) {
+        self.shared.end_hook(id, exec, code);
     }
 
     /// Returns the names of a container's service: its full name, and its key in the Compose file.

@@ -74,6 +74,7 @@ use crate::{Error, Result, clock, signal};
 pub use create::check_labels;
 pub(crate) use drain::PROPAGATION_DELAY;
 pub use files::{FileScope, FileTask};
+pub(crate) use hooks::{HookInput, RunningHook};
 pub use update::LimitChange;
 pub use volume_access::{ExclusiveVolume, VolumeStarts};
 pub(crate) use volume_writes::{VolumeChange, VolumeWatch};

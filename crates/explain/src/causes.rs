@@ -36,6 +36,9 @@ const UNKNOWN_OF_STANDBY: Cause =
 const CAUSES: &[Cause] = &[
     own("no running container can run the backup hooks", &["can run the backup hooks"]),
     own("a backup hook failed or timed out", &["backup hook `"]),
+    own("the dump or restore command failed or timed out", &["x-orca-backup command `"]),
+    own("no running container can run the dump or restore command", &["can run the command `"]),
+    own("the volume lacks its data until an admin or deployer restores its dump", &["until its dump is loaded"]),
     own("the copy was abandoned because the pause was too long; raise max_pause", &["needs a pause of more than"]),
     own("a container without a cgroup cannot be paused for the copy", &["writes to it has no cgroup"]),
     own("the new backup is incomplete; check the target's storage", &["is incomplete: ", "has not written"]),

@@ -138,6 +138,11 @@ impl BackupRepository {
         self.good().rfind(|backup| self.replaced_at.is_set() && backup.at < self.replaced_at)
     }
 
+    /// Returns the good backups that a restore may choose without their ID, oldest first.
+    pub fn candidates(&self) -> impl DoubleEndedIterator<Item = &Backup> {
+        self.good().filter(|backup| backup.kind != BackupKind::BeforeRestore)
+    }
+
     /// Returns the error of the last attempt at `operation`, if it failed.
     pub fn failure(&self, operation: BackupOperation) -> Option<&BackupFailure> {
         self.failures.iter().find(|failure| failure.operation == operation)
@@ -213,6 +218,16 @@ pub struct RepositoryUpkeep {
     pub saved_version: u64,
     /// The restore that the leader has yet to finish. All its repositories have the same value.
     pub restore: Option<RestoreIntent>,
+    /// The dump that an empty or partly loaded copy of the volume waits for.
+    pub unloaded: Option<UnloadedDump>,
+}
+
+/// A dump whose restore has begun. Until it has succeeded, the volume gets no backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnloadedDump {
+    pub backup: BackupId,
+    /// The node that has the volume.
+    pub node: NodeId,
 }
 
 /// A restore that an admin has ordered onto a node.
@@ -284,9 +299,25 @@ pub enum BackupKind {
     Companion,
     /// A user asked for it. It never expires.
     Manual,
+    /// It has the data that the restore of a dump has replaced. It never expires, and is restored only by its ID.
+    BeforeRestore,
 }
 
-string_enum!(BackupKind, "a kind of backup", Scheduled = "scheduled", Companion = "companion", Manual = "manual");
+string_enum!(
+    BackupKind,
+    "a kind of backup",
+    Scheduled = "scheduled",
+    Companion = "companion",
+    Manual = "manual",
+    BeforeRestore = "before-restore"
+);
+
+impl BackupKind {
+    /// Returns whether a schedule makes such backups, so that they expire.
+    pub fn is_automatic(self) -> bool {
+        matches!(self, Self::Scheduled | Self::Companion)
+    }
+}
 
 /// Something that the leader does with a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

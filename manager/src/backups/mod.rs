@@ -6,6 +6,7 @@
 //! - `claims`: one operation at a time for each repository
 //! - `session`: what every operation has: the term, the actor, progress and access to the records
 //! - `operations`: backup, restore, verification and pruning
+//! - `dumps`: the restore of a dump, which a running service loads
 //! - `listing`: finds the backups that restored managers do not know
 //! - [`cluster`]: the backup of the cluster itself, and the rebuild
 //! - `nodes`: the calls to nodes
@@ -15,6 +16,7 @@
 
 mod claims;
 pub mod cluster;
+mod dumps;
 mod guard;
 mod listing;
 mod nodes;

@@ -21,7 +21,7 @@ use super::restore::{Restore, resume};
 use super::session::{RUN_HOURS_MAX, Session};
 use super::sources::Source;
 use super::upload::{Overflow, Upload};
-use super::{cluster, listing, nodes, repair, requests};
+use super::{cluster, dumps, listing, nodes, repair, requests};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -49,9 +49,10 @@ pub async fn back_up(session: Session, set: Vec<Item>) -> Result<Outcome, Status
 }
 
 /// Returns what the node has left out.
-async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<Option<String>, Status> {
+pub async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<Option<String>, Status> {
     let Some(Item { source: first, .. }) = set.first() else { return Ok(None) };
     set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
+    set.iter().try_for_each(|item| dumps::unloaded::check(&session.state(), item))?;
     let guard = Guard::open(session, &first.policy.target).await?;
     // Snapshots that are older than the last recorded one are never added.
     listing::update_outdated(session, &guard, ids).await?;
@@ -96,7 +97,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
             at,
             snapshot,
             kind: *kind,
-            content: BackupContent::Files,
+            content: if result.is_dump { BackupContent::Dump } else { BackupContent::Files },
             files,
             bytes,
             added_bytes,
@@ -201,7 +202,7 @@ pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) ->
     session.update(&[id], |it| records::prune_by(it, now().plus(DAY))).await
 }
 
-fn ordered(guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
+pub fn ordered(guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
     OrderedVolume {
         name: name.to_owned(),
         repository: repository.path.clone(),
@@ -230,14 +231,14 @@ fn backup_order(
         });
     }
 
-    let is_scheduled = set.iter().any(|item| item.kind != BackupKind::Manual);
-    let kind = if is_scheduled { BackupKind::Scheduled } else { BackupKind::Manual };
+    let is_scheduled = set.iter().any(|item| item.kind.is_automatic());
+    let kind = set.first().filter(|_| !is_scheduled).map_or(BackupKind::Scheduled, |item| item.kind);
     let tags = vec![format!("orca-backup={id}"), format!("orca-kind={kind}"), format!("orca-time={}", at.0)];
     Ok(BackupOrder { volumes, is_scheduled, unix_seconds: at.unix_seconds(), tags })
 }
 
 /// Returns the store for a node: the repositories `ids`, while they are recorded and `is_allowed` holds.
-fn confine(
+pub fn confine(
     session: &Session,
     target: SharedStore,
     ids: &[RepositoryId],
@@ -308,6 +309,8 @@ pub async fn restore(session: Session, restore: Restore, intent: Option<RestoreI
         return Err(Status::failed_precondition(refusal));
     }
 
+    dumps::unloaded::check_finished(&session.state(), &restore)?;
+
     let Restore { volumes, mut notes, .. } = restore;
     notes.extend(warning.map(|warning| format!("The restore is incomplete: {warning}.")));
     for (name, _) in &volumes {
@@ -322,6 +325,7 @@ pub async fn restore(session: Session, restore: Restore, intent: Option<RestoreI
 async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId]) -> Result<RunResult, Status> {
     let Some((_, first)) = restore.volumes.first() else { return Ok(RunResult::default()) };
     let guard = Guard::open(session, &first.target).await?;
+    let empty = dumps::empty_volumes(&session.state(), restore)?;
 
     let mut volumes = Vec::new();
     for (name, chosen) in &restore.volumes {
@@ -330,8 +334,10 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
         // The labels would make a volume with another name part of the project or stack.
         let labels = session.repository(chosen.id)?.upkeep.labels.clone();
         let labels = if *name == chosen.volume { labels } else { BTreeMap::new() };
-        volumes.push(OrderedVolume { labels, ..ordered(&guard, name, chosen) });
+        volumes.push(OrderedVolume { labels, is_empty: empty.contains(name), ..ordered(&guard, name, chosen) });
     }
+    // An older node then refuses the order, instead of writing the dump as a file.
+    volumes.iter_mut().filter(|it| it.is_empty).for_each(|it| it.snapshot = None);
 
     let node = restore.node;
     let names = Vec::from_iter(volumes.iter().map(|volume| volume.name.clone()));
@@ -348,7 +354,8 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     }
 
     // They share one entry, because a client stops following a rebuild as soon as the last volume is restored.
-    let mut changes = restore.changes();
+    let mut changes = dumps::unloaded::changes(&session.state(), restore, &empty);
+    changes.extend(restore.changes());
     changes.extend(restore.omission(&session.state(), result.warning.as_deref()));
     if !session.commit(changes).await? {
         return Err(Status::aborted("the volumes have changed during the restore: run the command again"));

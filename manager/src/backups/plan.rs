@@ -11,8 +11,8 @@ use model::{
 };
 
 use super::records::{self, DAY, VERIFY_INTERVAL};
-use super::restore;
 use super::sources::{self, Source};
+use super::{dumps, restore};
 use crate::state::backups::{BackupChange, Backups};
 use crate::state::{IdSource, State};
 
@@ -303,11 +303,15 @@ impl<'a> Planner<'a> {
             self.put(next);
         }
 
+        if let Some(next) = dumps::unloaded::reported(self.state, repository, self.now) {
+            self.put(next);
+        }
+
         let is_maintained = !self.state.backups.is_adopted(repository);
         for failure in &repository.failures {
             let is_retried = match failure.operation {
                 BackupOperation::Backup => is_covered,
-                BackupOperation::Restore => false,
+                BackupOperation::Restore => dumps::unloaded::of(repository).is_some(),
                 BackupOperation::Verify => is_maintained && !repository.backups.is_empty(),
                 BackupOperation::Prune => true,
                 BackupOperation::List => repository.upkeep.is_outdated,

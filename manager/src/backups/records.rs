@@ -200,7 +200,7 @@ pub fn add(
     if !repository.upkeep.verify_at.is_set() {
         repository.upkeep.verify_at = now.plus(DAY);
     }
-    if backup.kind == BackupKind::Manual {
+    if !backup.kind.is_automatic() {
         repository.backups.push(backup);
         return;
     }
@@ -212,7 +212,7 @@ pub fn add(
 
     if may_expire {
         let kept = retained(repository, &policy);
-        remove(repository, now, |it| it.kind != BackupKind::Manual && it.grace.is_zero() && !kept.contains(&it.id));
+        remove(repository, now, |it| it.kind.is_automatic() && it.grace.is_zero() && !kept.contains(&it.id));
     }
     repository.upkeep.policy = Some(policy);
     repository.upkeep.volume_id = volume_id;
@@ -220,7 +220,7 @@ pub fn add(
 
 /// Returns the good backups that a policy has made, newest first.
 pub(super) fn automatic(repository: &BackupRepository) -> impl Iterator<Item = &Backup> {
-    repository.good().rev().filter(|backup| backup.kind != BackupKind::Manual)
+    repository.good().rev().filter(|backup| backup.kind.is_automatic())
 }
 
 /// Starts a grace period for the present backups if `next` breaks with them, and otherwise counts it down. A date would

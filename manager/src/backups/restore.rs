@@ -114,7 +114,9 @@ fn chosen_set(
         ));
     }
 
-    let newest = found.iter().filter_map(BackupRepository::last_good).max_by_key(|backup| backup.at);
+    let is_named = !selector.backup.is_empty();
+    let last = found.iter().filter_map(|it| if is_named { it.last_good() } else { it.candidates().next_back() });
+    let newest = last.max_by_key(|backup| backup.at);
     let newest = newest.ok_or_else(|| damaged("the backup"))?;
     let rest = if is_alone { selector } else { Selector::default() };
     let set = requests::select_own(state, scope, &Selector { backup: newest.id.to_string(), ..rest })?;

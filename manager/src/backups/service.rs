@@ -23,7 +23,7 @@ use super::claims::{Claim, Claimant};
 use super::plan::Item;
 use super::session::{Session, interrupted};
 use super::sources::Source;
-use super::{Runner, cluster, operations, records, requests, restore, targets};
+use super::{Runner, cluster, dumps, operations, records, requests, restore, targets};
 use crate::grpc_status::to_status;
 use crate::middleware::{Actor, RequestId};
 use crate::state::State;
@@ -68,6 +68,19 @@ impl Call {
 
     fn claim(&self, repositories: BTreeSet<RepositoryId>) -> Result<Claim, Status> {
         self.session.runner.claims.claim(self.claimant.clone(), repositories)
+    }
+
+    /// Starts the restore of a dump. It also claims the repository that gets the data that it replaces.
+    async fn load_dump(self, load: dumps::Load) -> Result<Response<ProgressStream>, Status> {
+        loop {
+            let (mut items, changes) = manual_items(&self.session.state(), vec![load.source.clone()])?;
+            let current = Item { kind: BackupKind::BeforeRestore, ..items.remove(0) };
+
+            let claim = self.claim([load.chosen.id, current.repository].into())?;
+            if self.session.commit(changes).await? {
+                return Ok(self.start(claim, |session, _| dumps::load(session, load, current)));
+            }
+        }
     }
 
     /// Starts the operation, and streams its progress and its result.
@@ -155,6 +168,11 @@ impl Backups for BackupsApi {
         loop {
             let state = call.session.state();
             let set = requests::manual_set(&state, call.scope.as_ref(), request.get_ref())?;
+            if request.get_ref().force {
+                for source in &set {
+                    dumps::accept(&call.session, source).await?;
+                }
+            }
             let (items, changes) = manual_items(&state, set)?;
 
             // The claim comes first, because the planner removes an empty repository that nothing uses.
@@ -222,6 +240,9 @@ impl Backups for BackupsApi {
         let mut request = request.into_inner();
         let state = call.session.state();
         let planned = restore::prepare(&state, call.scope.as_ref(), &request)?;
+        if let Some(load) = dumps::plan(&state, &planned, &request)? {
+            return call.load_dump(load).await;
+        }
         let intent = planned.intent(&state, &request);
 
         // A backup that finishes during the wait may already contain what the user wants to undo.

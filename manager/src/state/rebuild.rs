@@ -90,7 +90,7 @@ pub struct Place {
 }
 
 /// Returns whether `repository` has the backups of `copy`.
-pub(super) fn is_backup_of(repository: &BackupRepository, copy: &ClusterVolume) -> bool {
+pub(crate) fn is_backup_of(repository: &BackupRepository, copy: &ClusterVolume) -> bool {
     repository.volume == copy.name
         && match &repository.owner {
             BackupOwner::Cluster => false,

@@ -2,6 +2,7 @@
 //!
 //! A run lasts as long as its call. The node keeps no record of it, and has no access to a target outside it.
 
+mod dump;
 mod restore;
 mod save;
 
@@ -118,7 +119,8 @@ async fn follow_order(
 
     let work = async move {
         match order {
-            Some(FromLeader::Backup(order)) => save::save(&run, order).await,
+            Some(FromLeader::Backup(order)) => dump::save_with_files(&run, order).await,
+            Some(FromLeader::Load(volume)) => dump::load(&run, &volume).await,
             Some(FromLeader::Restore(order)) => restore::restore(run, order).await,
             _ => Err(Status::invalid_argument("invalid stream: the first message must order a backup or a restore")),
         }

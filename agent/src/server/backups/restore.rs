@@ -95,6 +95,10 @@ async fn lock_all(node: &Node, volumes: &[OrderedVolume]) -> Result<Vec<Exclusiv
 
 /// Fills `staging`, but stops before running containers are left without disk space.
 async fn download(run: &Run, volume: &OrderedVolume, staging: &Staging) -> Result<Restored, Status> {
+    if volume.is_empty {
+        return Ok(Restored { files: 0, bytes: 0, warning: None });
+    }
+
     let job = Restore {
         password: Password(volume.password.clone()),
         snapshot: volume.snapshot.clone().ok_or_else(|| Status::invalid_argument("the order lacks a snapshot"))?,

@@ -52,7 +52,7 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
 }
 
 /// Checks that the volumes hold the data that the leader means. Other data would displace the good backups.
-async fn check_identities(run: &Run, ordered: &[OrderedVolume]) -> Result<(), Status> {
+pub(super) async fn check_identities(run: &Run, ordered: &[OrderedVolume]) -> Result<(), Status> {
     let mut claims = VolumeClaims::new();
     for volume in ordered {
         let id = volume.id.as_deref().map(str::parse::<VolumeId>).transpose();

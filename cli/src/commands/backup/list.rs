@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Backup, BackupFailure, BackupOperation, BackupRepository, Timestamp};
+use model::{Backup, BackupFailure, BackupKind, BackupOperation, BackupRepository, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -30,7 +30,8 @@ pub struct ListArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.backupContext",
-    columns: "{{.ID}}\t{{.Volume}}\t{{.Copy}}\t{{.Target}}\t{{.CreatedSince}}\t{{.Size}}\t{{.Status}}\t{{.Location}}",
+    columns: "{{.ID}}\t{{.Volume}}\t{{.Copy}}\t{{.Target}}\t{{.CreatedSince}}\t{{.Size}}\t{{.Content}}\t{{.Status}}\t\
+              {{.Location}}",
     headers: &[("ID", "BACKUP ID"), ("CreatedSince", "CREATED"), ("CreatedAt", "CREATED AT")],
 };
 
@@ -105,6 +106,7 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
     let row = |status: &str, at: Option<Timestamp>, backup: Option<&Backup>, error: &str| {
         json!({
             "Added": backup.map(|it| human::total_size(it.added_bytes)).unwrap_or_default(),
+            "Content": backup.map(|it| it.content.to_string()).unwrap_or_default(),
             "Copy": repository.copy_name(),
             "CreatedAt": at.map(|at| at.to_rfc3339_trimmed()).unwrap_or_default(),
             "CreatedSince": at.map(|at| human::ago(at, now)).unwrap_or_default(),
@@ -138,6 +140,8 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
             "incomplete"
         } else if doubt.is_some_and(|failure| backup.at <= failure.at) {
             "unverified"
+        } else if backup.kind == BackupKind::BeforeRestore {
+            "before restore"
         } else {
             "ok"
         };
@@ -154,7 +158,7 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
 mod tests {
     use std::time::Duration;
 
-    use model::{BackupContent, BackupId, BackupKind, NodeId, RepositoryId, RepositoryUpkeep};
+    use model::{BackupContent, BackupId, NodeId, RepositoryId, RepositoryUpkeep};
 
     use super::*;
 

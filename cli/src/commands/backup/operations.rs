@@ -28,6 +28,9 @@ pub struct CreateArgs {
     /// Back up the cluster state and its images instead, by default to every target
     #[arg(long, conflicts_with_all = ["node", "volume"])]
     cluster: bool,
+    /// Back up a volume that waits for a dump to be restored, and keep its present data
+    #[arg(short, long, conflicts_with = "cluster")]
+    force: bool,
     /// Name of the volume
     #[arg(required_unless_present = "cluster")]
     volume: Option<String>,
@@ -50,7 +53,7 @@ pub struct RestoreArgs {
     /// Node to restore to: ID, hostname, or self (default: the volume's node)
     #[arg(long)]
     pub(super) node: Option<String>,
-    /// Give up the copy on a node that is down, with all that was written since the backup
+    /// Give up the copy on a node that is down, or data that cannot be dumped before a dump replaces it
     #[arg(long)]
     accept_data_loss: bool,
     /// Name of the volume
@@ -97,7 +100,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         client::backups::create_of_cluster(&mut client, target).await?
     } else {
         let node = node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default();
-        let request = CreateBackupRequest { volume: args.volume.unwrap_or_default(), target, node };
+        let request = CreateBackupRequest { volume: args.volume.unwrap_or_default(), target, node, force: args.force };
         client::backups::create(&mut client, request).await?
     };
 

@@ -164,6 +164,7 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
             let (text, step) = match current {
                 None if status.skipped.iter().any(|it| title(it) == title(volume)) => ("Skipped", StepStatus::Done),
                 None => ("Done", StepStatus::Done),
+                Some(now) if now.awaits_dump => ("Empty, needs its dump", StepStatus::Failed),
                 Some(now) if now.error.is_some() && now.is_restoring => ("Retrying", StepStatus::Working),
                 Some(now) if now.error.is_some() => ("Error", StepStatus::Failed),
                 Some(now) if now.is_restoring => ("Restoring", StepStatus::Working),
@@ -181,6 +182,10 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
     format::write(&summary(&status))?;
     status.volumes.iter().for_each(|volume| options::warn(&volume.reason));
 
+    if status.volumes.iter().any(|volume| volume.awaits_dump) {
+        return Err(Error::Incomplete("databases are empty until you load their dumps with the commands above".into()));
+    }
+
     let Some(error) = status.volumes.iter().find_map(|volume| volume.error.as_ref()) else { return Ok(()) };
     Err(Error::Incomplete(format!(
         "a restore has failed, and is retried: {error}. Fix the cause and repeat the command, or choose another backup \
@@ -189,7 +194,8 @@ async fn follow(client: &mut Connection, planned: &RebuildStatus) -> Result<()> 
 }
 
 fn summary(status: &RebuildStatus) -> String {
-    let verb = if status.volumes.iter().any(|it| it.error.is_some()) { "Partly rebuilt" } else { "Rebuilt" };
+    let verb =
+        if status.volumes.iter().any(|it| it.error.is_some() || it.awaits_dump) { "Partly rebuilt" } else { "Rebuilt" };
     let mut lines = vec![format!("{verb} cluster {} from its backup of {}.", status.source, date(status.saved_at))];
     lines.extend(status.places.iter().map(|place| match &place.successor {
         Some(successor) => format!("{successor} takes the place of {}.", place.hostname),

@@ -63,7 +63,10 @@ messages! {
         is_outdated,
         saved_version,
         restore: Optional<Message>,
+        unloaded: Optional<Message>,
     }
+
+    UnloadedDump as "unloaded_dump" { backup: Text, node: Text }
 
     RestoreIntent as "restore_intent" { backup: Text, volume, node: Text, accepts_data_loss, moves_slots }
 

@@ -1,7 +1,7 @@
 //! The state of backups, and their targets.
 
 use explain::why::Explainer;
-use model::{BackupOwner, BackupRepository, BackupTarget, Node};
+use model::{BackupContent, BackupOwner, BackupRepository, BackupTarget, Node};
 use serde::Serialize;
 
 use super::rows::millis;
@@ -25,6 +25,7 @@ struct BackupRow {
     target: String,
     last: Option<i64>,
     bytes: Option<u64>,
+    dump: bool,
     due: Option<i64>,
     problems: Vec<String>,
 }
@@ -48,6 +49,7 @@ pub fn list(snapshot: &Snapshot) -> Result<Backups> {
         target: it.target.clone(),
         last: it.last_good().and_then(|backup| millis(backup.at)),
         bytes: it.last_good().map(|backup| backup.bytes),
+        dump: it.last_good().is_some_and(|backup| backup.content == BackupContent::Dump),
         due: millis(it.due_at),
         problems: explainer.backup_problems(it),
     };

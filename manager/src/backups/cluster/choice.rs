@@ -168,7 +168,7 @@ fn unrecorded(repository: &BackupRepository, snapshot: &Snapshot) -> Option<Back
         at: time_of(snapshot),
         snapshot: snapshot.id.clone(),
         kind: tag(snapshot, "orca-kind=").unwrap_or(BackupKind::Scheduled),
-        content: BackupContent::Files,
+        content: tag(snapshot, "orca-content=").unwrap_or(BackupContent::Files),
         files: snapshot.files,
         bytes: snapshot.bytes,
         added_bytes: 0,

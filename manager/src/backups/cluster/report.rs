@@ -6,6 +6,7 @@ use api::backup::{ClusterContents, LostVolumeStatus, PlaceStatus, RebuildStatus,
 use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, NodeState, Task};
 
 use super::plan::destinations;
+use crate::backups::dumps::unloaded;
 use crate::state::State;
 use crate::state::rebuild::{Place, Rebuild};
 
@@ -30,6 +31,7 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
         members.iter_mut().for_each(|it| it.is_restoring = advances && it.saved_at.is_some());
         volumes.extend(members);
     }
+    volumes.extend(unloaded::of_rebuild(state));
 
     let mut notes = rebuild.notes.clone();
     notes.extend(state.nodes.down().map(|node| format!("The {}.", describe_down(node))));
@@ -96,6 +98,7 @@ fn volume_status(state: &State, copy: &ClusterVolume, has_destination: bool) -> 
         is_restoring: false,
         reason: state.describe_lost(copy),
         error: down.map(describe_down).or_else(|| failure.map(|it| it.error.clone())),
+        awaits_dump: false,
     }
 }
 

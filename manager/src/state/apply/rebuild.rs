@@ -215,7 +215,7 @@ fn newest_backup(
     until: Timestamp,
 ) -> Option<(RepositoryId, BackupId)> {
     let candidate = |repository: &BackupRepository| {
-        let backup = repository.good().rfind(|backup| backup.at <= until)?;
+        let backup = repository.candidates().rfind(|backup| backup.at <= until)?;
         let is_bucket = saved.backups.targets.get(&repository.target)?.target.node.is_none();
         Some((is_bucket || repository.target == target, backup.at, repository.id, backup.id))
     };

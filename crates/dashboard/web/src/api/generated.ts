@@ -28,7 +28,7 @@ export type Attached = { name: string,
  */
 node: string, };
 
-export type BackupRow = { id: string, name: string, copy: string, target: string, last: number | null, bytes: number | null, due: number | null, problems: Array<string>, };
+export type BackupRow = { id: string, name: string, copy: string, target: string, last: number | null, bytes: number | null, dump: boolean, due: number | null, problems: Array<string>, };
 
 export type BackupTargetRow = { name: string, location: string, node: string | null, held: boolean, };
 

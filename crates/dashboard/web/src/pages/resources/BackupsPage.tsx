@@ -34,6 +34,7 @@ const BACKUPS: Column<BackupRow>[] = [
   { id: "copy", header: "Copy", cell: ({ copy }) => <Name value={copy} /> },
   { id: "target", header: "Target", cell: ({ target }) => <Name value={target} /> },
   { id: "last", header: "Last backup", cell: ({ last }) => <Time value={last} />, sort: ({ last }) => last },
+  { id: "content", header: "Content", cell: ({ last, dump }) => last !== null && (dump ? "Dump" : "Files") },
   { id: "size", header: "Size", cell: ({ bytes }) => bytes !== null && formatBytes(bytes), align: "right" },
   { id: "due", header: "Next due", cell: ({ due }) => <Time value={due} />, secondary: true },
   {

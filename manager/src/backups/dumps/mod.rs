@@ -1,0 +1,117 @@
+//! Restores dumps. Only a running database can load one, so a lost volume comes back in two steps: it is created
+//! empty, and the user repeats the restore once its service runs.
+//!
+//! - `plan`: which of the two a restore does. Pure
+//! - `unloaded`: the record of a volume that waits for its dump. Pure
+
+mod plan;
+pub mod unloaded;
+
+use api::backup::leader_message::Message as ToNode;
+use api::backup::{OrderedVolume, Outcome};
+use backup::Access;
+use backup::job::ReadDump;
+use model::{BackupOperation, BackupRepository, UnloadedDump};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::guard::Guard;
+use super::plan::Item;
+use super::session::Session;
+use super::sources::Source;
+use super::{nodes, operations, records, repair};
+use crate::state::State;
+use crate::store::now;
+pub use plan::{Load, empty_volumes, plan};
+
+/// Checks the dump, backs up the `current` data, and then runs the `restore` command.
+pub async fn load(session: Session, load: Load, current: Item) -> Result<Outcome, Status> {
+    let ids = [load.chosen.id];
+    session.attempt(BackupOperation::Restore, &ids, check(&session, &load.chosen)).await?;
+    let way_back = save_current(&session, &load, current).await?;
+
+    let loaded = session.attempt(BackupOperation::Restore, &ids, try_load(&session, &load)).await;
+    loaded.map_err(|status| {
+        let advice = format!(
+            "The volume gets no backups until a restore succeeds, or until you keep its data as it is with \
+             `orca backup create --force {}`.",
+            load.source.volume
+        );
+        Status::new(status.code(), format!("{}\n{way_back}\n{advice}", status.message()))
+    })?;
+    Ok(Outcome { repositories: vec![load.chosen.into()], notes: vec![way_back] })
+}
+
+/// Reads the whole dump, so that a damaged one fails the restore before the database changes.
+async fn check(session: &Session, chosen: &BackupRepository) -> Result<(), Status> {
+    session.begin(&chosen.volume, "Verifying");
+    let guard = Guard::open(session, &chosen.target).await?;
+    repair::if_possible(session, &guard, chosen).await?;
+
+    let (output, mut parts) = mpsc::channel(1);
+    let snapshot = chosen.last_good().map(|backup| backup.snapshot.clone()).unwrap_or_default();
+    let job = ReadDump { password: guard.target.password_of(&chosen.path), snapshot, output };
+    let discard = async { while parts.recv().await.is_some() {} };
+
+    let (read, ()) = tokio::join!(backup::run(job, guard.files_of(chosen)), discard);
+    let explain = |error: backup::Error| {
+        backup::Error::new(error.kind, format!("cannot read the dump of volume {}: {error}", chosen.volume))
+    };
+    Ok(read.map_err(explain)?)
+}
+
+/// Dumps the data that `load` replaces, and returns a sentence that says where it is.
+async fn save_current(session: &Session, load: &Load, current: Item) -> Result<String, Status> {
+    let volume = &load.source.volume;
+    let id = current.repository;
+
+    match operations::try_back_up(session, &[current], &[id]).await {
+        Ok(_) => {
+            let saved = session.repository(id)?.last_good().map(|backup| backup.id.to_string());
+            Ok(format!("The previous data of volume {volume} is in the backup {:.12}.", saved.unwrap_or_default()))
+        }
+        Err(status) if load.accepts_data_loss => {
+            Ok(format!("The previous data of volume {volume} was not saved: {}", status.message()))
+        }
+        Err(status) => Err(Status::failed_precondition(format!(
+            "nothing was restored, because the present data could not be saved first: {}\nIf the service is running \
+             and you do not need that data, add --accept-data-loss.",
+            status.message()
+        ))),
+    }
+}
+
+async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
+    let Load { chosen, source, .. } = load;
+    let guard = Guard::open(session, &chosen.target).await?;
+    let order = OrderedVolume {
+        id: source.id.map(|id| id.to_string()),
+        policy: Some(source.policy.clone().into()),
+        hook_owner: source.hook_owner.clone(),
+        confined_stack: source.confined_stack.clone(),
+        ..operations::ordered(&guard, &source.volume, chosen)
+    };
+
+    // An interruption can leave a part of the data, whose dump must not pass for a backup.
+    let ids = [chosen.id];
+    let dump = chosen.last_good().map(|backup| UnloadedDump { backup: backup.id, node: source.node });
+    session.update(&ids, |it| it.upkeep.unloaded = dump).await?;
+
+    let held = source.clone();
+    let is_held = move |state: &State| held.is_current(state);
+    let store = operations::confine(session, guard, &ids, Access::ReadOnly, is_held)?;
+    nodes::run(session, source.node, ToNode::Load(order), store).await?;
+
+    accept(session, source).await?;
+    let record = |it: &mut BackupRepository| {
+        it.restored_at = now();
+        records::clear_failure(it, BackupOperation::Restore);
+    };
+    session.update(&ids, record).await
+}
+
+/// Records that `source` no longer waits for a dump, so that its backups continue.
+pub async fn accept(session: &Session, source: &Source) -> Result<(), Status> {
+    let ids = Vec::from_iter(unloaded::awaited_by(&session.state(), source).map(|it| it.id));
+    session.update(&ids, unloaded::clear).await
+}
