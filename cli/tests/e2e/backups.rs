@@ -24,11 +24,11 @@ pub fn fails(node: &Node, command: &str, expected: &str) {
     assert!(error.contains(expected), "{command}: {error}");
 }
 
-fn spawn(node: &Node, command: &str) -> Child {
+pub fn spawn(node: &Node, command: &str) -> Child {
     node.orca_command(&words(command)).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }
 
-fn restic(location: &str, password: &Path, command: &str) -> String {
+pub fn restic(location: &str, password: &Path, command: &str) -> String {
     let mut restic = Command::new("restic");
     stdout_of(restic.args(["--no-cache", "--no-lock", "-r", location, "-p"]).arg(password).args(words(command)))
 }
@@ -40,7 +40,7 @@ pub fn create_target(node: &Node) -> PathBuf {
 }
 
 /// Returns a field of `orca backup ls` for the backup `id` of a volume.
-fn field(node: &Node, volume: &str, id: &str, name: &str) -> String {
+pub fn field(node: &Node, volume: &str, id: &str, name: &str) -> String {
     let listed = ok(node, &format!("backup ls --format json {volume}"));
     let mut rows = listed.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     rows.find(|row| row["ID"] == id).unwrap()[name].as_str().unwrap().to_owned()

@@ -46,6 +46,7 @@ mod deploy_output;
 mod docs;
 mod doctor;
 mod dry_run;
+mod dumps;
 mod endpoints;
 mod engine_api;
 mod faults;
