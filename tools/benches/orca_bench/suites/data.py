@@ -6,7 +6,7 @@ from orca_chaos.cli import build_images, create_output
 from orca_chaos.cluster import LEDGER_STACK, Cluster
 from orca_chaos.machine import Storage
 
-from .. import backups, standbys
+from .. import backups, dumps, standbys
 from ..sandbox import Sandbox
 
 
@@ -16,8 +16,8 @@ class Suite:
         self.images = build_images()
 
     @contextlib.contextmanager
-    def _machines(self, count, file_system):
-        storage = Storage(file_system, size="8G", in_memory=False)
+    def _machines(self, count, file_system, size="8G"):
+        storage = Storage(file_system, size=size, in_memory=False)
         with Sandbox("data") as sandbox:
             yield Cluster(sandbox, self.orca_binary, create_output(), self.images, count, storage)
 
@@ -40,6 +40,12 @@ class Suite:
         """The same with reflinks."""
         return self._backups("xfs")
 
+    def dump(self):
+        """A dump of PostgreSQL on a disk that is 80% full, compared with `pg_dump | restic backup --stdin`."""
+        with self._machines(1, "ext4", dumps.DISK_SIZE) as cluster:
+            cluster.boot(cluster.nodes)
+            return dumps.measure(cluster.nodes[0], self.images / "postgres.tar")
+
     def standby_bytes(self):
         """The transfer after 1% of 1 GB has changed in place."""
         return {**self._standbys(standbys.transferred, "ext4"), "target_percent": 5}
@@ -60,6 +66,7 @@ class Suite:
 MEASUREMENTS = [
     Suite.backup_ext4,
     Suite.backup_xfs,
+    Suite.dump,
     Suite.standby_bytes,
     Suite.pause_xfs,
     Suite.pause_ext4,
