@@ -255,7 +255,9 @@ impl Supervisor {
         let Some(exec) = self.exec_mut(id) else { return };
         exec.client = None;
         exec.splicer = None;
-        exec.stdin = None;
+
+        // The input is closed only after the processes have been stopped. They would take it for a normal end.
+        let _input = exec.stdin.take();
         if exec.kill_on_disconnect && exec.is_alive() {
             let ending = if exec.is_terminal { Ending::HangUp } else { Ending::Kill };
             exec_tree::end(exec.pid, ending, &self.members);
