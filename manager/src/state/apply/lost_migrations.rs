@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ClusterVolume, Need, NeedKind, Service, ServiceId, SurvivingVolumes, TaskState, Timestamp};
+use model::{BackupContent, ClusterVolume, Need, NeedKind, Service, ServiceId, SurvivingVolumes, TaskState, Timestamp};
 
 use crate::state::State;
 use crate::state::rebuild::{Rebuild, pinned_volumes};
@@ -11,6 +11,10 @@ use crate::state::rebuild::{Rebuild, pinned_volumes};
 /// dependents wait for it. Other jobs may have effects outside the cluster, so they only get a note.
 pub(super) fn repeat(saved: &State, state: &mut State, plan: &mut Rebuild, surviving: &SurvivingVolumes) {
     let dates = data_dates(saved, state, plan, surviving);
+    let has_dumps = plan.volumes.values().flatten().any(|(repository, backup)| {
+        let backups = saved.backups.repositories.get(repository).into_iter().flat_map(|it| &it.backups);
+        backups.filter(|it| it.id == *backup).any(|it| it.content == BackupContent::Dump)
+    });
     let is_lost = |job: &&Service| {
         let completed = saved.tasks_of(job.id).filter(|task| task.status.state == TaskState::Complete);
         let Some(finished_at) = completed.map(|task| task.meta.updated_at).max() else { return false };
@@ -29,6 +33,11 @@ pub(super) fn repeat(saved: &State, state: &mut State, plan: &mut Rebuild, survi
     plan.note(
         "These jobs are newer than the data, and run again only with `orca service update --force SERVICE`",
         others.iter().map(|it| it.spec.name.clone()),
+    );
+
+    plan.note(
+        "Loading a dump undoes these migrations, so run `orca service update --force SERVICE` afterwards for",
+        migrations.iter().filter(|_| has_dumps).map(|it| it.spec.name.clone()),
     );
 
     for migration in &migrations {
@@ -70,17 +79,18 @@ fn data_dates<'a>(
 
         // If there are both, the operator chooses.
         let date = restored.into_iter().chain(kept).min().unwrap_or(Timestamp::NEVER);
-        dates.extend(users(saved, copy).map(|service| (service, date)));
+        dates.extend(users(saved, copy).into_iter().map(|service| (service, date)));
     }
     dates
 }
 
-fn users<'a>(saved: &'a State, copy: &ClusterVolume) -> impl Iterator<Item = &'a Service> {
+fn users<'a>(saved: &'a State, copy: &ClusterVolume) -> Vec<&'a Service> {
     let bound = BTreeSet::from_iter(saved.volume_users(copy).map(|user| &user.service));
     let node = saved.nodes.get(&copy.node);
-    saved.services.values().filter(move |service| {
+    let is_user = |service: &&Service| {
         bound.contains(&service.spec.name) || node.is_some_and(|it| pinned_volumes(service, it).contains(&copy.name))
-    })
+    };
+    saved.services.values().filter(is_user).collect()
 }
 
 /// Returns whether `other` is `job`, is in its stack, or is on one of its networks.
