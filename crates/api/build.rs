@@ -84,6 +84,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.backup.v1.CreateTargetRequest",
         "orca.backup.v1.CreateTargetResponse",
         "orca.backup.v1.UpdateTargetRequest",
+        "orca.backup.v1.CheckTargetRequest",
         "orca.backup.v1.OrderedVolume",
         "orca.backup.v1.StoredTarget",
         "orca.swarm.v1.JoinRequest",

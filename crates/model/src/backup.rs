@@ -135,7 +135,21 @@ impl BackupRepository {
 
     /// Returns the last good backup from before the volume was replaced, unless the replacement is settled.
     pub fn last_before_replacement(&self) -> Option<&Backup> {
-        self.good().rfind(|backup| self.replaced_at.is_set() && backup.at < self.replaced_at)
+        self.good().rfind(|backup| self.precedes_replacement(backup) && !self.upkeep.rejected.contains(&backup.id))
+    }
+
+    /// Returns whether `backup` is from before a replacement that is not settled.
+    pub fn precedes_replacement(&self, backup: &Backup) -> bool {
+        self.replaced_at.is_set() && backup.at < self.replaced_at
+    }
+
+    /// Returns the backup to restore if the user names none, among those made until `until`. It needs the whole record.
+    pub fn choose(&self, until: Timestamp) -> Option<BackupChoice<'_>> {
+        let newest = self.good().rfind(|backup| backup.at <= until && !self.upkeep.rejected.contains(&backup.id))?;
+        match self.last_before_replacement() {
+            Some(earlier) if newest.at >= self.replaced_at => Some(BackupChoice::InDoubt { earlier, newest }),
+            _ => Some(BackupChoice::Clear(newest)),
+        }
     }
 
     /// Returns the good backups that a restore may choose without their ID, oldest first.
@@ -194,6 +208,17 @@ impl BackupRepository {
     }
 }
 
+/// The result of [`BackupRepository::choose`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BackupChoice<'a> {
+    Clear(&'a Backup),
+    /// The volume was replaced after `earlier`. Only a person knows which of the two has the data.
+    InDoubt {
+        earlier: &'a Backup,
+        newest: &'a Backup,
+    },
+}
+
 /// What only the leader needs to know about a repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepositoryUpkeep {
@@ -206,8 +231,14 @@ pub struct RepositoryUpkeep {
     pub verify_at: Timestamp,
     /// The schedule and the retention of the last automatic backup.
     pub policy: Option<BackupPolicy>,
-    /// The volume's identity at the last automatic backup. Without an ID, it derives from the creation time.
+    /// The volume's identity at the last backup or restore. Without an ID, it derives from the creation time.
     pub volume_id: Option<VolumeId>,
+    /// Whether an operator has given up the copy since then, so that the next one has other data.
+    pub is_abandoned: bool,
+    /// The size of what was restored since the last backup.
+    pub restored_bytes: Option<u64>,
+    /// The backups of a replacement that a restore has undone. They are restored only by their ID.
+    pub rejected: Vec<BackupId>,
     /// The volume's labels at the last backup.
     pub labels: BTreeMap<String, String>,
     /// Whether a rebuild or a new target took it from a saved state. It then gets no further backups.
@@ -234,8 +265,9 @@ pub struct UnloadedDump {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreIntent {
     pub backup: BackupId,
-    /// The only volume to restore. `None` for all volumes of the backup.
+    /// The first of the only volumes to restore. `None` for all volumes of the backup.
     pub volume: Option<String>,
+    pub other_volumes: Vec<String>,
     pub node: NodeId,
     pub accepts_data_loss: bool,
     /// Whether slots follow the volumes to the node.
@@ -277,6 +309,13 @@ pub struct BackupHeadroom {
     pub copy_bytes: u64,
     /// How much more the disk could have held before the backup would have failed.
     pub spare_bytes: u64,
+}
+
+impl Backup {
+    /// Returns the ID as lists and commands show it.
+    pub fn short_id(&self) -> String {
+        self.id.to_string().chars().take(12).collect()
+    }
 }
 
 /// What a snapshot holds.

@@ -58,6 +58,9 @@ messages! {
         verify_at: Time,
         policy: Optional<Message>,
         volume_id: Optional<Text>,
+        is_abandoned,
+        restored_bytes,
+        rejected: List<Text>,
         labels,
         is_inherited,
         is_outdated,
@@ -68,7 +71,14 @@ messages! {
 
     UnloadedDump as "unloaded_dump" { backup: Text, node: Text }
 
-    RestoreIntent as "restore_intent" { backup: Text, volume, node: Text, accepts_data_loss, moves_slots }
+    RestoreIntent as "restore_intent" {
+        backup: Text,
+        volume,
+        other_volumes,
+        node: Text,
+        accepts_data_loss,
+        moves_slots,
+    }
 
     Backup as "backup" {
         id: Text,

@@ -61,6 +61,7 @@ redact_debug!(
     crate::backup::CreateTargetRequest,
     crate::backup::CreateTargetResponse,
     crate::backup::UpdateTargetRequest,
+    crate::backup::CheckTargetRequest,
     crate::backup::OrderedVolume,
     crate::backup::StoredTarget,
     crate::swarm::RestoreHeader,
