@@ -1,7 +1,7 @@
 //! The operations on a repository. IDs of snapshots and keys are restic's: 64 hexadecimal digits.
 //!
-//! Jobs take no locks. The caller must not run [`Init`], [`Repair`], [`Abandon`] or [`Prune`] together with another job
-//! on the same repository.
+//! Jobs take no locks. The caller must not run [`Init`], [`Repair`], [`Rekey`], [`Abandon`] or [`Prune`] together with
+//! another job on the same repository.
 
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -82,6 +82,24 @@ pub struct Repaired {
     pub key_id: String,
     /// What was repaired, such as "the index".
     pub parts: Vec<String>,
+}
+
+/// Makes `password` open the repository. Can be killed at any time, and repeated. Needs an unconfined store.
+///
+/// Fails with [`WrongPassword`](crate::ErrorKind::WrongPassword), and changes nothing, unless `password` or one of
+/// `known` opens it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Rekey {
+    pub password: Password,
+    pub known: Vec<Password>,
+    pub former_keys: FormerKeys,
+}
+
+/// What [`Rekey`] does with the keys that Orca has written for other passwords of the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FormerKeys {
+    Keep,
+    Delete,
 }
 
 /// Prepares a repository without keys for [`Init`]. Its packs stay, and its config, keys and snapshots move to `lost/`.
@@ -225,6 +243,9 @@ pub struct Restore {
     pub snapshot: String,
     /// An empty directory whose parent is private. It gets the owner and mode of the directory that was backed up.
     pub directory: PathBuf,
+    /// Unless it is empty, only these relative paths and their parent directories are restored. The job fails with
+    /// [`Invalid`](crate::ErrorKind::Invalid), before it writes anything, if the snapshot lacks one.
+    pub paths: Vec<String>,
 }
 
 /// The result of [`Restore`].
@@ -310,6 +331,7 @@ macro_rules! jobs {
 jobs! {
     Init -> Initialized,
     Repair -> Option<Repaired>,
+    Rekey -> (),
     Abandon -> (),
     Backup -> Saved,
     BackupStreams -> Saved,

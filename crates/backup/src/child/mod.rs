@@ -96,6 +96,7 @@ fn execute(files: &Files, job: AnyJob) -> Result<serde_json::Value, Error> {
     let output = match job {
         AnyJob::Init(job) => serde_json::to_value(keys::init(files, &job)?),
         AnyJob::Repair(job) => serde_json::to_value(repair::repair(files, &job)?),
+        AnyJob::Rekey(job) => return keys::rekey(files, &job).map(|()| serde_json::Value::Null),
         AnyJob::Abandon(_) => return repair::abandon(files).map(|()| serde_json::Value::Null),
         AnyJob::Backup(job) => serde_json::to_value(archive::directory(files, &job)?),
         AnyJob::BackupStreams(job) => serde_json::to_value(archive::streams(files, &job)?),

@@ -90,7 +90,7 @@ pub fn directory(files: &Files, job: &Restore) -> Result<Restored, Error> {
 
     let repository = Repository::open(files, &job.password)?;
     let index = Index::load(&repository)?;
-    let mut plan = Plan::new(&repository, &index, &job.snapshot)?;
+    let mut plan = Plan::new(&repository, &index, job)?;
     let mut mirror = Mirror::new(&job.directory)?;
 
     parallel::map(
@@ -120,6 +120,8 @@ type Fetched = Step<Vec<u8>>;
 struct Plan<'a> {
     index: &'a Index,
     reader: Reader<'a>,
+    /// As in [`Restore::paths`].
+    selected: &'a [String],
     /// The path of the latest node.
     path: Vec<u8>,
     /// The unfinished directories, with the lengths of their paths.
@@ -131,17 +133,31 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    fn new(repository: &'a Repository, index: &'a Index, snapshot: &str) -> Result<Self, Error> {
+    fn new(repository: &'a Repository, index: &'a Index, job: &'a Restore) -> Result<Self, Error> {
         let mut reader = Reader::new(repository, index);
-        let root = listing::root(&mut reader, snapshot)?;
+        let root = listing::root(&mut reader, &job.snapshot)?;
         if root.kind != NodeKind::Dir {
             return Err(malformed());
         }
+        job.paths.iter().try_for_each(|path| check_exists(&mut reader, root.subtree, path))?;
 
-        let pending = Vec::new().into_iter();
-        let mut plan = Self { index, reader, path: Vec::new(), open: Vec::new(), linked: HashMap::new(), pending };
+        let mut plan = Self {
+            index,
+            reader,
+            selected: &job.paths,
+            path: Vec::new(),
+            open: Vec::new(),
+            linked: HashMap::new(),
+            pending: Vec::new().into_iter(),
+        };
         plan.visit(root)?;
         Ok(plan)
+    }
+
+    /// Returns whether the latest node is a selected path, or is above or below one.
+    fn is_selected(&self) -> bool {
+        let is_related = |path: &String| contains(path.as_bytes(), &self.path) || contains(&self.path, path.as_bytes());
+        self.selected.is_empty() || self.selected.iter().any(is_related)
     }
 
     fn next_batch(&mut self) -> Result<Option<Vec<Step<Id>>>, Error> {
@@ -187,7 +203,9 @@ impl<'a> Plan<'a> {
                 self.path.push(b'/');
             }
             self.path.extend(name);
-            self.visit(node)?;
+            if self.is_selected() {
+                self.visit(node)?;
+            }
         }
     }
 
@@ -208,6 +226,22 @@ impl<'a> Plan<'a> {
         self.pending = steps.into_iter();
         Ok(())
     }
+}
+
+fn contains(outer: &[u8], inner: &[u8]) -> bool {
+    inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
+}
+
+/// Looks up `path` in the directory `tree`. A symlink on the way is not followed.
+fn check_exists(reader: &mut Reader<'_>, mut tree: Option<Id>, path: &str) -> Result<(), Error> {
+    let missing =
+        || Error::invalid(format!("the backup has no path {path}; give it from the volume's root, without symlinks"));
+    for name in path.split('/') {
+        let mut listing = Listing::new(reader, tree.ok_or_else(missing)?)?;
+        let node = listing.seek(reader, name.as_bytes())?.ok_or_else(missing)?;
+        tree = node.subtree.filter(|_| node.kind == NodeKind::Dir);
+    }
+    Ok(())
 }
 
 fn content_steps(node: Node) -> Vec<Step<Id>> {

@@ -8,7 +8,7 @@ use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
 
 use super::{Files, if_intact};
 use crate::error::{Error, ErrorKind};
-use crate::job::{Init, Initialized, Password, Repair, Repaired};
+use crate::job::{FormerKeys, Init, Initialized, Password, Rekey, Repair, Repaired};
 use crate::layout::{CONFIG, FileKind, hash, id_text};
 use crate::link::to_json;
 use crate::random::random_bytes;
@@ -246,6 +246,26 @@ pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
         parts.push("the key files".to_owned());
     }
     Ok(Some(Repaired { key_id: id_text(id), parts }))
+}
+
+/// Adds a key for the operator's new password, and only then deletes those of former ones.
+pub fn rekey(files: &Files, job: &Rekey) -> Result<(), Error> {
+    let keyring = Keyring::load(files)?;
+    let own = match keyring.find(&job.password) {
+        Ok((id, _)) => id,
+        Err(error) => {
+            let (_, master) = job.known.iter().find_map(|password| keyring.find(password).ok()).ok_or(error)?;
+            add_key(files, &master, &job.password, &OPERATOR)?
+        }
+    };
+    if job.former_keys == FormerKeys::Keep {
+        return Ok(());
+    }
+
+    // restic records a hostname in the keys that it adds.
+    let is_ours = |file: &KeyFile| file.username.as_deref() == Some(OPERATOR.name) && file.hostname.is_none();
+    let former = keyring.files.iter().filter(|(id, file)| *id != own && is_ours(file));
+    files.delete(FileKind::Key, Vec::from_iter(former.map(|(id, _)| *id)))
 }
 
 fn write_config(files: &Files, master: &MasterKey) -> Result<(), Error> {

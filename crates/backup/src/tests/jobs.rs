@@ -153,7 +153,12 @@ impl Fixture {
 
     async fn restore(&self, snapshot: &str) -> Result<Restored, Error> {
         self.sh("rm -rf restored; mkdir restored");
-        let job = Restore { password: password(), snapshot: snapshot.to_owned(), directory: self.path("restored") };
+        let job = Restore {
+            password: password(),
+            snapshot: snapshot.to_owned(),
+            directory: self.path("restored"),
+            paths: Vec::new(),
+        };
         run(job, &self.confined(Access::ReadOnly)).await
     }
 
@@ -231,6 +236,25 @@ async fn write_through_a_mapping_reaches_the_next_backup_of_an_original() {
         parent = Some(saved);
     }
     writer.wait().unwrap();
+}
+
+#[tokio::test]
+async fn one_of_two_passwords_opens_the_repository_whenever_a_change_is_killed() {
+    let old = init().operator_password;
+    let new = Password("new".into());
+    let job = Rekey { password: new.clone(), known: vec![old.clone()], former_keys: FormerKeys::Delete };
+
+    for (changes, expected) in [(0, [true, false]), (1, [true, true]), (2, [false, true])] {
+        let fixture = Fixture::new().await;
+        let opens =
+            async |password: &Password| run(ListSnapshots { password: password.clone() }, &fixture.store).await.is_ok();
+
+        assert_eq!(run(job.clone(), &fixture.failing(changes)).await.is_ok(), changes == 2);
+        assert_eq!([opens(&old).await, opens(&new).await], expected);
+
+        run(job.clone(), &fixture.store).await.unwrap();
+        assert_eq!([opens(&old).await, opens(&new).await, opens(&password()).await], [false, true, true]);
+    }
 }
 
 #[tokio::test]

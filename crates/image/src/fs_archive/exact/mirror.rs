@@ -36,20 +36,31 @@ pub fn copy(from: &Path, to: &Path) -> Result<Omissions> {
         |_| true,
         |entry, original| {
             let Some((node, size)) = mirror.put(&entry)? else { return Ok(()) };
-            let source = Content::open(original, &entry.path, OFlags::RDONLY)?;
-            let copy = Content::open(&node, &entry.path, OFlags::WRONLY)?;
-            if rustix::fs::ioctl_ficlone(&copy.file, &source.file).is_err() {
-                copy.set_len(size)?;
-                source.for_each_chunk(0..size, &mut buffer, |offset, chunk| {
-                    copy.write(offset, chunk, &mut mirror.budget)
-                })?;
-            }
+            copy_content(original, &node, &entry.path, size, &mut buffer, &mut mirror.budget)?;
             set_metadata(node, &entry, &mut mirror.omissions).map(drop)
         },
     )?;
 
     omissions.merge(&mirror.omissions);
     mirror.finish().map(|_| omissions)
+}
+
+/// Fills the empty regular file `new` with the `size` bytes of `original`. `path` names it in errors.
+pub(super) fn copy_content(
+    original: &Node,
+    new: &Node,
+    path: &[u8],
+    size: u64,
+    buffer: &mut [u8],
+    budget: &mut DiskBudget,
+) -> Result<()> {
+    let source = Content::open(original, path, OFlags::RDONLY)?;
+    let copy = Content::open(new, path, OFlags::WRONLY)?;
+    if rustix::fs::ioctl_ficlone(&copy.file, &source.file).is_err() {
+        copy.set_len(size)?;
+        source.for_each_chunk(0..size, buffer, |offset, chunk| copy.write(offset, chunk, budget))?;
+    }
+    Ok(())
 }
 
 /// Creates, replaces and deletes files. It takes untrusted entries in the order of a [`Walk`](super::Walk).

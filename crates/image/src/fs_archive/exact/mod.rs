@@ -7,7 +7,7 @@
 //! reported in [`Omissions`].
 //!
 //! - [`Walk`] and [`Mirror`]: read and write a tree entry by entry
-//! - [`copy`]: copies a tree on one machine
+//! - [`copy`]: copies a tree on one machine, and [`copy_paths`] some parts of it
 //! - [`Shadow`]: keeps such a copy up to date
 //! - [`send`] and [`Receiver`]: bring a copy on another machine up to date, and verify it
 //! - [`export`] and [`import`]: write and read a tar archive with a checksum
@@ -18,6 +18,7 @@ mod inode;
 mod links;
 mod mirror;
 mod omissions;
+mod paths;
 mod ranges;
 mod receive;
 mod send;
@@ -31,6 +32,7 @@ pub use backup::{export, import};
 pub use mirror::{Mirror, copy};
 pub use model::dockerignore::IgnoreRules;
 pub use omissions::Omissions;
+pub use paths::copy_paths;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Fingerprint, Writers, fingerprint, fingerprint_of_copy, listing_digest, send};
 pub use shadow::Shadow;
