@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
-use model::{RestartPolicy, STACK_LABEL, compose_label};
+use model::{RestartPolicy, STACK_LABEL, VolumeSpec, compose_label};
 
 use crate::health::Check;
 use crate::mounts::VolumeRecord;
@@ -16,17 +16,10 @@ use crate::{Error, Result};
 /// # Errors
 /// Returns [`Error::Volume`] if the `existing` volume with that name is not a plain volume of the stack.
 pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<VolumeRecord>) -> Result<()> {
-    let problem = match existing.map(|volume| volume.spec) {
-        Some(spec) if spec.driver.is_some() => "belongs to a volume plugin".to_owned(),
-        Some(spec) if !spec.driver_opts.is_empty() => "has driver options".to_owned(),
-        Some(spec) if spec.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack) => {
-            format!("does not have the label {STACK_LABEL}={stack}")
-        }
-        _ => {
-            wanted.spec.labels.insert(STACK_LABEL.into(), stack.into());
-            wanted.spec.labels.insert(CONFINED_LABEL.into(), stack.into());
-            return Ok(());
-        }
+    let Some(problem) = existing.and_then(|volume| mount_obstacle(stack, &volume.spec)) else {
+        wanted.spec.labels.insert(STACK_LABEL.into(), stack.into());
+        wanted.spec.labels.insert(CONFINED_LABEL.into(), stack.into());
+        return Ok(());
     };
 
     let reason = format!(
@@ -34,6 +27,19 @@ pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<V
          remove the service's label {CONFINED_LABEL}"
     );
     Err(Error::Volume { name: wanted.name.clone(), reason })
+}
+
+/// Returns why a container that is confined to `stack` cannot mount a volume. The text follows "because it".
+pub fn mount_obstacle(stack: &str, volume: &VolumeSpec) -> Option<String> {
+    if volume.driver.is_some() {
+        Some("belongs to a volume plugin".to_owned())
+    } else if !volume.driver_opts.is_empty() {
+        Some("has driver options".to_owned())
+    } else if volume.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack) {
+        Some(format!("does not have the label {STACK_LABEL}={stack}"))
+    } else {
+        None
+    }
 }
 
 /// Checks that an admin's container with the given `labels` does not mistake a deployer's volume for its own. The name

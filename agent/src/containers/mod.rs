@@ -71,6 +71,7 @@ use crate::record::{ContainerRecord, ContainerView, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
 
+pub(crate) use confinement::mount_obstacle;
 pub use create::check_labels;
 pub(crate) use drain::PROPAGATION_DELAY;
 pub use files::{FileScope, FileTask};

@@ -43,6 +43,7 @@ mod volume_bindings;
 mod volume_disk;
 mod volume_identity;
 mod volume_moves;
+mod volume_paths;
 mod volume_sets;
 mod volume_snapshots;
 mod volume_standbys;

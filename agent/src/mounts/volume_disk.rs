@@ -75,6 +75,15 @@ impl Volumes {
         Ok(own.is_some() && own != mount_of(&self.root)?)
     }
 
+    /// Returns whether `path` is on the file system that holds the volumes. Blocks the thread.
+    pub(crate) fn share_disk_with(&self, path: &Path) -> Result<bool> {
+        let root = self.root.ancestors().find(|it| it.exists()).unwrap_or(&self.root);
+        let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(Error::io("read", path));
+
+        // The subvolumes of one Btrfs mount have different device numbers.
+        Ok(device(path)? == device(root)? || mount_of(path)? == mount_of(root)?)
+    }
+
     /// Returns the mount point and the birth time in a volume's disk file.
     fn recorded_disk(&self, name: &str) -> Option<(PathBuf, u128)> {
         let text = fs::read_to_string(self.disk_file(name)).ok()?;

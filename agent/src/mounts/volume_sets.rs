@@ -18,7 +18,7 @@ use super::volumes::{DATA, make_dir, sync_dir};
 use super::{Staging, VolumeRecord, Volumes};
 use crate::{Error, Result, clock, random};
 
-const MARKER: &str = "mixed";
+pub(super) const MARKER: &str = "mixed";
 const JOURNAL_PREFIX: &str = ".restore-";
 /// The name prefix of the snapshot with the files that a restore has replaced.
 pub const BEFORE_RESTORE: &str = "before-restore-";
@@ -216,7 +216,7 @@ impl Volumes {
         remove_marker(&self.home(name).join(MARKER))
     }
 
-    /// Checks that no restore of this volume together with others was interrupted.
+    /// Checks that no restore of some paths, or of this volume together with others, was interrupted.
     pub(super) fn check_not_mixed(&self, name: &str) -> Result<()> {
         let marker = self.home(name).join(MARKER);
         if !marker.exists() {
@@ -224,8 +224,7 @@ impl Volumes {
         }
 
         let reason = format!(
-            "a restore of it together with other volumes has not finished; repeat `backup restore`, or delete {} \
-             to use the files as they are",
+            "a restore has not finished; repeat `backup restore`, or delete {} to use the files as they are",
             marker.display()
         );
         Err(Error::Volume { name: name.into(), reason })

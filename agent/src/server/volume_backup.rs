@@ -87,6 +87,16 @@ pub async fn restore_volume_snapshot(
         // Report a wrong name before asking the user to stop anything.
         let snapshot = node.volumes.snapshot(&volume, &name)?;
         let locked = block_on(node.containers.lock_unmounted_volume(&volume))?;
+        if let Some(paths) = snapshot.paths()? {
+            let previous = node.volumes.keep_paths(&volume, &paths)?;
+            node.volumes.replace_paths(&volume, &snapshot.data, &previous)?;
+            drop(locked);
+
+            node.events.record(EventType::Volume, "restore", &volume, &[("snapshot", name)]);
+            announce_replacement(node, &volume)?;
+            return Ok(wire::ReplaceVolumeResponse { previous: Some(previous.name), warnings: Vec::new() });
+        }
+
         let previous = node.volumes.replace(&volume, &node.volumes.stage_copy(&snapshot.data)?, BEFORE_RESTORE)?;
         node.events.record(EventType::Volume, "restore", &volume, &[("snapshot", name)]);
         finish_replacement(node, &volume, locked, previous)

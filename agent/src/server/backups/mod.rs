@@ -2,6 +2,7 @@
 //!
 //! A run lasts as long as its call. The node keeps no record of it, and has no access to a target outside it.
 
+mod access;
 mod dump;
 mod restore;
 mod save;
@@ -14,7 +15,8 @@ use api::backup::leader_message::Message as FromLeader;
 use api::backup::node_backups_server::{NodeBackups, NodeBackupsServer};
 use api::backup::node_message::Message as ToLeader;
 use api::backup::{
-    DirectoryRequest, LeaderMessage, NodeMessage, OpenDirectory, OrderedVolume, Progress, RunResult, directory_request,
+    DirectoryRequest, InspectDirectoryRequest, InspectDirectoryResponse, LeaderMessage, NodeMessage, OpenDirectory,
+    OrderedVolume, Progress, RunResult, directory_request,
 };
 use api::store::StoreResponse;
 use backup::job::Job;
@@ -26,6 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{NodeService, ResponseStream, RpcResult};
 use crate::node::Node;
+use crate::offload::on_dedicated_thread;
 
 /// The number of frames that may wait in each direction.
 const QUEUED_FRAMES: usize = 4;
@@ -84,6 +87,17 @@ impl NodeBackups for NodeService {
         });
         Ok(Response::new(receiver.into()))
     }
+
+    async fn inspect_directory(
+        &self,
+        request: Request<InspectDirectoryRequest>,
+    ) -> RpcResult<InspectDirectoryResponse> {
+        let volumes = self.node().volumes.clone();
+        let path = request.into_inner().path;
+        let compare = move || volumes.share_disk_with(Path::new(&path));
+        let is_on_data_disk = on_dedicated_thread("reading a directory", compare).await?;
+        Ok(Response::new(InspectDirectoryResponse { is_on_data_disk }))
+    }
 }
 
 async fn open_directory(open: OpenDirectory, data_dir: &Path) -> Result<SharedStore, Status> {
@@ -119,9 +133,18 @@ async fn follow_order(
 
     let work = async move {
         match order {
-            Some(FromLeader::Backup(order)) => dump::save_with_files(&run, order).await,
-            Some(FromLeader::Load(volume)) => dump::load(&run, &volume).await,
-            Some(FromLeader::Restore(order)) => restore::restore(run, order).await,
+            Some(FromLeader::Backup(order)) => {
+                access::check(&run.node.volumes, &order.volumes)?;
+                dump::save_with_files(&run, order).await
+            }
+            Some(FromLeader::Load(volume)) => match access::check(&run.node.volumes, std::slice::from_ref(&volume)) {
+                Ok(()) => dump::load(&run, &volume).await,
+                Err(refusal) => restore::not_started(refusal),
+            },
+            Some(FromLeader::Restore(order)) => match access::check(&run.node.volumes, &order.volumes) {
+                Ok(()) => restore::restore(run, order).await,
+                Err(refusal) => restore::not_started(refusal),
+            },
             _ => Err(Status::invalid_argument("invalid stream: the first message must order a backup or a restore")),
         }
     };

@@ -8,9 +8,9 @@ use api::backup::{OrderedVolume, RestoreOrder, RunResult, VolumeResult};
 use backup::Password;
 use backup::job::{Restore, Restored};
 use model::event::EventType;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::{Run, abandoned};
+use super::{Run, abandoned, access};
 use crate::containers::ExclusiveVolume;
 use crate::mounts::{BEFORE_RESTORE, SetMember, Staging};
 use crate::node::Node;
@@ -29,6 +29,9 @@ pub(super) async fn restore(run: Run, order: RestoreOrder) -> Result<RunResult, 
     if volumes.windows(2).any(|pair| pair[0].name == pair[1].name) {
         return Err(Status::invalid_argument("the order names a volume twice"));
     }
+    if volumes.len() > 1 && volumes.iter().any(|volume| !volume.paths.is_empty()) {
+        return Err(Status::invalid_argument("the order names paths of several volumes"));
+    }
 
     blocking("restoring volumes", move || Ok(restore_sorted(&run, &volumes))).await?
 }
@@ -44,30 +47,54 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
     let mut results = Vec::new();
     let mut warnings = Vec::new();
     for (volume, replacement) in volumes.iter().zip(&replacements) {
-        let Restored { files, bytes, warning } = unless_abandoned(run, download(run, volume, &replacement.staging))?;
+        let downloaded = unless_abandoned(run, download(run, volume, &replacement.staging));
+        let Restored { files, bytes, warning } = match downloaded {
+            // A path that the backup lacks says nothing about the backup's health.
+            Err(status) if status.code() == Code::InvalidArgument && !volume.paths.is_empty() => {
+                return Ok(RunResult { refusal: Some(status.message().to_owned()), ..RunResult::default() });
+            }
+            downloaded => downloaded?,
+        };
         results.push(VolumeResult { name: volume.name.clone(), files, bytes, ..VolumeResult::default() });
         warnings.extend(warning.map(|warning| format!("volume {}: {warning}", volume.name)));
     }
 
     run.step("Replacing the files");
     let locks = unless_abandoned(run, lock_all(node, volumes))?;
-    let members = replacements.iter().map(|it| SetMember { name: &it.name, staging: &it.staging, labels: &it.labels });
-    let set = Vec::from_iter(members);
-    node.volumes.replace_together(&set, |index| {
-        results[index].replaced = replacements[index].apply(node, BEFORE_RESTORE)?.unwrap_or_default();
-        Ok(())
-    })?;
+    if let Err(error) = access::check(&node.volumes, volumes) {
+        return not_started(error);
+    }
+
+    if let ([volume], [replacement]) = (volumes, replacements.as_slice())
+        && !volume.paths.is_empty()
+        && node.volumes.get(&volume.name).is_some()
+    {
+        let previous = match node.volumes.keep_paths(&volume.name, &volume.paths) {
+            Ok(previous) => previous,
+            Err(error) => return not_started(error),
+        };
+        node.volumes.replace_paths(&volume.name, &replacement.staging.data(), &previous)?;
+        results[0].replaced = previous.name;
+    } else {
+        let members =
+            replacements.iter().map(|it| SetMember { name: &it.name, staging: &it.staging, labels: &it.labels });
+        node.volumes.replace_together(&Vec::from_iter(members), |index| {
+            results[index].replaced = replacements[index].apply(node, BEFORE_RESTORE)?.unwrap_or_default();
+            Ok(())
+        })?;
+    }
     drop(locks);
 
-    for volume in volumes {
-        node.events.record(EventType::Volume, "restore", &volume.name, &[]);
+    for result in &mut results {
+        result.created_at = node.volumes.get(&result.name).map_or(0, |record| record.created_at.0.unsigned_abs());
+        node.events.record(EventType::Volume, "restore", &result.name, &[]);
     }
-    announce_replacement(node, &Vec::from_iter(set.iter().map(|it| it.name)).join(", "))?;
+    announce_replacement(node, &Vec::from_iter(volumes.iter().map(|it| it.name.as_str())).join(", "))?;
     Ok(RunResult { volumes: results, warning: (!warnings.is_empty()).then(|| warnings.join("; ")), refusal: None })
 }
 
 /// Distinguishes a request that the node refuses from a failure, which causes an alert.
-fn not_started(error: Error) -> Result<RunResult, Status> {
+pub(super) fn not_started(error: Error) -> Result<RunResult, Status> {
     if matches!(error.kind(), ErrorCategory::Failed) && !matches!(error, Error::Volume { .. }) {
         return Err(error.into());
     }
@@ -103,6 +130,7 @@ async fn download(run: &Run, volume: &OrderedVolume, staging: &Staging) -> Resul
         password: Password(volume.password.clone()),
         snapshot: volume.snapshot.clone().ok_or_else(|| Status::invalid_argument("the order lacks a snapshot"))?,
         directory: staging.data(),
+        paths: volume.paths.clone(),
     };
 
     let filled = async {
