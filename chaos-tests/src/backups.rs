@@ -7,6 +7,7 @@
 //! - once the faults have ended, no backup is overdue, and nothing remains of expired and interrupted ones
 
 pub mod rebuild;
+pub mod replacement;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,6 +52,8 @@ struct Simulation {
     state: State,
     /// The node with the volume.
     node: NodeId,
+    /// The size of the volume.
+    bytes: u64,
     /// The snapshots in the target.
     stored: BTreeSet<String>,
 }
@@ -92,6 +95,7 @@ impl Simulation {
             now: Timestamp::from_date(2027, 1, 1, 600),
             state: State::default(),
             node: NodeId::from_random(4),
+            bytes: 1,
             stored: [UNKNOWN.to_owned()].into(),
         };
         let target = StoredTarget {
@@ -176,7 +180,7 @@ impl Simulation {
             kind,
             content: BackupContent::Files,
             files: 1,
-            bytes: 1,
+            bytes: self.bytes,
             added_bytes: 1,
             is_incomplete: false,
             headroom: model::BackupHeadroom::default(),

@@ -53,6 +53,14 @@ fn good_backups_stay_and_the_rest_is_pruned() {
 }
 
 #[test]
+fn backups_of_an_emptied_volume_do_not_displace_its_data() {
+    use chaos_tests::backups::replacement::{Mutant, run};
+
+    assert_eq!(parallel_filter_map(2, |seed| Some((seed, run(seed, None).err()?))), []);
+    assert!(run(0, Some(Mutant::SettlesItself)).unwrap_err().contains("would be restored"));
+}
+
+#[test]
 fn rebuild_waits_for_restores_and_for_the_confirmation() {
     use chaos_tests::backups::rebuild::{Mutant, run};
 

@@ -135,7 +135,7 @@ impl BackupRepository {
 
     /// Returns the last good backup from before the volume was replaced, unless the replacement is settled.
     pub fn last_before_replacement(&self) -> Option<&Backup> {
-        self.good().rfind(|backup| self.precedes_replacement(backup) && !self.upkeep.rejected.contains(&backup.id))
+        self.candidates().rfind(|backup| self.precedes_replacement(backup))
     }
 
     /// Returns whether `backup` is from before a replacement that is not settled.
@@ -145,7 +145,7 @@ impl BackupRepository {
 
     /// Returns the backup to restore if the user names none, among those made until `until`. It needs the whole record.
     pub fn choose(&self, until: Timestamp) -> Option<BackupChoice<'_>> {
-        let newest = self.good().rfind(|backup| backup.at <= until && !self.upkeep.rejected.contains(&backup.id))?;
+        let newest = self.candidates().rfind(|backup| backup.at <= until)?;
         match self.last_before_replacement() {
             Some(earlier) if newest.at >= self.replaced_at => Some(BackupChoice::InDoubt { earlier, newest }),
             _ => Some(BackupChoice::Clear(newest)),
@@ -154,7 +154,8 @@ impl BackupRepository {
 
     /// Returns the good backups that a restore may choose without their ID, oldest first.
     pub fn candidates(&self) -> impl DoubleEndedIterator<Item = &Backup> {
-        self.good().filter(|backup| backup.kind != BackupKind::BeforeRestore)
+        self.good()
+            .filter(|backup| backup.kind != BackupKind::BeforeRestore && !self.upkeep.rejected.contains(&backup.id))
     }
 
     /// Returns the error of the last attempt at `operation`, if it failed.

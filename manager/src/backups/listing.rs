@@ -48,6 +48,7 @@ pub async fn update_outdated(session: &Session, guard: &Arc<Guard>, ids: &[Repos
         let Some(found) = state.backups.repositories.get(&repository.id) else { continue };
         let record = |it: &mut BackupRepository| {
             it.backups.clone_from(&found.backups);
+            it.replaced_at = found.replaced_at;
             it.upkeep.key_id.clone_from(&repository.upkeep.key_id);
             it.upkeep.is_outdated = false;
             records::clear_failure(it, BackupOperation::List);

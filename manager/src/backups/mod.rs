@@ -1,8 +1,10 @@
 //! Backs up and restores volumes. Only the leader of a node's main manager does this (ADR 118).
 //!
 //! - [`sources`], [`plan`], [`records`]: what is covered, what is due and what expires. Pure
-//! - `requests`, `restore`: what a user's request means, and who may make it
+//! - [`replacement`]: notices that a volume was replaced or emptied. Pure
+//! - `requests`, `selection`, `restore`: what a user's request means, and who may make it
 //! - `service`, `targets`: the users' API
+//! - `password`, `relocation`: change the password and the URL of a target
 //! - `claims`: one operation at a time for each repository
 //! - `session`: what every operation has: the term, the actor, progress and access to the records
 //! - `operations`: backup, restore, verification and pruning
@@ -22,11 +24,15 @@ mod listing;
 mod nodes;
 mod old_versions;
 mod operations;
+mod password;
 pub mod plan;
 pub mod records;
+mod relocation;
 mod repair;
+pub mod replacement;
 mod requests;
 mod restore;
+mod selection;
 mod service;
 mod session;
 pub mod sources;

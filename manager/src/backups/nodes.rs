@@ -7,7 +7,9 @@ use api::backup::directory_request::Message as ToDirectory;
 use api::backup::leader_message::Message as ToNode;
 use api::backup::node_backups_client::NodeBackupsClient;
 use api::backup::node_message::Message as FromNode;
-use api::backup::{DirectoryRequest, LeaderMessage, NodeMessage, OpenDirectory, Progress, RunResult};
+use api::backup::{
+    DirectoryRequest, InspectDirectoryRequest, LeaderMessage, NodeMessage, OpenDirectory, Progress, RunResult,
+};
 use api::client::Transport;
 use api::store::StoreRequest;
 use backup::{SharedStore, remote};
@@ -62,6 +64,12 @@ pub async fn directory(runner: &Runner, node: NodeId, open: OpenDirectory) -> Re
 
     let wrap = |frame| DirectoryRequest { message: Some(ToDirectory::Store(frame)) };
     Ok(remote::connect(requests, wrap, responses.map_while(Result::ok)))
+}
+
+/// Asks `node` whether the directory `path` is on the file system of its volumes.
+pub async fn is_on_data_disk(runner: &Runner, node: NodeId, path: String) -> Result<bool, Status> {
+    let response = reply(client(runner, node).inspect_directory(InspectDirectoryRequest { path })).await?;
+    Ok(response.into_inner().is_on_data_disk)
 }
 
 /// Sends `order` to `node`, and serves `store` to it until it is done.

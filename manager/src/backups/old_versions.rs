@@ -1,8 +1,7 @@
 //! Reports a bucket that keeps deleted files for ever. Pure.
 //!
 //! Orca never deletes old versions, because teams keep them to survive an attack on the cluster that has the keys. The
-//! problem is recorded as a failure to prune the cluster's repository, of which each target has one. Each backup of the
-//! cluster checks it again.
+//! problem is recorded as a failure to prune the cluster's repository, and each backup of the cluster checks it again.
 
 use backup::DeletedFiles;
 use model::{BackupOperation, BackupRepository, Timestamp};

@@ -21,7 +21,7 @@ use super::restore::{Restore, resume};
 use super::session::{RUN_HOURS_MAX, Session};
 use super::sources::Source;
 use super::upload::{Overflow, Upload};
-use super::{cluster, dumps, listing, nodes, repair, requests};
+use super::{cluster, dumps, listing, nodes, repair, replacement, requests, targets};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -199,15 +199,17 @@ pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) ->
     records::check_new_backup(&session.state().backups, &repository).map_err(Status::resource_exhausted)?;
 
     repair::for_backup(session, guard, &repository).await?;
+    targets::refresh(session, &guard.target).await;
     session.update(&[id], |it| records::prune_by(it, now().plus(DAY))).await
 }
 
-pub fn ordered(guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
+pub fn ordered(session: &Session, guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
     OrderedVolume {
         name: name.to_owned(),
         repository: repository.path.clone(),
         password: guard.target.password_of(&repository.path).0,
         snapshot: repository.last_good().map(|backup| backup.snapshot.clone()),
+        deployer_stack: session.is_deployer.then(|| repository.stack.clone().unwrap_or_default()),
         ..OrderedVolume::default()
     }
 }
@@ -220,14 +222,17 @@ fn backup_order(
     at: Timestamp,
 ) -> Result<BackupOrder, Status> {
     let mut volumes = Vec::new();
-    for Item { repository, source, .. } in set {
+    for Item { repository, source, kind } in set {
         let repository = session.repository(*repository)?;
+        let scheduled_by = source.confined_stack.clone().filter(|_| kind.is_automatic());
+        let base = ordered(session, guard, &source.volume, &repository);
         volumes.push(OrderedVolume {
+            deployer_stack: base.deployer_stack.clone().or(scheduled_by),
             id: source.id.map(|id| id.to_string()),
             policy: Some(source.policy.clone().into()),
             hook_owner: source.hook_owner.clone(),
             confined_stack: source.confined_stack.clone(),
-            ..ordered(guard, &source.volume, &repository)
+            ..base
         });
     }
 
@@ -334,7 +339,13 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
         // The labels would make a volume with another name part of the project or stack.
         let labels = session.repository(chosen.id)?.upkeep.labels.clone();
         let labels = if *name == chosen.volume { labels } else { BTreeMap::new() };
-        volumes.push(OrderedVolume { labels, is_empty: empty.contains(name), ..ordered(&guard, name, chosen) });
+        volumes.push(OrderedVolume {
+            labels,
+            is_empty: empty.contains(name),
+            must_be_new: restore.unnamed.contains(name),
+            paths: restore.paths.clone(),
+            ..ordered(session, &guard, name, chosen)
+        });
     }
     // An older node then refuses the order, instead of writing the dump as a file.
     volumes.iter_mut().filter(|it| it.is_empty).for_each(|it| it.snapshot = None);
@@ -360,12 +371,28 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     if !session.commit(changes).await? {
         return Err(Status::aborted("the volumes have changed during the restore: run the command again"));
     }
+    settle(session, restore, &result.volumes).await?;
+
     let record = |it: &mut BackupRepository| {
         it.restored_at = now();
         records::clear_failure(it, BackupOperation::Restore);
     };
     session.update(ids, record).await?;
     Ok(result)
+}
+
+/// Settles the replacement of the volumes that `restore` has written, with the node's `results`.
+pub async fn settle(session: &Session, restore: &Restore, results: &[VolumeResult]) -> Result<(), Status> {
+    while !session.commit(replacement::after_restore(&session.state(), restore, results)).await? {}
+    Ok(())
+}
+
+/// Settles the replacement of the volumes in `chosen` in favour of their present files.
+pub async fn accept(session: Session, chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
+    session.update(&Vec::from_iter(chosen.iter().map(|it| it.id)), replacement::settle).await?;
+
+    let days = records::GRACE.as_secs() / DAY.as_secs();
+    Ok(outcome(chosen, vec![format!("The earlier scheduled backups stay for at least {days} more days.")]))
 }
 
 /// Removes the backups in `chosen`, and asks for pruning.
@@ -509,7 +536,8 @@ async fn try_prune(session: &Session, id: RepositoryId) -> Result<(), Status> {
     session.update(&[id], record).await
 }
 
-async fn stored_snapshots(files: &SharedStore) -> Result<BTreeSet<String>, Status> {
+/// Returns the IDs of the snapshots in a repository.
+pub async fn stored_snapshots(files: &SharedStore) -> Result<BTreeSet<String>, Status> {
     let entries = files.list("snapshots").await?;
     let names = entries.iter().filter_map(|entry| entry.name.strip_prefix("snapshots/"));
     Ok(names.filter(|name| is_snapshot_id(name)).map(str::to_owned).collect())

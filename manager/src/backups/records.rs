@@ -8,6 +8,7 @@ use model::{
     BackupRepository, DEFAULT_MAX_PAUSE, RepositoryId, RepositoryUpkeep, RestoreIntent, Retention, Timestamp, VolumeId,
 };
 
+use super::replacement;
 use super::sources::Source;
 use crate::state::State;
 use crate::state::backups::Backups;
@@ -167,7 +168,12 @@ pub fn discard(repository: &mut BackupRepository, snapshot: String, now: Timesta
 pub fn remove(repository: &mut BackupRepository, now: Timestamp, is_removed: impl Fn(&Backup) -> bool) {
     let removed = Vec::from_iter(repository.backups.extract_if(.., |backup| is_removed(backup)));
     for backup in removed {
+        repository.upkeep.rejected.retain(|id| *id != backup.id);
         discard(repository, backup.snapshot, now);
+    }
+
+    if repository.last_before_replacement().is_none() {
+        repository.replaced_at = Timestamp::NEVER;
     }
 }
 
@@ -200,22 +206,25 @@ pub fn add(
     if !repository.upkeep.verify_at.is_set() {
         repository.upkeep.verify_at = now.plus(DAY);
     }
+
+    let has_new_identity = repository.upkeep.volume_id != volume_id;
+    replacement::notice(repository, &backup, policy, volume_id);
     if !backup.kind.is_automatic() {
         repository.backups.push(backup);
         return;
     }
 
     let policy = BackupPolicy { hooks: BackupHooks::default(), max_pause: DEFAULT_MAX_PAUSE, ..policy.clone() };
-    let is_changed = repository.upkeep.policy.as_ref() != Some(&policy) || repository.upkeep.volume_id != volume_id;
+    let is_changed = repository.upkeep.policy.as_ref() != Some(&policy) || has_new_identity;
     update_grace(repository, &backup, is_changed);
     repository.backups.push(backup);
 
     if may_expire {
-        let kept = retained(repository, &policy);
+        let mut kept = retained(repository, &policy);
+        kept.extend(repository.good().filter(|it| repository.precedes_replacement(it)).map(|it| it.id));
         remove(repository, now, |it| it.kind.is_automatic() && it.grace.is_zero() && !kept.contains(&it.id));
     }
     repository.upkeep.policy = Some(policy);
-    repository.upkeep.volume_id = volume_id;
 }
 
 /// Returns the good backups that a policy has made, newest first.
@@ -235,11 +244,17 @@ fn update_grace(repository: &mut BackupRepository, next: &Backup, is_changed: bo
 
     let has_shrunk = next.bytes < last.bytes / 2;
     if (is_changed || has_jumped || has_shrunk)
-        && repository.backups.len() < GRACED_MAX
         && let Some(former) = &repository.upkeep.policy
     {
         let kept = retained(repository, former);
-        repository.backups.iter_mut().filter(|it| kept.contains(&it.id)).for_each(|it| it.grace = GRACE);
+        start_grace(repository, &kept);
+    }
+}
+
+/// Keeps the backups `ids` for [`GRACE`], unless the repository is close to its limit.
+pub(super) fn start_grace(repository: &mut BackupRepository, ids: &BTreeSet<BackupId>) {
+    if repository.backups.len() < GRACED_MAX {
+        repository.backups.iter_mut().filter(|it| ids.contains(&it.id)).for_each(|it| it.grace = GRACE);
     }
 }
 

@@ -155,6 +155,21 @@ pub fn removal(
     Ok(found)
 }
 
+/// Returns the repositories whose volume awaits the confirmation that it was replaced on purpose.
+pub fn replaced(state: &State, selector: &Selector) -> Result<Vec<BackupRepository>, Status> {
+    if selector.volume.is_empty() {
+        return Err(Status::invalid_argument("name the volume"));
+    }
+
+    let mut found = select_own(state, None, selector)?;
+    found.retain(|it| it.replaced_at.is_set());
+    if found.is_empty() {
+        let volume = &selector.volume;
+        return Err(Status::failed_precondition(format!("no backup has found volume {volume} replaced or emptied")));
+    }
+    Ok(found.iter().map(BackupRepository::status).collect())
+}
+
 /// Names what a repository holds.
 pub fn subject(repository: &BackupRepository) -> String {
     match repository.owner {

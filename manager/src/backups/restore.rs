@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use api::backup::{RestoreBackupRequest, Selector};
 use model::access::Scope;
 use model::{
-    BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, RepositoryId, RestoreIntent,
-    SlotVolume,
+    BackupContent, BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, RepositoryId,
+    RestoreIntent, SlotVolume,
 };
 use tonic::Status;
 
-use super::records;
 use super::requests::{self, admin_only};
+use super::selection;
 use super::sources::Source;
 use crate::state::State;
 use crate::state::backups::BackupChange;
@@ -22,6 +22,10 @@ pub struct Restore {
     pub node: NodeId,
     /// The name of each volume on the node, and its repository with only the chosen backup.
     pub volumes: Vec<(String, BackupRepository)>,
+    /// The lost volumes that come along although the user has not named them. The node must not have them.
+    pub unnamed: BTreeSet<String>,
+    /// Unless it is empty, only these paths of the only volume are restored.
+    pub paths: Vec<String>,
     /// The changes that follow once the files are in place.
     pub rebinds: Vec<BackupChange>,
     pub notes: Vec<String>,
@@ -32,24 +36,44 @@ pub fn prepare(state: &State, scope: Option<&Scope>, request: &RestoreBackupRequ
     if scope.is_some() && (!request.name.is_empty() || !request.node.is_empty()) {
         return Err(admin_only("restoring under another name or on another node"));
     }
+    place(state, scope, request, &selection::choose(state, scope, request)?)
+}
 
-    let set = chosen_set(state, scope, request)?;
-    let node = destination(state, &set, &request.node)?;
-    let mut restore = Restore { node: node.id, volumes: Vec::new(), rebinds: Vec::new(), notes: Vec::new() };
-    for repository in &set {
+/// Checks a request whose backups are chosen already. They may have expired since, because their files stay until the
+/// next pruning, which waits for the restore.
+pub fn place(
+    state: &State,
+    scope: Option<&Scope>,
+    request: &RestoreBackupRequest,
+    set: &[BackupRepository],
+) -> Result<Restore, Status> {
+    let node = destination(state, set, &request.node)?;
+    let named = selection::named_volumes(request);
+    let mut restore = Restore { paths: selection::paths(request)?, ..Restore::new(node.id, Vec::new()) };
+
+    for repository in set {
         let name = if request.name.is_empty() { &repository.volume } else { &request.name };
         model::check_object_name("volume", name).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        requests::check_grant(state, scope, repository.stack.as_ref(), &repository.target)?;
         requests::check_not_moving(state, name, node.id)?;
 
         // The name may have passed to another stack since the backup.
         if !requests::owns(scope, Source::find(state, name, node, BackupPolicy::new("")).stack.as_ref()) {
             return Err(admin_only("restoring a volume that none of your services uses"));
         }
-        if *name == repository.volume {
-            restore.follow(state, repository, node, request.accept_data_loss)?;
+
+        if !named.is_empty() && !named.contains(repository.volume.as_str()) {
+            if !is_lost(state, repository, node) {
+                return Err(selection::unnamed_refusal(state, request, repository));
+            }
+            restore.unnamed.insert(name.clone());
         }
 
-        restore.notes.extend(shrinkage(state, repository));
+        if !restore.paths.is_empty() {
+            check_paths(repository, name, node)?;
+        } else if *name == repository.volume {
+            restore.follow(state, repository, node, request.accept_data_loss)?;
+        }
         restore.volumes.push((name.clone(), repository.clone()));
     }
 
@@ -62,6 +86,7 @@ pub fn resume(state: &State, intent: &RestoreIntent) -> Result<Restore, Status> 
     let volume = intent.volume.clone().unwrap_or_default();
     let request = RestoreBackupRequest {
         selector: Some(Selector { volume, backup: intent.backup.to_string(), ..Selector::default() }),
+        other_volumes: intent.other_volumes.clone(),
         alone: intent.volume.is_some(),
         node: intent.node.to_string(),
         accept_data_loss: intent.accepts_data_loss,
@@ -79,71 +104,33 @@ pub fn resume(state: &State, intent: &RestoreIntent) -> Result<Restore, Status> 
     Ok(restore)
 }
 
-/// Returns the repositories to restore from, each with only the chosen backup.
-fn chosen_set(
-    state: &State,
-    scope: Option<&Scope>,
-    request: &RestoreBackupRequest,
-) -> Result<Vec<BackupRepository>, Status> {
-    let selector = request.selector.clone().unwrap_or_default();
-    let is_alone = request.alone || !request.name.is_empty();
-    if selector.volume.is_empty() && selector.backup.is_empty() {
-        return Err(Status::invalid_argument("name the volume or the backup to restore"));
+/// Returns the node that has the copy of `repository`, or had it last.
+pub fn home(state: &State, repository: &BackupRepository) -> NodeId {
+    state.bound_copy(repository).map_or(repository.node, |copy| copy.node)
+}
+
+/// Returns whether the backup is all that is left of a copy, so that restoring it on `node` undoes nothing.
+fn is_lost(state: &State, repository: &BackupRepository, node: &Node) -> bool {
+    let home = state.nodes.get(&home(state, repository));
+    let home = home.filter(|home| home.state != NodeState::Down && !state.has_left(home));
+    let exists = home.into_iter().chain([node]).any(|it| it.description.volumes.contains(&repository.volume));
+    !exists && !state.bound_copy(repository).is_some_and(|copy| has_standby_copy(state, copy))
+}
+
+/// Checks that single paths of `repository` can be restored to the volume `name` on `node`.
+fn check_paths(repository: &BackupRepository, name: &str, node: &Node) -> Result<(), Status> {
+    if repository.last_good().is_some_and(|backup| backup.content != BackupContent::Files) {
+        return Err(Status::invalid_argument("this backup is a dump, which has no paths: leave out --path"));
     }
 
-    let found = requests::select_own(state, scope, &selector)?;
-    if found.iter().any(|it| it.owner == BackupOwner::Cluster) {
-        return Err(Status::invalid_argument(
-            "this is a backup of the cluster, not of a volume: see `orca backup rebuild --help`",
-        ));
-    }
-    let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, &it.owner)));
-    if copies.len() > 1 && (selector.backup.is_empty() || is_alone) {
-        let names = Vec::from_iter(found.iter().take(10).map(|it| format!("{} of {}", it.volume, it.copy_name())));
-        return Err(Status::invalid_argument(format!(
-            "several volumes match ({}): choose one with --copy or --backup, as `orca backup ls` shows them",
-            names.join(", ")
+    // A service would take a few paths for all its data.
+    if name == repository.volume && !node.description.volumes.contains(name) {
+        return Err(Status::failed_precondition(format!(
+            "{} has no volume {name}: restore all of it, or put the paths into a new volume with --name",
+            node.name()
         )));
     }
-
-    let is_outdated = |id| state.backups.repositories.get(id).is_some_and(|it| it.upkeep.is_outdated);
-    if selector.backup.is_empty() && found.iter().any(|it| is_outdated(&it.id)) {
-        return Err(Status::failed_precondition(
-            "the managers were restored, and have yet to search the target for newer backups: check the target with \
-             `orca backup ls` and try again, or choose a backup with --backup",
-        ));
-    }
-
-    let is_named = !selector.backup.is_empty();
-    let last = found.iter().filter_map(|it| if is_named { it.last_good() } else { it.candidates().next_back() });
-    let newest = last.max_by_key(|backup| backup.at);
-    let newest = newest.ok_or_else(|| damaged("the backup"))?;
-    let rest = if is_alone { selector } else { Selector::default() };
-    let set = requests::select_own(state, scope, &Selector { backup: newest.id.to_string(), ..rest })?;
-    if let Some(broken) = set.iter().find(|it| it.last_good().is_none()) {
-        return Err(damaged(&format!("backup {} of volume {}", newest.id, broken.volume)));
-    }
-
-    // The newest backup may be that of a rehearsal, or of an unrelated cluster that shares the location.
-    let creators = BTreeSet::from_iter(found.iter().map(records::creator));
-    if creators.len() > 1 && set.iter().any(|it| state.backups.is_adopted(it)) {
-        return Err(Status::invalid_argument(
-            "several clusters have made backups of this volume: choose one from `orca backup ls` with --backup",
-        ));
-    }
-    Ok(set)
-}
-
-fn damaged(what: &str) -> Status {
-    Status::data_loss(format!(
-        "{what} is damaged: choose another one, or repair the target's files and run `orca backup verify`"
-    ))
-}
-
-/// Returns the copy that the repository's slot is bound to now.
-fn bound_copy<'a>(state: &'a State, repository: &'a BackupRepository) -> Option<&'a ClusterVolume> {
-    let BackupOwner::Slot(user) = &repository.owner else { return None };
-    state.volumes.named(&repository.volume).find(|copy| copy.users.contains(user))
+    Ok(())
 }
 
 fn destination<'a>(state: &'a State, set: &[BackupRepository], requested: &str) -> Result<&'a Node, Status> {
@@ -152,24 +139,21 @@ fn destination<'a>(state: &'a State, set: &[BackupRepository], requested: &str) 
     }
 
     // A worker chooses its hostname, so only the ID says whose data this is.
-    let homes = BTreeSet::from_iter(set.iter().map(|it| bound_copy(state, it).map_or(it.node, |copy| copy.node)));
+    let homes = BTreeSet::from_iter(set.iter().map(|it| home(state, it)));
     if homes.len() > 1 {
-        return Err(Status::failed_precondition("the backup's volumes are on different nodes now: restore each alone"));
+        return Err(Status::failed_precondition("the volumes are on different nodes: restore each with --alone"));
     }
 
     let home = homes.first().and_then(|home| state.nodes.get(home)).filter(|home| home.state != NodeState::Down);
     home.ok_or_else(|| Status::failed_precondition("the volume's node is down or removed: choose another with --node"))
 }
 
-/// Points to an earlier backup if the chosen one may be that of an emptied volume.
-fn shrinkage(state: &State, chosen: &BackupRepository) -> Option<String> {
-    let backup = chosen.last_good()?;
-    let mut earlier = state.backups.repositories.get(&chosen.id)?.good().rev().skip_while(|it| it.id != backup.id);
-    let larger = earlier.find(|it| !it.grace.is_zero() && backup.bytes < it.bytes / 2)?;
-    Some(format!("The earlier backup {} of volume {} is more than twice as large.", larger.id, chosen.volume))
-}
-
 impl Restore {
+    /// Describes the restore of whole `volumes` on `node`, which no slot follows.
+    pub fn new(node: NodeId, volumes: Vec<(String, BackupRepository)>) -> Self {
+        Self { node, volumes, unnamed: BTreeSet::new(), paths: Vec::new(), rebinds: Vec::new(), notes: Vec::new() }
+    }
+
     /// Returns the repositories that the restore reads.
     pub fn repositories(&self) -> BTreeSet<RepositoryId> {
         self.volumes.iter().map(|(_, repository)| repository.id).collect()
@@ -186,15 +170,22 @@ impl Restore {
                 || state.volumes.get(name, self.node).is_some_and(|copy| copy.id.is_some())
                 || !moves_slots && reported.volumes.contains(name)
         };
-        let is_relocation = !request.node.is_empty() && request.name.is_empty();
+        let is_relocation = !request.node.is_empty() && request.name.is_empty() && self.paths.is_empty();
         if !is_relocation || self.volumes.iter().any(|(name, _)| may_have_writes(name)) {
             return None;
         }
 
-        let (name, first) = self.volumes.first()?;
+        // The record has room for one backup.
+        let backup = self.volumes.first()?.1.last_good()?.id;
+        if self.volumes.iter().any(|(_, it)| it.last_good().is_none_or(|own| own.id != backup)) {
+            return None;
+        }
+
+        let mut only = self.volumes.iter().filter(|_| request.alone).map(|(name, _)| name.clone());
         Some(RestoreIntent {
-            backup: first.last_good()?.id,
-            volume: request.alone.then(|| name.clone()),
+            backup,
+            volume: only.next(),
+            other_volumes: only.collect(),
             node: self.node,
             accepts_data_loss: request.accept_data_loss,
             moves_slots,
@@ -204,7 +195,7 @@ impl Restore {
     /// Returns the changes that let tasks use the restored volumes.
     pub fn changes(&self) -> Vec<BackupChange> {
         let mut changes = self.rebinds.clone();
-        for (name, repository) in &self.volumes {
+        for (name, repository) in self.volumes.iter().filter(|_| self.paths.is_empty()) {
             changes.push(BackupChange::Restored { repository: repository.id, volume: name.clone(), node: self.node });
         }
         changes
@@ -231,7 +222,7 @@ impl Restore {
     ) -> Result<(), Status> {
         let BackupOwner::Slot(user) = &repository.owner else { return Ok(()) };
         let name = &repository.volume;
-        let old = bound_copy(state, repository);
+        let old = state.bound_copy(repository);
         if old.is_some_and(|old| old.node == node.id) {
             return Ok(());
         }

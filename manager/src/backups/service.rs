@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use api::backup::backups_server::Backups;
 use api::backup::{
-    BackupRepository, CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, CreateTargetResponse,
-    GetRebuildRequest, ListTargetsRequest, ListTargetsResponse, Outcome, Progress, RebuildStatus, RemoveBackupRequest,
-    RemoveTargetRequest, RemoveTargetResponse, RestoreBackupRequest, ResumeRebuildRequest, ResumeRebuildResponse,
-    Selector, UpdateTargetRequest, UpdateTargetResponse,
+    BackupRepository, CheckTargetRequest, CheckTargetResponse, CreateBackupRequest, CreateClusterBackupRequest,
+    CreateTargetRequest, CreateTargetResponse, GetRebuildRequest, ListTargetsRequest, ListTargetsResponse, Outcome,
+    Progress, RebuildStatus, RemoveBackupRequest, RemoveTargetRequest, RemoveTargetResponse, RestoreBackupRequest,
+    ResumeRebuildRequest, ResumeRebuildResponse, Selector, UpdateTargetRequest, UpdateTargetResponse,
 };
 use api::read_scope;
 use futures::StreamExt;
@@ -63,6 +63,7 @@ impl Call {
         let (sender, progress) = mpsc::channel(QUEUED_PROGRESS);
         let mut session = Session::new(runner.clone(), actor)?;
         session.progress = Some(sender);
+        session.is_deployer = scope.is_some();
         Ok(Self { session, scope, claimant, progress })
     }
 
@@ -119,6 +120,7 @@ fn manual_items(state: &State, set: Vec<Source>) -> Result<(Vec<Item>, Vec<Backu
 #[tonic::async_trait]
 impl Backups for BackupsApi {
     type ListBackupsStream = BoxStream<'static, Result<BackupRepository, Status>>;
+    type AcceptReplacementStream = ProgressStream;
     type CreateBackupStream = ProgressStream;
     type CreateClusterBackupStream = ProgressStream;
     type RemoveBackupStream = ProgressStream;
@@ -136,8 +138,18 @@ impl Backups for BackupsApi {
         &self,
         request: Request<UpdateTargetRequest>,
     ) -> Result<Response<UpdateTargetResponse>, Status> {
-        targets::update(&self.0, &meta_of(&request), request.into_inner()).await?;
-        Ok(Response::new(UpdateTargetResponse {}))
+        let meta = meta_of(&request);
+        let session = Session::new(self.0.clone(), meta.actor.clone())?;
+        let notes = Box::pin(targets::update(&session, &meta, request.into_inner())).await?;
+        Ok(Response::new(UpdateTargetResponse { notes }))
+    }
+
+    async fn check_target(
+        &self,
+        request: Request<CheckTargetRequest>,
+    ) -> Result<Response<CheckTargetResponse>, Status> {
+        targets::check(&self.0, request.into_inner()).await?;
+        Ok(Response::new(CheckTargetResponse {}))
     }
 
     async fn list_targets(
@@ -190,14 +202,19 @@ impl Backups for BackupsApi {
         let call = Call::new(&self.0, &request)?;
         let target = request.into_inner().target;
 
-        // If this entry is rejected, the planner has created them.
-        let mut new_ids = id_source().map_err(|error| to_status(&error))?;
-        let missing = cluster::plan::missing_repositories(&call.session.state(), self.0.store.node(), &mut new_ids);
-        call.session.commit(missing).await?;
+        cluster::create_repositories(&call.session).await?;
 
         let state = call.session.state();
         let chosen = cluster::plan::repositories(&state).filter(|it| target.is_empty() || it.target == target);
         let ids = Vec::from_iter(chosen.map(|it| it.id));
+        if ids.is_empty()
+            && let Some(name) = state.backups.targets.keys().find(|name| target.is_empty() || **name == target)
+        {
+            return Err(Status::failed_precondition(format!(
+                "backup target {name} gets only volumes: to send it the cluster state with all secrets, run \
+                 `orca backup target update --cluster-state {name}`"
+            )));
+        }
         if ids.is_empty() {
             return Err(Status::not_found(
                 "no such backup target: create one with `orca backup target create NAME URL`",
@@ -237,7 +254,7 @@ impl Backups for BackupsApi {
 
     async fn restore_backup(&self, request: Request<RestoreBackupRequest>) -> Result<Response<ProgressStream>, Status> {
         let call = Call::new(&self.0, &request)?;
-        let mut request = request.into_inner();
+        let request = request.into_inner();
         let state = call.session.state();
         let planned = restore::prepare(&state, call.scope.as_ref(), &request)?;
         if let Some(load) = dumps::plan(&state, &planned, &request)? {
@@ -246,12 +263,10 @@ impl Backups for BackupsApi {
         let intent = planned.intent(&state, &request);
 
         // A backup that finishes during the wait may already contain what the user wants to undo.
-        if let Some(backup) = planned.volumes.first().and_then(|(_, repository)| repository.last_good()) {
-            request.selector.get_or_insert_default().backup = backup.id.to_string();
-        }
+        let chosen = Vec::from_iter(planned.volumes.iter().map(|(_, repository)| repository.clone()));
 
         let claim = call.claim(planned.repositories())?;
-        if request.name.is_empty() {
+        if request.name.is_empty() && request.paths.is_empty() {
             let ids = Vec::from_iter(planned.repositories());
             call.session.update(&ids, |it| records::order_restore(it, intent.clone())).await?;
         }
@@ -260,9 +275,18 @@ impl Backups for BackupsApi {
         }
 
         Ok(call.start(claim, |session, scope| async move {
-            let restore = restore::prepare(&session.state(), scope.as_ref(), &request)?;
+            let restore = restore::place(&session.state(), scope.as_ref(), &request, &chosen)?;
             operations::restore(session, restore, intent).await
         }))
+    }
+
+    async fn accept_replacement(&self, request: Request<Selector>) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        let chosen = requests::replaced(&call.session.state(), request.get_ref())?;
+
+        // It changes only records, so it need not wait for a running backup.
+        let claim = call.claim(BTreeSet::new())?;
+        Ok(call.start(claim, |session, _| operations::accept(session, chosen)))
     }
 
     async fn verify_backups(&self, request: Request<Selector>) -> Result<Response<ProgressStream>, Status> {

@@ -26,6 +26,8 @@ pub const RUN_HOURS_MAX: u64 = 48;
 pub struct Session {
     pub runner: Arc<Runner>,
     pub progress: Option<mpsc::Sender<Progress>>,
+    /// Whether a deployer has started the operation.
+    pub is_deployer: bool,
     term: u64,
     actor: String,
 }
@@ -35,7 +37,7 @@ impl Session {
     pub fn new(runner: Arc<Runner>, actor: String) -> Result<Self, Status> {
         let leadership = runner.store.leadership().borrow().clone();
         let Leadership::Leader { term } = leadership else { return Err(to_status(&Error::NotLeader)) };
-        Ok(Self { runner, progress: None, term, actor })
+        Ok(Self { runner, progress: None, is_deployer: false, term, actor })
     }
 
     /// Returns the current state.

@@ -1,28 +1,31 @@
 //! Creates, tests, changes and removes targets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::backup::{
-    CreateTargetRequest, CreateTargetResponse, OpenDirectory, RemoveTargetRequest, S3Access, UpdateTargetRequest,
+    CheckTargetRequest, CreateTargetRequest, CreateTargetResponse, OpenDirectory, RemoveTargetRequest, S3Access,
+    UpdateTargetRequest,
 };
 use backup::job::{Init, ListSnapshots};
 use backup::{DeletedFiles, ErrorKind, Password, Prefix, S3, S3Config, SharedStore};
 use bytes::Bytes;
-use model::BackupTarget;
+use model::{BackupOwner, BackupTarget, RepositoryId, TargetContent};
 use prost::Message;
 use tonic::Status;
 
+use super::claims::{Claim, Claimant};
 use super::cluster::adopt::Discovery;
-use super::{Runner, nodes, old_versions, requests};
+use super::session::Session;
+use super::{Runner, cluster, nodes, old_versions, password, relocation, requests};
 use crate::grpc_status::to_status;
 use crate::state::backups::{BackupChange, StoredTarget};
 use crate::state::{Command, State};
 use crate::store::{RequestMeta, now};
 
-/// An empty repository that the operator's password opens. All clusters that use a location share it.
-const PASSWORD_CHECK: &str = "password-check";
+/// A repository without backups that the operator's password opens. All clusters that use a location share it.
+pub const PASSWORD_CHECK: &str = "password-check";
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The size limit of a target's settings, in bytes.
 const SETTINGS_MAX: usize = 512 << 10;
@@ -91,9 +94,10 @@ pub async fn create(
     let state = runner.store.snapshot();
     let mut notes = Vec::new();
     if !state.requests.contains(meta.request_id) {
-        let stored = new_target(runner, &state, request)?;
+        let mut stored = new_target(runner, &state, request)?;
         let store = test(runner, &stored, true).await?;
         check_lifecycle(runner, &stored).await?;
+        stored.target.is_on_data_disk = is_on_data_disk(runner, &stored).await;
 
         let found = Discovery::search(&store, &stored.password).await;
         let found = found.map_err(|error| about(&stored, &Status::from(error)))?;
@@ -123,18 +127,16 @@ fn check_size(request: &impl Message) -> Result<(), Status> {
 
 fn new_target(runner: &Runner, state: &State, request: CreateTargetRequest) -> Result<StoredTarget, Status> {
     check_size(&request)?;
-    let CreateTargetRequest { name, url, node, s3: access, password } = request;
+    let CreateTargetRequest { name, url, node, s3: access, password, omits_cluster } = request;
     model::check_object_name("backup target", &name).map_err(|error| Status::invalid_argument(error.to_string()))?;
     if state.backups.targets.contains_key(&name) {
         return Err(Status::already_exists(format!("backup target {name} already exists")));
     }
-    // restic trims what it reads from a password file.
-    if password.as_ref().is_some_and(|it| it.is_empty() || it.trim().len() != it.len()) {
-        return Err(Status::invalid_argument("the password must not be empty, or start or end with white space"));
-    }
+    password.as_deref().map(password::check_form).transpose()?;
 
+    let content = content(omits_cluster.unwrap_or(!state.backups.targets.is_empty()));
     let mut stored = StoredTarget {
-        target: BackupTarget { name, location: url.clone(), created_at: now(), ..BackupTarget::default() },
+        target: BackupTarget { name, content, created_at: now(), ..BackupTarget::default() },
         url,
         s3: access.unwrap_or_default(),
         password: password.map_or_else(Password::random, |given| Ok(Password(given)))?,
@@ -142,14 +144,63 @@ fn new_target(runner: &Runner, state: &State, request: CreateTargetRequest) -> R
         adopted: BTreeMap::new(),
         version: 0,
     };
-    if stored.url.starts_with('/') {
-        stored.target.node = Some(requests::node(state, &node)?.id);
-    } else if node.is_empty() {
-        stored.target.location = s3(runner, &stored)?.location();
-    } else {
-        return Err(Status::invalid_argument("a target on a node needs the absolute path of a directory"));
-    }
+    locate(runner, state, &mut stored, &node)?;
     Ok(stored)
+}
+
+fn content(omits_cluster: bool) -> TargetContent {
+    if omits_cluster { TargetContent::Volumes } else { TargetContent::VolumesAndCluster }
+}
+
+/// Derives the location of a target from its URL. `node` is the ID of a directory's node, and otherwise empty.
+fn locate(runner: &Runner, state: &State, stored: &mut StoredTarget, node: &str) -> Result<(), Status> {
+    match (stored.url.starts_with('/'), node) {
+        (true, "") => return Err(Status::invalid_argument("name the node that has the directory with --node")),
+        (true, node) => {
+            stored.target.node = Some(requests::node(state, node)?.id);
+            stored.target.location.clone_from(&stored.url);
+        }
+        (false, "") => {
+            stored.target.node = None;
+            stored.target.location = s3(runner, stored)?.location();
+        }
+        (false, _) => {
+            return Err(Status::invalid_argument("a target on a node needs the absolute path of a directory"));
+        }
+    }
+    Ok(())
+}
+
+/// Asks the node of a directory whether it shares the disk of the volumes. Without an answer, the last one stands.
+async fn is_on_data_disk(runner: &Runner, stored: &StoredTarget) -> bool {
+    let Some(node) = stored.target.node else { return false };
+    match tokio::time::timeout(TEST_TIMEOUT, nodes::is_on_data_disk(runner, node, stored.url.clone())).await {
+        Ok(Ok(answer)) => answer,
+        _ => stored.target.is_on_data_disk,
+    }
+}
+
+/// Updates what the state knows about the disk of a directory, which a mount or a rebuild may have changed.
+pub async fn refresh(session: &Session, stored: &StoredTarget) {
+    let mut next = stored.clone();
+    next.target.is_on_data_disk = is_on_data_disk(&session.runner, stored).await;
+    if next != *stored {
+        // The next backup tries again.
+        let _ = commit(&session.runner, &RequestMeta::default(), vec![BackupChange::PutTarget(Box::new(next))]).await;
+    }
+}
+
+/// Checks that the password in `request` is that of the target, and that it opens the location.
+pub async fn check(runner: &Runner, request: CheckTargetRequest) -> Result<(), Status> {
+    let stored = requests::target(&runner.store.snapshot(), &request.name)?.clone();
+    if stored.password != Password(request.password) {
+        let name = &stored.target.name;
+        return Err(Status::invalid_argument(format!(
+            "wrong password for backup target {name}: if you have lost the right one, set a new one now with \
+             `orca backup target update --password-file FILE {name}`"
+        )));
+    }
+    test(runner, &stored, false).await.map(drop)
 }
 
 /// Checks the access and the password, and returns the target's files.
@@ -178,7 +229,8 @@ async fn probe(store: &SharedStore) -> Result<(), Status> {
     Ok(())
 }
 
-async fn is_marked(check: &SharedStore) -> Result<bool, backup::Error> {
+/// Returns whether the repository [`PASSWORD_CHECK`] exists.
+pub async fn is_marked(check: &SharedStore) -> Result<bool, backup::Error> {
     Ok(check.list("").await?.iter().any(|entry| entry.name == "config"))
 }
 
@@ -214,36 +266,116 @@ pub async fn mark_location(stored: &StoredTarget, store: SharedStore) {
     }
 }
 
-/// Changes the credentials, the node, the limit or the hold of a target.
-pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRequest) -> Result<(), Status> {
+/// Changes the settings of a target that `request` has. Returns notes for the operator.
+pub async fn update(
+    session: &Session,
+    meta: &RequestMeta,
+    request: UpdateTargetRequest,
+) -> Result<Vec<String>, Status> {
     check_size(&request)?;
-    let UpdateTargetRequest { name, access_key, secret_key, ca_pem, node, is_held, node_limit_bytes } = request;
-    let state = runner.store.snapshot();
-    let current = requests::target(&state, &name)?;
+    request.password.as_deref().map(password::check_form).transpose()?;
+    let runner = &*session.runner;
 
+    // A running operation would go on with the former location or password.
+    let is_exclusive = request.url.is_some() || request.password.is_some();
+    let claimed = if is_exclusive { Some(claim_all(session, &request.name).await?) } else { None };
+
+    let state = session.state();
+    let current = requests::target(&state, &request.name)?;
+    let mut next = changed(runner, &state, current, &request)?;
+    let mut changes = Vec::new();
+    let mut notes =
+        Vec::from_iter(content_note(&state, &next).filter(|_| next.target.content != current.target.content));
+
+    if request.url.is_some() || next.s3 != current.s3 || next.target.node != current.target.node {
+        let store = test(runner, &next, false).await?;
+        if request.url.is_some() {
+            check_lifecycle(runner, &next).await?;
+            changes = relocation::check(&state, &next, &store).await.map_err(|status| about(&next, &status))?;
+        }
+        next.target.is_on_data_disk = is_on_data_disk(runner, &next).await;
+    }
+
+    if let Some(new) = request.password.clone().map(Password) {
+        password::add(session, &next, &new).await.map_err(|status| about(&next, &status))?;
+        next.password = new;
+    }
+
+    if claimed.as_ref().is_some_and(|(_, ids)| !repositories_of(&session.state(), &request.name).is_subset(ids)) {
+        return Err(Status::aborted("another volume has begun to use the target meanwhile: run the command again"));
+    }
+    changes.push(BackupChange::PutTarget(Box::new(next.clone())));
+    commit(runner, meta, changes).await?;
+
+    if request.password.is_some() {
+        let removed = password::remove_former(session, &next, &current.password).await;
+        notes.extend(removed.map_err(|status| about(&next, &status))?);
+    }
+    Ok(notes)
+}
+
+fn repositories_of(state: &State, name: &str) -> BTreeSet<RepositoryId> {
+    state.backups.all().filter(|it| it.target == name).map(|it| it.id).collect()
+}
+
+/// Waits until no operation uses the repositories of the target `name`, and keeps it so until the claim is dropped.
+async fn claim_all(session: &Session, name: &str) -> Result<(Claim, BTreeSet<RepositoryId>), Status> {
+    // A new target gets the repository of the cluster a moment after its creation.
+    cluster::create_repositories(session).await?;
+
+    let ids = repositories_of(&session.state(), name);
+    let claim = session.runner.claims.claim(Claimant::Admin, ids.clone())?;
+    claim.turn().await;
+    Ok((claim, ids))
+}
+
+/// Returns `current` with the settings in `request`, except for the password.
+fn changed(
+    runner: &Runner,
+    state: &State,
+    current: &StoredTarget,
+    request: &UpdateTargetRequest,
+) -> Result<StoredTarget, Status> {
+    let request = request.clone();
     let mut next = current.clone();
-    next.s3.access_key = access_key.unwrap_or(next.s3.access_key);
-    next.s3.secret_key = secret_key.unwrap_or(next.s3.secret_key);
-    next.s3.ca_pem = ca_pem.or(next.s3.ca_pem).filter(|pem| !pem.is_empty());
-    next.target.node_limit_bytes = node_limit_bytes.unwrap_or(next.target.node_limit_bytes);
-    next.target.is_held = is_held.unwrap_or(next.target.is_held);
+    next.target.content = request.omits_cluster.map_or(next.target.content, content);
+    next.target.node_limit_bytes = request.node_limit_bytes.unwrap_or(next.target.node_limit_bytes);
+    next.target.is_held = request.is_held.unwrap_or(next.target.is_held);
     if next.target.is_held && !current.target.is_held {
         next.target.held_at = now();
     }
-    if let Some(node) = node {
-        next.target.node = Some(requests::node(&state, &node)?.id);
+
+    if let Some(url) = request.url {
+        next.url = url;
+        next.s3 = request.s3.unwrap_or_default();
+    }
+    next.s3.access_key = request.access_key.unwrap_or(next.s3.access_key);
+    next.s3.secret_key = request.secret_key.unwrap_or(next.s3.secret_key);
+    next.s3.ca_pem = request.ca_pem.or(next.s3.ca_pem).filter(|pem| !pem.is_empty());
+
+    let is_directory = next.url.starts_with('/');
+    if is_directory && next.s3 != S3Access::default() && next.s3 != current.s3 {
+        return Err(Status::invalid_argument("only an S3 target has credentials"));
     }
 
-    let has_new_access = next.s3 != current.s3;
-    let has_new_node = next.target.node != current.target.node;
-    let is_mismatch = if current.target.node.is_some() { has_new_access } else { has_new_node };
-    if is_mismatch {
-        return Err(Status::invalid_argument("only an S3 target has credentials, and only a directory has a node"));
+    // The node of a directory may have been removed, which must not prevent other changes.
+    if request.node.is_some() || next.url != current.url || next.s3 != current.s3 {
+        let kept = current.target.node.filter(|_| is_directory).map(|id| id.to_string());
+        locate(runner, state, &mut next, &request.node.or(kept).unwrap_or_default())?;
     }
-    if has_new_access || has_new_node {
-        test(runner, &next, false).await?;
-    }
-    commit(runner, meta, vec![BackupChange::PutTarget(Box::new(next))]).await
+    Ok(next)
+}
+
+/// Says how to remove the secrets from a target that no longer gets the cluster's state.
+fn content_note(state: &State, next: &StoredTarget) -> Option<String> {
+    let name = &next.target.name;
+    let own = state.backups.all().find(|it| it.target == *name && it.owner == BackupOwner::Cluster)?;
+    (next.target.content == TargetContent::Volumes && !own.backups.is_empty()).then(|| {
+        format!(
+            "The target still has earlier backups of the cluster, with its secrets. Remove them with \
+             `orca backup rm --all --force --target {name} --volume '(cluster)'`."
+        )
+    })
 }
 
 /// Forgets a target and its backups.
@@ -264,11 +396,7 @@ fn check_unused(state: &State, name: &str) -> Result<(), Status> {
         )));
     }
 
-    if state
-        .backups
-        .all()
-        .any(|it| it.target == name && it.owner != model::BackupOwner::Cluster && !it.backups.is_empty())
-    {
+    if state.backups.all().any(|it| it.target == name && it.owner != BackupOwner::Cluster && !it.backups.is_empty()) {
         return Err(Status::failed_precondition(format!(
             "backup target {name} has backups: use --force to forget them and the password, which deletes no files"
         )));

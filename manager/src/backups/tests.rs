@@ -1,5 +1,6 @@
 mod adopt;
 mod rebuild;
+mod selection;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -258,32 +259,6 @@ fn periods_keep_their_newest_backup() {
 }
 
 #[test]
-fn backups_of_an_emptied_volume_last_for_the_grace_period() {
-    let mut world = deployed(database(&["data"]));
-    let full = back_up(&mut world, FIRST_DELAY, 100);
-    for day in 0..=14 {
-        back_up(&mut world, DAY, 0);
-        assert_eq!(kept(&world).contains(&full), day < 14, "day {day}");
-    }
-}
-
-#[test]
-fn backups_of_a_replaced_volume_without_an_id_last_for_the_grace_period() {
-    let mut world = deployed(database(&["data"]));
-    let run = |world: &mut TestCluster, created_at| {
-        let mut set = after(world, DAY).backups.remove(0);
-        set[0].source.id = None;
-        complete_created_at(world, set, 100, created_at)
-    };
-
-    let real = run(&mut world, 1);
-    for day in 0..=14 {
-        run(&mut world, 2);
-        assert_eq!(kept(&world).contains(&real), day < 14, "day {day}");
-    }
-}
-
-#[test]
 fn nothing_expires_or_is_pruned_during_a_hold() {
     let mut world = deployed(database(&["data"]));
     let mut held = StoredTarget::clone(world.state.backups.targets.get("offsite").unwrap());
@@ -303,7 +278,8 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     let mut world = deployed(database(&["data", "wal"]));
     back_up(&mut world, FIRST_DELAY, 100);
     let lost = world.state.volumes.get("data", node(1)).unwrap().id;
-    let mut request = RestoreBackupRequest { node: node(3).to_string(), ..restore_data() };
+    let other_volumes = vec!["wal".to_owned()];
+    let mut request = RestoreBackupRequest { node: node(3).to_string(), other_volumes, ..restore_data() };
     assert!(restore::prepare(&world.state, None, &request).unwrap().rebinds.is_empty());
 
     let mut returned = world.clone();

@@ -162,6 +162,9 @@ fn backup_target(before: &State, after: &State) -> ObjectChange {
         changes.record("node-limit", old.target.node_limit_bytes, new.target.node_limit_bytes);
         changes.record_names((old.s3 != new.s3).then_some("credentials").as_slice());
         changes.record_names((old.target.node != new.target.node).then_some("node").as_slice());
+        changes.record_names((old.url != new.url).then_some("url").as_slice());
+        changes.record_names((old.password != new.password).then_some("password").as_slice());
+        changes.record("cluster-state", before.backups.receives_cluster(&name), after.backups.receives_cluster(&name));
     }
     Some((action, name, changes))
 }
@@ -184,6 +187,7 @@ fn repository(before: &State, after: &State, id: model::RepositoryId, by_user: b
             ("remove", new.backups.len() < old.backups.len()),
             ("restore", new.restored_at != old.restored_at),
             ("verify", new.verified_at != old.verified_at),
+            ("settle", old.replaced_at.is_set() && !new.replaced_at.is_set()),
         ];
         actions.into_iter().find(|(_, has_happened)| by_user && *has_happened)?.0
     };

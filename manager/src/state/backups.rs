@@ -7,7 +7,10 @@ use api::backup::S3Access;
 pub use backup::Password;
 use imbl::OrdMap;
 use model::access::ReadScope;
-use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, Service, VolumeUser};
+use model::{
+    BackupOwner, BackupRepository, BackupTarget, ClusterVolume, NodeId, ProjectBackup, RepositoryId, Service,
+    TargetContent, VolumeUser,
+};
 
 use super::State;
 use super::rebuild::Rebuild;
@@ -96,6 +99,11 @@ impl Backups {
         self.targets.get(&repository.target).is_some_and(|stored| stored.adopted.contains_key(&repository.path))
     }
 
+    /// Returns whether the target `name` gets the cluster's state, with its secrets.
+    pub fn receives_cluster(&self, name: &str) -> bool {
+        self.targets.get(name).is_some_and(|stored| stored.target.content == TargetContent::VolumesAndCluster)
+    }
+
     /// Returns whether backups in the target `name` may expire and be pruned.
     pub fn may_prune(&self, name: &str) -> bool {
         self.targets.get(name).is_some_and(|stored| !stored.target.is_held)
@@ -103,6 +111,12 @@ impl Backups {
 }
 
 impl State {
+    /// Returns the copy that the slot of `repository` is bound to now.
+    pub fn bound_copy<'a>(&'a self, repository: &'a BackupRepository) -> Option<&'a ClusterVolume> {
+        let BackupOwner::Slot(user) = &repository.owner else { return None };
+        self.volumes.named(&repository.volume).find(|copy| copy.users.contains(user))
+    }
+
     /// Returns the backup policies of the Compose projects in this state, for [`model::NodeDescription`].
     pub fn project_backups(&self) -> Vec<ProjectBackup> {
         let former = self.former_services.values().flat_map(|service| self.continued_backups(service));

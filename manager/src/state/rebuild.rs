@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    BackupId, BackupOperation, BackupOwner, BackupRepository, ClusterId, ClusterVolume, Node, NodeId, RepositoryId,
-    Service, SlotVolume, Task, Timestamp, data_volumes, volume_name,
+    Backup, BackupChoice, BackupId, BackupOperation, BackupOwner, BackupRepository, ClusterId, ClusterVolume, Node,
+    NodeId, RepositoryId, Service, SlotVolume, Task, Timestamp, data_volumes, volume_name,
 };
 
 use super::State;
@@ -141,6 +141,17 @@ impl State {
         chosen.last_good().is_some().then_some(chosen)
     }
 
+    /// Returns the last backup of `copy` from before its replacement and the newest one until `until`, if only a person
+    /// can choose between them.
+    pub(super) fn doubt_about(&self, copy: &ClusterVolume, until: Timestamp) -> Option<(&Backup, &Backup)> {
+        let own = self.backups.all().filter(|it| is_backup_of(it, copy) && !self.backups.is_adopted(it));
+        let doubts = own.filter_map(|it| match it.choose(until)? {
+            BackupChoice::InDoubt { earlier, newest } => Some((earlier, newest)),
+            BackupChoice::Clear(_) => None,
+        });
+        doubts.max_by_key(|(earlier, _)| earlier.at)
+    }
+
     /// Returns the name that a lost copy needs on `node`. It differs if the volume is named after its node.
     pub fn name_after_rebuild(&self, copy: &ClusterVolume, node: &Node) -> String {
         let renamed = |service: &Service| {
@@ -186,6 +197,13 @@ impl State {
         let has_backup = || self.backups.all().any(|it| is_backup_of(it, copy) && it.last_good().is_some());
 
         match self.backup_of_lost(copy) {
+            None if let Some((earlier, newest)) = self.doubt_about(copy, Timestamp(i64::MAX)) => format!(
+                "volume {name} of {hostname} is not restored, because it was replaced or emptied before its last \
+                 backup: restore the earlier data with `orca backup restore --backup {} --node NODE`, or the \
+                 replacement with `orca backup restore --backup {} --node NODE`",
+                earlier.short_id(),
+                newest.short_id()
+            ),
             None if let Some(holder) = holder.as_ref().filter(|_| has_backup()) => format!(
                 "volume {name} of {hostname} is not restored, because {holder} has its own: replace that with \
                  `orca backup restore --backup ID --node {holder} {name}`, or keep it with \

@@ -8,6 +8,7 @@ use std::time::Duration;
 use backup::job::Snapshot;
 use model::{Backup, BackupContent, BackupKind, BackupRepository, ClusterId, RepositoryId, Timestamp};
 
+use crate::backups::replacement;
 use crate::state::State;
 
 /// A backup of a cluster, as its snapshot describes it.
@@ -151,7 +152,7 @@ pub fn update_records(state: &mut State, stored: &BTreeMap<RepositoryId, Vec<Sna
         let mut found =
             Vec::from_iter(snapshots.iter().filter_map(|it| unrecorded(repository, it)).filter(is_complete));
         found.sort_by_key(|backup| backup.at);
-        next.backups.extend(found);
+        found.into_iter().for_each(|backup| replacement::add_found(&mut next, backup));
         state.backups.repositories.insert(next.id, Arc::new(next));
     }
 }

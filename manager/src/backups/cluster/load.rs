@@ -17,10 +17,11 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::choice::{self, Found};
-use super::{CONTENTS_FILE, DIRECTORY, Reader, STATE_FILE, report, state_key};
+use super::{CONTENTS_FILE, DIRECTORY, Reader, STATE_FILE, former_passwords, report, state_key};
 use crate::backup::{Backup, BackupMetadata};
 use crate::backups::targets;
 use crate::ca;
+use crate::error::BackupError;
 use crate::grpc_status::to_status;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::Rebuild;
@@ -102,13 +103,11 @@ impl SavedCluster {
     }
 
     async fn read(store: &SharedStore, found: &Found, password: Password) -> Result<Self, Error> {
-        let key = state_key(&password);
         let files: SharedStore = Arc::new(Prefix::new(store.clone(), &found.path));
         let mut reader = Reader { files, password, snapshot: found.snapshot.clone() };
 
         let sealed = reader.read(STATE_FILE).await?;
-        let opened = tokio::task::spawn_blocking(move || crate::backup::open(sealed.as_slice(), &key)).await;
-        let Backup { metadata, state, .. } = opened.map_err(damaged)?.map_err(damaged)?;
+        let Backup { metadata, mut state, .. } = open_state(store, sealed.into(), &reader.password).await?;
 
         let repository = state.backups.all().find(|it| it.path == found.path);
         let stored = repository.and_then(|it| state.backups.targets.get(&it.target));
@@ -116,7 +115,12 @@ impl SavedCluster {
         let target = stored.target.name.clone();
 
         // This password needs no slow key derivation.
-        reader.password = stored.password_of(&found.path);
+        let password = std::mem::replace(&mut reader.password, stored.password_of(&found.path));
+        // The state may be older than the target's password.
+        if let Some(stored) = state.backups.targets.get_mut(&target) {
+            Arc::make_mut(stored).password = password;
+        }
+
         let contents = ClusterContents::decode(reader.read(CONTENTS_FILE).await?.as_slice()).map_err(damaged)?;
         Ok(Self {
             state,
@@ -220,6 +224,26 @@ impl SavedCluster {
             external_ca_identity: None,
         })
     }
+}
+
+/// Decrypts a saved state with `password`, or with the one that the target `store` had at that time.
+async fn open_state(store: &SharedStore, sealed: Bytes, password: &Password) -> Result<Backup, Error> {
+    let open = |password: &Password| {
+        let key = state_key(password);
+        let sealed = sealed.clone();
+        tokio::task::spawn_blocking(move || crate::backup::open(&sealed[..], &key))
+    };
+
+    let mut opened = open(password).await.map_err(damaged)?;
+    if matches!(opened, Err(BackupError::WrongKey)) {
+        for former in former_passwords::list(store, password).await? {
+            opened = open(&former).await.map_err(damaged)?;
+            if !matches!(opened, Err(BackupError::WrongKey)) {
+                break;
+            }
+        }
+    }
+    opened.map_err(damaged)
 }
 
 /// Returns the files at `url`, and their location for restic.

@@ -4,6 +4,7 @@
 //! - `save`, `images`: write a backup
 //! - `load`, `choice`: find and read a backup, on a node that is in no cluster yet
 //! - `adopt`: gives a new target the backups of volumes that its location already has
+//! - `former_passwords`: lets a target's new password open the states that were saved earlier
 //! - `report`: the status and the notes of a rebuild
 //!
 //! A snapshot has the files [`STATE_FILE`] and [`CONTENTS_FILE`], and one for each blob of an image.
@@ -11,6 +12,7 @@
 pub(super) mod adopt;
 pub(super) mod choice;
 mod forecast;
+pub(super) mod former_passwords;
 mod images;
 mod load;
 pub mod plan;
@@ -107,13 +109,18 @@ pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status>
     Ok(plan.wake_at)
 }
 
+/// Records the cluster's repository in each target that lacks one, unless the planner is faster.
+pub(super) async fn create_repositories(session: &Session) -> Result<(), Status> {
+    let mut ids = id_source().map_err(|error| to_status(&error))?;
+    let missing = plan::missing_repositories(&session.state(), session.runner.store.node(), &mut ids);
+    session.commit(missing).await.map(drop)
+}
+
 /// Backs the cluster up before the repository `id` is created, because a rebuild finds only those that its state names.
 pub(super) async fn announce(session: &Session, id: RepositoryId) -> Result<(), Status> {
     // This backup is not the user's, and may outlast the request.
     let session = Session::new(session.runner.clone(), String::new())?;
-    let mut ids = id_source().map_err(|error| to_status(&error))?;
-    let missing = plan::missing_repositories(&session.state(), session.runner.store.node(), &mut ids);
-    session.commit(missing).await?;
+    create_repositories(&session).await?;
 
     let volume = session.repository(id)?;
     let Some(own) = plan::unaware_of(&session.state(), &volume) else { return Ok(()) };

@@ -11,7 +11,7 @@ use model::{
 use super::DIRECTORY;
 use super::forecast::Forecast;
 use crate::backups::plan::{Activity, FIRST_RESTORE_RETRY, FIRST_RETRY, HOUR, retry_at};
-use crate::backups::records::DAY;
+use crate::backups::records::{self, DAY};
 use crate::backups::restore::Restore;
 use crate::scheduler::anti_affinity;
 use crate::scheduler::volume_move::check_room;
@@ -36,25 +36,34 @@ pub struct Plan {
 /// Computes the next steps of the leader `own`.
 pub fn plan(state: &State, own: NodeId, activity: &Activity, now: Timestamp, ids: &mut IdSource) -> Plan {
     let mut plan = Plan { changes: missing_repositories(state, own, ids), ..Plan::default() };
-    for repository in repositories(state).filter(|it| !activity.busy.contains(&it.id)) {
-        plan.back_up(state, repository, now);
+    for repository in state.backups.all().filter(|it| it.owner == BackupOwner::Cluster) {
+        if activity.busy.contains(&repository.id) {
+            continue;
+        }
+
+        if state.backups.receives_cluster(&repository.target) {
+            plan.back_up(state, repository, now);
+        } else {
+            plan.retire(repository);
+        }
     }
     plan.restore(state, activity, now);
     plan
 }
 
-/// Returns the cluster's repository in each target.
+/// Returns the cluster's repository in each target that gets its state.
 pub fn repositories(state: &State) -> impl Iterator<Item = &BackupRepository> {
-    state.backups.all().filter(|it| it.owner == BackupOwner::Cluster)
+    state.backups.all().filter(|it| it.owner == BackupOwner::Cluster && state.backups.receives_cluster(&it.target))
 }
 
-/// Returns the cluster's repository in the target of `volume`, if its last backup may lack that new repository.
+/// Returns the cluster's repository in the target of `volume`, or else in another one, if its last backup may lack that
+/// new repository.
 pub fn unaware_of(state: &State, volume: &BackupRepository) -> Option<RepositoryId> {
-    let own = repositories(state).find(|it| it.target == volume.target)?;
+    let own = repositories(state).min_by_key(|it| it.target != volume.target)?;
     (volume.upkeep.key_id.is_empty() && own.upkeep.saved_version < volume.version).then_some(own.id)
 }
 
-/// Returns the changes that give each target a repository for the cluster.
+/// Returns the changes that give the cluster a repository in each target that gets its state.
 pub fn missing_repositories(state: &State, own: NodeId, ids: &mut IdSource) -> Vec<BackupChange> {
     let Some(cluster) = &state.cluster else { return Vec::new() };
     let create = |target: &String| {
@@ -79,7 +88,9 @@ pub fn missing_repositories(state: &State, own: NodeId, ids: &mut IdSource) -> V
             upkeep: RepositoryUpkeep::default(),
         }))
     };
-    state.backups.targets.keys().filter(|name| repositories(state).all(|it| it.target != **name)).map(create).collect()
+
+    let receivers = state.backups.targets.keys().filter(|name| state.backups.receives_cluster(name));
+    receivers.filter(|name| repositories(state).all(|it| it.target != **name)).map(create).collect()
 }
 
 impl Plan {
@@ -88,6 +99,18 @@ impl Plan {
             self.wake_at = Some(self.wake_at.map_or(at, |other| other.min(at)));
         }
         at <= now
+    }
+
+    /// Ends the backups to a target that no longer gets the state, and forgets the repository once it is empty.
+    fn retire(&mut self, repository: &BackupRepository) {
+        let mut next = BackupRepository { due_at: Timestamp::NEVER, ..repository.clone() };
+        next.failures.retain(|it| it.operation != BackupOperation::Backup && !records::reports_old_versions(it));
+
+        if next.backups.is_empty() && !next.upkeep.prune_at.is_set() {
+            self.changes.push(BackupChange::RemoveRepository(next.id));
+        } else if next != *repository {
+            self.changes.push(BackupChange::PutRepository(Box::new(next)));
+        }
     }
 
     fn back_up(&mut self, state: &State, repository: &BackupRepository, now: Timestamp) {
@@ -139,7 +162,7 @@ impl Plan {
             let at = failures.map(|it| retry_at(it, FIRST_RESTORE_RETRY, HOUR, now)).max().unwrap_or(now);
             if group.iter().all(|copy| !names.contains(&copy.name)) && self.has_come(at, now) {
                 names.extend(group.iter().map(|copy| copy.name.clone()));
-                self.restores.push(Restore { node: node.id, volumes, rebinds: Vec::new(), notes: Vec::new() });
+                self.restores.push(Restore::new(node.id, volumes));
             }
         }
     }

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::guard::Guard;
 use super::plan::Item;
+use super::restore::Restore;
 use super::session::Session;
 use super::sources::Source;
 use super::{nodes, operations, records, repair};
@@ -89,7 +90,7 @@ async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
         policy: Some(source.policy.clone().into()),
         hook_owner: source.hook_owner.clone(),
         confined_stack: source.confined_stack.clone(),
-        ..operations::ordered(&guard, &source.volume, chosen)
+        ..operations::ordered(session, &guard, &source.volume, chosen)
     };
 
     // An interruption can leave a part of the data, whose dump must not pass for a backup.
@@ -103,6 +104,9 @@ async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
     nodes::run(session, source.node, ToNode::Load(order), store).await?;
 
     accept(session, source).await?;
+    let restore = Restore::new(source.node, vec![(source.volume.clone(), chosen.clone())]);
+    operations::settle(session, &restore, &[]).await?;
+
     let record = |it: &mut BackupRepository| {
         it.restored_at = now();
         records::clear_failure(it, BackupOperation::Restore);

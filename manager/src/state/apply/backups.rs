@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use model::{BackupOwner, BackupRepository, TaskState};
+use model::{BackupOwner, BackupRepository, ClusterVolume, TaskState};
 
 use super::{ApplyError, Draft};
 use crate::state::backups::{BackupChange, StoredTarget};
+use crate::state::rebuild::is_backup_of;
 use crate::state::{Event, State};
 
 const TARGET: &str = "backup target";
@@ -94,6 +95,16 @@ impl Draft<'_> {
 
         backups.repositories = backups.repositories.clone().into_iter().filter(|(_, it)| it.target != name).collect();
         self.events.insert(Event::BackupTargets);
+        Ok(())
+    }
+
+    /// Tells the repositories of `copy` that the copy which takes its place has other data.
+    pub(super) fn abandon_backed_up(&mut self, copy: &ClusterVolume) -> Result<(), ApplyError> {
+        let own = self.state.backups.all().filter(|it| is_backup_of(it, copy) && it.upkeep.volume_id.is_some());
+        for mut repository in Vec::from_iter(own.cloned()) {
+            repository.upkeep.is_abandoned = true;
+            self.put_repository(&repository)?;
+        }
         Ok(())
     }
 

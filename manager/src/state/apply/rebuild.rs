@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{
-    BackupId, BackupOwner, BackupRepository, Cluster, ClusterId, ClusterVolume, Node, NodeId, NodeRole, RepositoryId,
-    RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
+    BackupChoice, BackupId, BackupOwner, BackupRepository, Cluster, ClusterId, ClusterVolume, Node, NodeId, NodeRole,
+    RepositoryId, RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
 };
 
 use super::{ApplyError, Draft, lost_migrations, schedules, survivors};
@@ -154,7 +154,7 @@ fn record_lost_copies(saved: &State, state: &mut State, plan: &mut Rebuild, unti
     let mut unused = Vec::new();
     for (mut copy, is_needed) in copies(saved) {
         let backup = newest_backup(saved, &copy, &plan.target, until);
-        if !is_needed && backup.is_none() {
+        if !is_needed && backup.is_none() && saved.doubt_about(&copy, until).is_none() {
             unused.push(format!("{} ({})", copy.name, copy.hostname));
             continue;
         }
@@ -207,15 +207,20 @@ fn pinned_on(saved: &State, node: &Node) -> BTreeSet<String> {
     services.flat_map(|service| pinned_volumes(service, node)).collect()
 }
 
-/// Chooses the backup of `copy`. A directory other than `target` comes last, because it was on a lost node.
+/// Chooses the backup of `copy`, unless the operator must. A directory other than `target` comes last, because it was on
+/// a lost node.
 fn newest_backup(
     saved: &State,
     copy: &ClusterVolume,
     target: &str,
     until: Timestamp,
 ) -> Option<(RepositoryId, BackupId)> {
+    if saved.doubt_about(copy, until).is_some() {
+        return None;
+    }
+
     let candidate = |repository: &BackupRepository| {
-        let backup = repository.candidates().rfind(|backup| backup.at <= until)?;
+        let BackupChoice::Clear(backup) = repository.choose(until)? else { return None };
         let is_bucket = saved.backups.targets.get(&repository.target)?.target.node.is_none();
         Some((is_bucket || repository.target == target, backup.at, repository.id, backup.id))
     };

@@ -255,6 +255,7 @@ impl Draft<'_> {
         });
         let known = self.state.volumes.get(name, id).or(self.state.volumes.abandoned(name, id));
         if let Some(volume) = known.cloned().or(spare) {
+            self.abandon_backed_up(&volume)?;
             self.state.volumes.insert_abandoned(volume);
         }
         self.drop_volume(name, id);
