@@ -76,7 +76,7 @@ volumes:
 }
 
 /// Starts the project `shop`, and returns the beginning of its commands.
-fn up(node: &Node, settings: &str) -> String {
+pub fn up(node: &Node, settings: &str) -> String {
     let compose = format!("compose -p shop -f {}", node.file("compose.yml", &compose_file(settings)).display());
     ok(node, &format!("{compose} up -d"));
     node.wait_for("the service writes", || fs::read(in_volume(node, "shop_wal", "log")).is_ok_and(|it| !it.is_empty()));
@@ -97,7 +97,7 @@ fn project_is_backed_up_on_schedule_and_restored_as_a_whole() {
     node.wait_for("the first backup expires", || !ok(&node, "backup ls -q shop_data").contains(&first));
     assert_eq!(ok(&node, "backup ls --format {{.Kind}} shop_data").matches("scheduled").count(), 2);
 
-    fails(&node, "backup restore shop_data", "in use by running container");
+    fails(&node, "backup restore shop_data shop_wal", "in use by running container");
     fails(&node, "backup target rm disk", "--force");
     ok(&node, &format!("{compose} down -v"));
     assert_eq!(ok(&node, &format!("backup restore --backup {manual}")), "shop_data\nshop_wal");

@@ -7,6 +7,8 @@ mod attach;
 mod autolock;
 mod autoscaling;
 mod backup_methods;
+mod backup_restores;
+mod backup_targets;
 mod backups;
 mod bad_input;
 mod build;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use api::backup::{
-    CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, CreateTargetResponse, ListTargetsRequest,
-    Progress, RemoveBackupRequest, RemoveTargetRequest, RestoreBackupRequest, Selector, UpdateTargetRequest,
+    CheckTargetRequest, CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, CreateTargetResponse,
+    ListTargetsRequest, Progress, RemoveBackupRequest, RemoveTargetRequest, RestoreBackupRequest, Selector,
+    UpdateTargetRequest,
 };
 use api::client::{Connection, status_message};
 use model::{BackupRepository, BackupTarget};
@@ -62,9 +63,14 @@ pub async fn create_target(
     Ok(client.backups.create_target(request).await?.into_inner())
 }
 
-/// Changes the settings of a target that `request` has.
-pub async fn update_target(client: &mut Connection, request: UpdateTargetRequest) -> Result<(), Status> {
-    client.backups.update_target(request).await.map(drop)
+/// Changes the settings of a target that `request` has. Returns sentences for the user.
+pub async fn update_target(client: &mut Connection, request: UpdateTargetRequest) -> Result<Vec<String>, Status> {
+    Ok(client.backups.update_target(request).await?.into_inner().notes)
+}
+
+/// Checks that `password` is that of a target, and opens its location.
+pub async fn check_target(client: &mut Connection, name: String, password: String) -> Result<(), Status> {
+    client.backups.check_target(CheckTargetRequest { name, password }).await.map(drop)
 }
 
 /// Forgets a target and its backups. Deletes no files.
@@ -106,6 +112,11 @@ pub async fn create_of_cluster(client: &mut Connection, target: String) -> Resul
 /// Starts a restore.
 pub async fn restore(client: &mut Connection, request: RestoreBackupRequest) -> Result<Operation, Status> {
     client.backups.restore_backup(request).await.map(Operation::new)
+}
+
+/// Confirms that the matching volumes were replaced on purpose.
+pub async fn accept_replacement(client: &mut Connection, selector: Selector) -> Result<Operation, Status> {
+    client.backups.accept_replacement(selector).await.map(Operation::new)
 }
 
 /// Starts reading all data of the matching backups.

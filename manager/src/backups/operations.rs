@@ -389,7 +389,11 @@ pub async fn settle(session: &Session, restore: &Restore, results: &[VolumeResul
 
 /// Settles the replacement of the volumes in `chosen` in favour of their present files.
 pub async fn accept(session: Session, chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
-    session.update(&Vec::from_iter(chosen.iter().map(|it| it.id)), replacement::settle).await?;
+    let keep_present = |it: &mut BackupRepository| {
+        replacement::settle(it);
+        dumps::unloaded::clear(it);
+    };
+    session.update(&Vec::from_iter(chosen.iter().map(|it| it.id)), keep_present).await?;
 
     let days = records::GRACE.as_secs() / DAY.as_secs();
     Ok(outcome(chosen, vec![format!("The earlier scheduled backups stay for at least {days} more days.")]))

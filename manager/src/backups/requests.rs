@@ -162,7 +162,8 @@ pub fn replaced(state: &State, selector: &Selector) -> Result<Vec<BackupReposito
     }
 
     let mut found = select_own(state, None, selector)?;
-    found.retain(|it| it.replaced_at.is_set());
+    let awaits_dump = |id| state.backups.repositories.get(&id).is_some_and(|it| it.upkeep.unloaded.is_some());
+    found.retain(|it| it.replaced_at.is_set() || awaits_dump(it.id));
     if found.is_empty() {
         let volume = &selector.volume;
         return Err(Status::failed_precondition(format!("no backup has found volume {volume} replaced or emptied")));

@@ -180,11 +180,6 @@ impl Backups for BackupsApi {
         loop {
             let state = call.session.state();
             let set = requests::manual_set(&state, call.scope.as_ref(), request.get_ref())?;
-            if request.get_ref().force {
-                for source in &set {
-                    dumps::accept(&call.session, source).await?;
-                }
-            }
             let (items, changes) = manual_items(&state, set)?;
 
             // The claim comes first, because the planner removes an empty repository that nothing uses.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Run, save};
+use super::{Run, restore, save};
 use crate::Error;
 use crate::capture::{Purpose, VolumeHooks};
 
@@ -105,7 +105,10 @@ pub(super) async fn load(run: &Run, volume: &OrderedVolume) -> Result<RunResult,
     let (Some(dumped), Some(snapshot)) = (Dumped::of(volume)?, volume.snapshot.clone()) else {
         return Err(Status::invalid_argument("the order lacks a snapshot or a `restore` command"));
     };
-    let command = run.node.captures.dump_command(&dumped.hooks, "restore", &dumped.commands.restore)?;
+    let command = match run.node.captures.dump_command(&dumped.hooks, "restore", &dumped.commands.restore) {
+        Ok(command) => command,
+        Err(error) => return restore::not_started(error),
+    };
     save::check_identities(run, std::slice::from_ref(volume)).await?;
 
     let (output, parts) = mpsc::channel(QUEUED_PARTS);

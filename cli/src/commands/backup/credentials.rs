@@ -62,6 +62,14 @@ pub struct S3Args {
 }
 
 impl S3Args {
+    /// Returns the keys and the file with the CA certificates, which can change without the URL.
+    pub fn into_credentials(self) -> Result<(KeyArgs, Option<PathBuf>)> {
+        if self.endpoint.is_some() || self.region.is_some() || self.bucket_lookup.is_some() {
+            return Err(Error::Usage("--endpoint, --region and --bucket-lookup need --url".into()));
+        }
+        Ok((self.keys, self.cacert))
+    }
+
     /// Returns the access to the bucket at `url`, or `None` if `url` is a directory.
     pub fn read(self, url: &str) -> Result<Option<S3Access>> {
         if is_directory(url) {

@@ -41,7 +41,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let mut repositories = client::backups::list(&mut client, args.repository.select(args.volume, None)).await?;
     repositories.sort_by_cached_key(|it| {
         let newest_first = std::cmp::Reverse(it.backups.last().map(|backup| backup.at));
-        (it.volume.clone(), it.copy_name(), it.target.clone(), newest_first)
+        (it.volume.clone(), newest_first, it.copy_name(), it.target.clone())
     });
 
     let format = args.format.unwrap_or_default();
@@ -71,11 +71,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
 pub fn print_ids(repositories: &[BackupRepository]) -> Result<()> {
     let mut seen = BTreeSet::new();
     let backups = repositories.iter().flat_map(|repository| repository.backups.iter().rev());
-    format::write(&backups.filter(|it| seen.insert(it.id)).map(|it| short_id(it) + "\n").collect::<String>())
-}
-
-fn short_id(backup: &Backup) -> String {
-    backup.id.to_string().chars().take(12).collect()
+    format::write(&backups.filter(|it| seen.insert(it.id)).map(|it| it.short_id() + "\n").collect::<String>())
 }
 
 fn describe(repository: &BackupRepository, failure: &BackupFailure) -> String {
@@ -112,7 +108,7 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
             "CreatedSince": at.map(|at| human::ago(at, now)).unwrap_or_default(),
             "Error": error,
             "Files": backup.map_or(0, |it| it.files),
-            "ID": backup.map(short_id).unwrap_or_default(),
+            "ID": backup.map(Backup::short_id).unwrap_or_default(),
             "Kind": backup.map(|it| it.kind.to_string()).unwrap_or_default(),
             "Location": location,
             "Size": backup.map(|it| human::total_size(it.bytes)).unwrap_or_default(),
@@ -142,6 +138,8 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
             "unverified"
         } else if backup.kind == BackupKind::BeforeRestore {
             "before restore"
+        } else if repository.replaced_at.is_set() && !repository.precedes_replacement(backup) {
+            "replaced"
         } else {
             "ok"
         };

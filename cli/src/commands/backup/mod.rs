@@ -27,6 +27,8 @@ pub enum Command {
     Ls(list::ListArgs),
     /// Restore volumes from a backup, and keep their current files as snapshots
     Restore(operations::RestoreArgs),
+    /// Confirm that a volume was replaced or emptied on purpose, and let its earlier backups expire
+    Accept(operations::AcceptArgs),
     /// Rebuild a lost cluster on blank servers, from a target and its password
     Rebuild(Box<rebuild::RebuildArgs>),
     /// Read all data of backups, and check that they can be restored
@@ -44,7 +46,7 @@ impl Command {
             Self::Create(args) => args.node.as_deref(),
             Self::Restore(args) => args.node.as_deref(),
             Self::Rebuild(_) => return false,
-            Self::Ls(_) | Self::Verify(_) | Self::Rm(_) => None,
+            Self::Ls(_) | Self::Accept(_) | Self::Verify(_) | Self::Rm(_) => None,
         };
         node != Some("self")
     }
@@ -80,6 +82,7 @@ pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Comma
         Command::Create(args) => operations::create(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
         Command::Restore(args) => operations::restore(host, args).await,
+        Command::Accept(args) => operations::accept(host, args).await,
         Command::Rebuild(args) => Box::pin(rebuild::rebuild(choice, host, *args)).await,
         Command::Verify(args) => operations::verify(host, args).await,
         Command::Rm(args) => operations::remove(host, args).await,

@@ -1,4 +1,4 @@
-//! `orca backup create|restore|verify|rm`.
+//! `orca backup create|restore|accept|verify|rm`.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +28,6 @@ pub struct CreateArgs {
     /// Back up the cluster state and its images instead, by default to every target
     #[arg(long, conflicts_with_all = ["node", "volume"])]
     cluster: bool,
-    /// Back up a volume that waits for a dump to be restored, and keep its present data
-    #[arg(short, long, conflicts_with = "cluster")]
-    force: bool,
     /// Name of the volume
     #[arg(required_unless_present = "cluster")]
     volume: Option<String>,
@@ -45,10 +42,13 @@ pub struct RestoreArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
     /// Do not restore the other volumes that were backed up at the same moment
-    #[arg(long, requires = "volume")]
+    #[arg(long, requires = "volumes")]
     alone: bool,
+    /// Restore only this file or directory, given from the volume's root (repeatable)
+    #[arg(long = "path", value_name = "PATH", requires = "volumes")]
+    paths: Vec<String>,
     /// Restore only this volume, under another name
-    #[arg(long, requires = "volume", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, requires = "volumes", value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
     /// Node to restore to: ID, hostname, or self (default: the volume's node)
     #[arg(long)]
@@ -56,9 +56,19 @@ pub struct RestoreArgs {
     /// Give up the copy on a node that is down, or data that cannot be dumped before a dump replaces it
     #[arg(long)]
     accept_data_loss: bool,
+    /// Names of the volumes (default: all volumes of --backup)
+    #[arg(value_name = "VOLUME", required_unless_present = "backup", value_parser = NonEmptyStringValueParser::new())]
+    volumes: Vec<String>,
+}
+
+/// Arguments of `orca backup accept`.
+#[derive(Debug, clap::Args)]
+pub struct AcceptArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
     /// Name of the volume
-    #[arg(required_unless_present = "backup")]
-    volume: Option<String>,
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    volume: String,
 }
 
 /// Arguments of `orca backup verify`.
@@ -100,7 +110,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         client::backups::create_of_cluster(&mut client, target).await?
     } else {
         let node = node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default();
-        let request = CreateBackupRequest { volume: args.volume.unwrap_or_default(), target, node, force: args.force };
+        let request = CreateBackupRequest { volume: args.volume.unwrap_or_default(), target, node };
         client::backups::create(&mut client, request).await?
     };
 
@@ -114,8 +124,11 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
 /// Restores a backup, and prints the names of its volumes.
 pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
+    let mut volumes = args.volumes.into_iter();
     let request = RestoreBackupRequest {
-        selector: Some(args.repository.select(args.volume, args.backup)),
+        selector: Some(args.repository.select(volumes.next(), args.backup)),
+        other_volumes: volumes.collect(),
+        paths: args.paths,
         alone: args.alone,
         name: args.name.clone().unwrap_or_default(),
         node: node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default(),
@@ -131,6 +144,16 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
         format::write(&format!("{}\n", args.name.as_ref().unwrap_or(&repository.volume)))?;
     }
     Ok(())
+}
+
+/// Confirms the replacement of a volume, and prints its name.
+pub async fn accept(host: &DaemonTarget, args: AcceptArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let selector = args.repository.select(Some(args.volume.clone()), None);
+
+    let operation = client::backups::accept_replacement(&mut client, selector).await?;
+    follow(operation, None, |_| "Replacement accepted".to_owned()).await?;
+    format::write(&format!("{}\n", args.volume))
 }
 
 /// Verifies backups. Fails if one is damaged.

@@ -1,9 +1,9 @@
-//! `orca backup target create|ls|update|confirm|rm`.
+//! `orca backup target create|ls|update|check|confirm|rm`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use api::backup::{CreateTargetRequest, UpdateTargetRequest};
-use model::{BackupTarget, Node};
+use model::{BackupTarget, Node, TargetContent};
 use serde_json::json;
 use template::Value;
 
@@ -30,8 +30,16 @@ pub enum Command {
         #[arg(long, value_parser = format::parse)]
         format: Option<Format>,
     },
-    /// Change the keys, the node or the size limit of a target, or suspend its retention
-    Update(UpdateArgs),
+    /// Change the URL, password, keys or other settings of a target, or suspend its retention
+    Update(Box<UpdateArgs>),
+    /// Check that a target works, and that the password you have kept is right
+    Check {
+        /// File with the password, or - for standard input
+        #[arg(long, value_name = "FILE", default_value = "-")]
+        password_file: PathBuf,
+        /// Name of the target
+        name: String,
+    },
     /// Confirm that this rebuilt cluster replaces the original, and let its backups expire
     Confirm {
         /// Name of the target
@@ -55,8 +63,25 @@ impl Command {
         match self {
             Self::Create(args) => args.node(),
             Self::Update(args) => args.node.as_deref(),
-            Self::Ls { .. } | Self::Confirm { .. } | Self::Rm { .. } => None,
+            Self::Ls { .. } | Self::Check { .. } | Self::Confirm { .. } | Self::Rm { .. } => None,
         }
+    }
+}
+
+/// The flags that say whether a target gets the cluster's state.
+#[derive(Debug, clap::Args)]
+struct ContentArgs {
+    /// Also store the cluster state with all secrets, which a rebuild needs (default for the first target)
+    #[arg(long)]
+    cluster_state: bool,
+    /// Store only volumes (default for further targets)
+    #[arg(long, conflicts_with = "cluster_state")]
+    no_cluster_state: bool,
+}
+
+impl ContentArgs {
+    fn omits_cluster(&self) -> Option<bool> {
+        (self.cluster_state || self.no_cluster_state).then_some(self.no_cluster_state)
     }
 }
 
@@ -69,6 +94,8 @@ pub struct CreateArgs {
     /// Node that has the directory: ID, hostname, or self (default: self)
     #[arg(long)]
     node: Option<String>,
+    #[command(flatten)]
+    content: ContentArgs,
     #[command(flatten)]
     s3: S3Args,
     /// Name of the target
@@ -86,14 +113,19 @@ impl CreateArgs {
 /// Arguments of `orca backup target update`.
 #[derive(Debug, clap::Args)]
 pub struct UpdateArgs {
-    /// Replace the S3 keys with those in the environment; implied by a key file
+    /// New URL, to which the target's files have been copied; S3 settings are read as for a new target
     #[arg(long)]
+    url: Option<String>,
+    /// File with the new password, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Replace the S3 keys with those in the environment; implied by a key file
+    #[arg(long, conflicts_with = "url")]
     rotate_keys: bool,
     #[command(flatten)]
-    keys: KeyArgs,
-    /// File with the new CA certificates of the S3 server
-    #[arg(long, value_name = "FILE")]
-    cacert: Option<PathBuf>,
+    s3: S3Args,
+    #[command(flatten)]
+    content: ContentArgs,
     /// Node that has the directory now: ID, hostname, or self
     #[arg(long)]
     node: Option<String>,
@@ -112,7 +144,7 @@ pub struct UpdateArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.backupTargetContext",
-    columns: "{{.Name}}\t{{.Location}}\t{{.Node}}\t{{.Retention}}\t{{.NodeLimit}}\t{{.CreatedSince}}",
+    columns: "{{.Name}}\t{{.Location}}\t{{.Node}}\t{{.Content}}\t{{.Retention}}\t{{.NodeLimit}}\t{{.CreatedSince}}",
     headers: &[("CreatedSince", "CREATED"), ("CreatedAt", "CREATED AT"), ("NodeLimit", "LIMIT PER NODE")],
 };
 
@@ -121,7 +153,8 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(host, *args).await,
         Command::Ls { quiet, format } => list(host, &format.unwrap_or_default().with_quiet(quiet, "{{.Name}}")).await,
-        Command::Update(args) => update(host, args).await,
+        Command::Update(args) => update(host, *args).await,
+        Command::Check { password_file, name } => check(host, name, &password_file).await,
         Command::Confirm { name } => confirm(host, name).await,
         Command::Rm { force, names } => remove(host, names, force).await,
     }
@@ -135,6 +168,7 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         url: args.url.clone(),
         s3: args.s3.read(&args.url)?,
         password: args.password_file.map(|path| read_secret(&path, "Password")).transpose()?,
+        omits_cluster: args.content.omits_cluster(),
     };
 
     let created = client::backups::create_target(&mut client, request).await?;
@@ -146,6 +180,9 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
             format::write(&format!("{password}\n"))?;
         }
         None => eprintln!("Created backup target {}.", args.name),
+    }
+    if let Some(target) = created.target {
+        describe_new(&BackupTarget::try_from(target)?);
     }
     for note in &created.notes {
         eprintln!("{note}");
@@ -159,6 +196,27 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         eprintln!("  - the URL {}, and the bucket's server, region and keys", args.url);
     }
     Ok(())
+}
+
+/// Says what a new target gets, and whether it shares the fate of the volumes.
+fn describe_new(target: &BackupTarget) {
+    let name = &target.name;
+    match target.content {
+        TargetContent::VolumesAndCluster => eprintln!(
+            "It also gets the cluster state, so its password opens all secrets of all stacks. To send it only volumes, \
+             run `orca backup target update --no-cluster-state {name}`."
+        ),
+        TargetContent::Volumes => eprintln!(
+            "It gets only volumes, so a lost cluster cannot be rebuilt from it. To send it the cluster state with all \
+             secrets, run `orca backup target update --cluster-state {name}`."
+        ),
+    }
+
+    if target.is_on_data_disk {
+        eprintln!(
+            "The directory is on the same disk as that node's volumes, so it does not survive the loss of that disk."
+        );
+    }
 }
 
 async fn list(host: &DaemonTarget, format: &Format) -> Result<()> {
@@ -176,7 +234,12 @@ fn row(target: &BackupTarget, nodes: &[Node]) -> Value {
     let retention = if target.is_held { "held" } else { "active" };
     let limit =
         if target.node_limit_bytes == 0 { "none".to_owned() } else { human::binary_size(target.node_limit_bytes) };
+    let content = match target.content {
+        TargetContent::VolumesAndCluster => "volumes, cluster state",
+        TargetContent::Volumes => "volumes",
+    };
     let row = json!({
+        "Content": content,
         "CreatedAt": target.created_at.to_rfc3339_trimmed(),
         "CreatedSince": human::ago(target.created_at, clock::now()),
         "Location": target.location,
@@ -188,27 +251,50 @@ fn row(target: &BackupTarget, nodes: &[Node]) -> Value {
     Value::row(&row, Default::default())
 }
 
-async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+/// Returns the request that changes where a target is, and how to reach it.
+fn access_changes(url: Option<String>, s3: S3Args, rotate_keys: bool) -> Result<UpdateTargetRequest> {
+    if let Some(url) = url {
+        return Ok(UpdateTargetRequest { s3: s3.read(&url)?, url: Some(url), ..UpdateTargetRequest::default() });
+    }
+
     // The environment may have the keys of another bucket, so they are used only on request.
-    let has_new_keys = args.rotate_keys || args.keys != KeyArgs::default();
-    let (access_key, secret_key) = has_new_keys.then(|| args.keys.read()).transpose()?.unzip();
+    let (keys, cacert) = s3.into_credentials()?;
+    let has_new_keys = rotate_keys || keys != KeyArgs::default();
+    let (access_key, secret_key) = has_new_keys.then(|| keys.read()).transpose()?.unzip();
+    let ca_pem = cacert.as_deref().map(read_pem).transpose()?;
+    Ok(UpdateTargetRequest { access_key, secret_key, ca_pem, ..UpdateTargetRequest::default() })
+}
+
+async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+    let access = access_changes(args.url, args.s3, args.rotate_keys)?;
+    let password = args.password_file.map(|path| read_secret(&path, "New password")).transpose()?;
 
     let mut client = Client::connect(host).await?;
     let changes = UpdateTargetRequest {
-        access_key,
-        secret_key,
-        ca_pem: args.cacert.as_deref().map(read_pem).transpose()?,
+        password,
         node: node_id(&mut client, args.node.as_deref()).await?,
         is_held: (args.hold || args.release).then_some(args.hold),
         node_limit_bytes: args.node_limit,
-        ..UpdateTargetRequest::default()
+        omits_cluster: args.content.omits_cluster(),
+        ..access
     };
     if changes == UpdateTargetRequest::default() {
         return Err(Error::Usage("nothing to change: see `orca backup target update --help`".into()));
     }
 
-    client::backups::update_target(&mut client, UpdateTargetRequest { name: args.name.clone(), ..changes }).await?;
+    let request = UpdateTargetRequest { name: args.name.clone(), ..changes };
+    for note in client::backups::update_target(&mut client, request).await? {
+        eprintln!("{note}");
+    }
     format::write(&format!("{}\n", args.name))
+}
+
+async fn check(host: &DaemonTarget, name: String, password_file: &Path) -> Result<()> {
+    let password = read_secret(password_file, "Password")?;
+    let mut client = Client::connect(host).await?;
+
+    client::backups::check_target(&mut client, name.clone(), password).await?;
+    format::write(&format!("Backup target {name} works, and the password is right.\n"))
 }
 
 async fn confirm(host: &DaemonTarget, name: String) -> Result<()> {

@@ -1,6 +1,7 @@
 //! `orca volume rm`.
 
 use clap::Args;
+use explain::volumes::ClusterVolumes;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -44,8 +45,25 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             Err(error) => {
                 failures += 1;
                 eprintln!("orca: {error}");
+                if matches!(error, Error::Daemon { missing: true, .. }) && !args.cluster {
+                    name_other_nodes(&mut client, &volume).await;
+                }
             }
         }
     }
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
+}
+
+/// Says which other nodes have `volume`, if this one is a manager. Only its own node removes a volume.
+async fn name_other_nodes(client: &mut Client, volume: &str) {
+    if !client.is_in_swarm().await.unwrap_or(false) {
+        return;
+    }
+    let Ok(cluster) = ClusterVolumes::fetch(client).await else { return };
+    let Ok(own) = client.local_node().await else { return };
+
+    let copies = cluster.copies.iter().filter(|copy| copy.name == volume && copy.node.to_string() != own);
+    for copy in copies.filter(|copy| cluster.nodes.contains_key(&copy.node)) {
+        eprintln!("Node {} has a volume with that name: run `orca volume rm {volume}` on that node.", copy.hostname);
+    }
 }

@@ -32,6 +32,9 @@ impl Shop {
         shop.write("first");
         shop.node.wait_for("a dump is scheduled", || shop.list("{{.Kind}},{{.Content}}").contains("scheduled,dump"));
         shop.up("@yearly", COMMANDS);
+
+        // This waits for a scheduled backup in progress.
+        ok(&shop.node, "backup verify shop_data");
         shop
     }
 
@@ -149,7 +152,6 @@ fn dump_that_fails_or_is_cut_short_is_no_backup() {
     node.in_host(&["mount", "-t", "tmpfs", "-o", "size=4m", "orca-test", &disk]);
     create_target(&node);
     let mut shop = Shop::start(node);
-    ok(&shop.node, "backup create shop_data");
     let before = ok(&shop.node, "backup ls -q shop_data");
 
     for (script, expected) in [
@@ -191,7 +193,7 @@ fn restore_command_never_takes_a_part_of_a_dump_for_the_whole() {
     let node = Node::start().with_busybox();
     create_target(&node);
     let mut shop = Shop::start(node);
-    shop.script("dump", "head -c 30000000 /dev/urandom");
+    shop.script("dump", "head -c 12000000 /dev/urandom");
     let large = ok(&shop.node, "backup create shop_data");
     let restore = format!("backup restore --backup {large} --alone shop_data");
 
@@ -213,7 +215,13 @@ fn restore_command_never_takes_a_part_of_a_dump_for_the_whole() {
     assert_eq!(shop.rows(), "first");
 
     fails(&shop.node, "backup create shop_data", "until its dump is loaded");
-    ok(&shop.node, "backup create --force shop_data");
+    ok(&shop.node, "backup accept shop_data");
+
+    // A restore that has not started does not suspend the backups.
+    shop.compose("stop");
+    fails(&shop.node, &format!("{restore} --accept-data-loss"), "no running container");
+    shop.compose("start");
+    ok(&shop.node, "backup create shop_data");
 
     let packs = Path::new(&field(&shop.node, "shop_data", &large, "Location")).join("data");
     let packs = fs::read_dir(packs).unwrap().flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap());

@@ -19,7 +19,6 @@ use super::guard::Guard;
 use super::plan::Item;
 use super::restore::Restore;
 use super::session::Session;
-use super::sources::Source;
 use super::{nodes, operations, records, repair};
 use crate::state::State;
 use crate::store::now;
@@ -32,14 +31,18 @@ pub async fn load(session: Session, load: Load, current: Item) -> Result<Outcome
     let way_back = save_current(&session, &load, current).await?;
 
     let loaded = session.attempt(BackupOperation::Restore, &ids, try_load(&session, &load)).await;
-    loaded.map_err(|status| {
+    let refusal = loaded.map_err(|status| {
         let advice = format!(
-            "The volume gets no backups until a restore succeeds, or until you keep its data as it is with \
-             `orca backup create --force {}`.",
+            "The volume gets no backups until a restore succeeds, or until an admin keeps its data as it is with \
+             `orca backup accept {}`.",
             load.source.volume
         );
         Status::new(status.code(), format!("{}\n{way_back}\n{advice}", status.message()))
     })?;
+
+    if let Some(refusal) = refusal {
+        return Err(Status::failed_precondition(refusal));
+    }
     Ok(Outcome { repositories: vec![load.chosen.into()], notes: vec![way_back] })
 }
 
@@ -82,7 +85,8 @@ async fn save_current(session: &Session, load: &Load, current: Item) -> Result<S
     }
 }
 
-async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
+/// Returns the refusal of the node, if it has not started the command.
+async fn try_load(session: &Session, load: &Load) -> Result<Option<String>, Status> {
     let Load { chosen, source, .. } = load;
     let guard = Guard::open(session, &chosen.target).await?;
     let order = OrderedVolume {
@@ -95,15 +99,21 @@ async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
 
     // An interruption can leave a part of the data, whose dump must not pass for a backup.
     let ids = [chosen.id];
+    let earlier = session.repository(chosen.id)?.upkeep.unloaded;
     let dump = chosen.last_good().map(|backup| UnloadedDump { backup: backup.id, node: source.node });
     session.update(&ids, |it| it.upkeep.unloaded = dump).await?;
 
     let held = source.clone();
     let is_held = move |state: &State| held.is_current(state);
     let store = operations::confine(session, guard, &ids, Access::ReadOnly, is_held)?;
-    nodes::run(session, source.node, ToNode::Load(order), store).await?;
+    let result = nodes::run(session, source.node, ToNode::Load(order), store).await?;
+    if result.refusal.is_some() {
+        session.update(&ids, |it| it.upkeep.unloaded = earlier).await?;
+        return Ok(result.refusal);
+    }
 
-    accept(session, source).await?;
+    let awaited = Vec::from_iter(unloaded::awaited_by(&session.state(), source).map(|it| it.id));
+    session.update(&awaited, unloaded::clear).await?;
     let restore = Restore::new(source.node, vec![(source.volume.clone(), chosen.clone())]);
     operations::settle(session, &restore, &[]).await?;
 
@@ -111,11 +121,5 @@ async fn try_load(session: &Session, load: &Load) -> Result<(), Status> {
         it.restored_at = now();
         records::clear_failure(it, BackupOperation::Restore);
     };
-    session.update(&ids, record).await
-}
-
-/// Records that `source` no longer waits for a dump, so that its backups continue.
-pub async fn accept(session: &Session, source: &Source) -> Result<(), Status> {
-    let ids = Vec::from_iter(unloaded::awaited_by(&session.state(), source).map(|it| it.id));
-    session.update(&ids, unloaded::clear).await
+    session.update(&ids, record).await.map(|()| None)
 }

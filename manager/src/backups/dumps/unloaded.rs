@@ -23,8 +23,9 @@ pub fn of(repository: &BackupRepository) -> Option<UnloadedDump> {
 
 /// Records that no volume waits for a dump of `repository`.
 pub fn clear(repository: &mut BackupRepository) {
-    repository.upkeep.unloaded = None;
-    records::clear_failure(repository, BackupOperation::Restore);
+    if repository.upkeep.unloaded.take().is_some() {
+        records::clear_failure(repository, BackupOperation::Restore);
+    }
 }
 
 /// Returns the repositories with a dump that `source` waits for. After a rebuild, they are not its own.
@@ -42,7 +43,7 @@ pub fn check(state: &State, item: &Item) -> Result<(), Status> {
     let Some(reason) = awaited.filter(|_| item.kind != BackupKind::BeforeRestore) else { return Ok(()) };
 
     Err(Status::failed_precondition(format!(
-        "{reason}. To keep and back up its present data instead, run `orca backup create --force {}`",
+        "{reason}. To keep its present data instead, an admin can run `orca backup accept {}`",
         item.source.volume
     )))
 }
