@@ -120,8 +120,16 @@ fn common_stack<'a>(mut services: impl Iterator<Item = &'a Service>) -> Option<S
 /// Returns the copies that policies cover, in sets that are backed up at one moment. A set has one node and one target.
 pub fn sets(state: &State) -> Vec<Vec<Source>> {
     let mut places: BTreeMap<(NodeId, String), BTreeMap<String, Source>> = BTreeMap::new();
+    let projects = of_projects(state);
+    let mut services = of_services(state);
+
+    // A deployer's service can name the volume of a project, but can neither mount it nor have it backed up.
+    let is_of_project =
+        |source: &Source| projects.iter().any(|it| it.node == source.node && it.volume == source.volume);
+    services.retain(|source| source.confined_stack.is_none() || source.id.is_some() || !is_of_project(source));
+
     // The first policy of a copy wins, so a worker cannot override that of a service.
-    for source in of_services(state).into_iter().chain(of_projects(state)).filter(|it| !it.awaits_restore(state)) {
+    for source in services.into_iter().chain(projects).filter(|it| !it.awaits_restore(state)) {
         let place = places.entry((source.node, source.policy.target.clone())).or_default();
         let members = source.members.clone();
         let known = place.entry(source.volume.clone()).or_insert(source);
