@@ -243,6 +243,7 @@ impl Agent {
 
         volumes.set_bindings(&networks.assignments().volumes);
         images.set_needed(&networks.assignments().images);
+        images.apply_needed();
         let image_sources = Arc::new(ImageSources::new(
             registries,
             images.clone(),
@@ -331,7 +332,6 @@ impl Agent {
             loops.spawn(node.captures.clone().run());
             loops.spawn(tag_replicator(&node).run_tag_sync());
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
-            loops.spawn(crate::image_copies::remove_old_builds(node.clone()));
             loops.spawn(mover.clone().run());
             loops.spawn(mover.clone().hold_standbys());
         }

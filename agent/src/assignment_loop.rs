@@ -115,13 +115,25 @@ impl AssignmentLoop {
             self.db.save_networks(assigned);
             self.node.containers.on_volumes_changed();
         }
-        if self.node.images.set_needed(&assigned.images) {
+        if self.set_needed_images(update) {
             self.db.save_networks(assigned);
         }
 
         let is_complete = !update.primary.is_stored && !update.projects.is_stored;
         let startable = if is_complete { assigned.clone() } else { Arc::new(startable_assignments(assigned)) };
         self.contents.send_replace(startable);
+    }
+
+    /// Tells the image store which images are needed, and returns whether they changed.
+    fn set_needed_images(&self, update: &ManagerUpdates) -> bool {
+        let needed = &update.assignments.images;
+        let is_new_session = update.primary.message.session != self.submitted.borrow().primary.session;
+
+        // A node that has left its cluster or lost its state may hold the only copies that a restore will need.
+        if update.node != self.node.networks.node() || (is_new_session && needed.is_empty()) {
+            return self.node.images.set_needed_by_new_cluster(needed);
+        }
+        self.node.images.set_needed(needed)
     }
 
     /// Passes the assignments to the network controller, and returns them with only the backends that get traffic.

@@ -1,5 +1,5 @@
 //! Copies the images that the cluster needs among its managers, so that none is lost with the one that built it
-//! (ADR 84). Also removes the images of old releases from every node (ADR 109).
+//! (ADR 84).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,6 @@ use crate::offload::blocking;
 const START_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which a manager asks again for the images that it lacks.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// The interval at which a node looks for the images of old releases.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Fetches each needed image that another manager has, while this node is a manager. Runs until it is cancelled.
 pub(crate) async fn run(node: Arc<Node>, mut assignments: watch::Receiver<Arc<Assignments>>) {
@@ -53,26 +51,4 @@ async fn copy(node: &Node, reference: &str) -> Result<()> {
 
     // Workers may have a platform that no manager has.
     node.image_sources.complete(&node.images, &name, digest, &node.image_sources.peers().managers()).await.map(drop)
-}
-
-/// Removes the images that `stack deploy --build` has superseded. Runs until it is cancelled.
-pub(crate) async fn remove_old_builds(node: Arc<Node>) {
-    loop {
-        tokio::time::sleep(CLEANUP_INTERVAL).await;
-        let node = node.clone();
-        let remove = move || {
-            for id in node.images.superseded_builds(crate::clock::wall().unix_seconds()) {
-                // The store refuses to remove an image that a container or a service needs.
-                match node.images.remove(&id.to_string(), false, || node.containers.image_users()) {
-                    Ok(_) => tracing::info!(image = %id, "removed the image of an old release"),
-                    Err(error) => tracing::debug!(image = %id, %error, "kept the image of an old release"),
-                }
-            }
-            Ok(())
-        };
-
-        if let Err(error) = blocking("removing images", remove).await {
-            tracing::warn!(%error, "failed to remove the images of old releases");
-        }
-    }
 }

@@ -3,7 +3,7 @@
 //! - `detect`: thresholds and hysteresis. Pure
 //! - `disk`: measures and test-writes the data directory
 //! - `links`: the reachability of other nodes. Pure
-//! - `reclaim`: garbage collection under disk pressure
+//! - `reclaim`: deletes unused images and build cache
 
 mod detect;
 mod disk;
@@ -29,7 +29,7 @@ pub use disk::capacity;
 pub(crate) use disk::space_after;
 use links::Links;
 pub(crate) use links::avoid_unreachable;
-pub use reclaim::reclaim_under_pressure;
+pub use reclaim::{collect_images, reclaim_under_pressure};
 
 /// The time between two calls of [`Monitor::sample`].
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);

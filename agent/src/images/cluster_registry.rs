@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode, Uri};
-use image::catalog::{ImageUsers, TagRecord, Writer, missed_updates};
+use image::catalog::{ImageUsers, Origin, TagRecord, Writer, missed_updates};
 use image::store::TagInfo;
 use image::{Store, Unpacker};
 use oci::manifest::{Descriptor, Platform, declared_media_type};
@@ -18,8 +18,8 @@ use registry::server::peer::CallerRole;
 use registry::server::route::{self, Route, TagOrDigest};
 use registry::server::{HttpResponse, response};
 use registry::{
-    DEPLOYER_PARAM, DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Requester, Result,
-    SINCE_PARAM, TransferResult,
+    DEPLOYER_PARAM, DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Registries, Reporter,
+    Result, SERVICE_PARAM, SINCE_PARAM, TransferResult,
 };
 
 use super::peers::ImageSources;
@@ -47,6 +47,12 @@ async fn resolve_locally(store: &Arc<Store>, name: &Reference) -> Option<TagInfo
     let store = store.clone();
     let name = name.clone();
     blocking("looking up an image", move || Ok(store.resolve_tag(&name))).await.ok().flatten()
+}
+
+async fn has_image(store: &Arc<Store>, digest: Option<Digest>) -> bool {
+    let store = store.clone();
+    let lookup = move || Ok(digest.is_some_and(|digest| store.served_manifest(&digest).is_some()));
+    blocking("looking up an image", lookup).await.unwrap_or(false)
 }
 
 impl ImageSources {
@@ -117,7 +123,8 @@ impl ImageSources {
         let lookup_result = blocking("looking up an image", move || Ok(lookup())).await;
         let (digest, id, size) = lookup_result.map_err(|_| Error::Internal("looking up an image"))??;
         let managers = self.peers().managers();
-        let record = TagRecord { since: self.next_timestamp(store, &name).await, digest: Some(digest), writer };
+        let since = self.next_timestamp(store, &name).await;
+        let record = TagRecord { since, digest: Some(digest), writer, origin: Origin::User };
         store.tag_as(writer, &name.to_string(), &name, record.since)?;
 
         let mut replicas = 1;
@@ -161,7 +168,8 @@ impl ImageSources {
             return;
         }
 
-        let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None, writer };
+        let since = self.next_timestamp(store, name).await;
+        let record = TagRecord { since, digest: None, writer, origin: Origin::User };
         let own = store.clone();
         let removed = name.clone();
         let stored = blocking("removing an image", move || {
@@ -188,7 +196,7 @@ impl ImageSources {
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: PullRequest,
-        requester: Requester,
+        registries: &Registries,
         reporter: &Reporter,
     ) -> Result<()> {
         let name = request.reference.clone().with_default_tag();
@@ -206,7 +214,6 @@ impl ImageSources {
         let own = format!("{}@{known}", name.name());
         if store.get(&own).is_err() {
             let request = PullRequest { reference: own.parse()?, ..request };
-            let registries = self.registries().on_behalf_of(requester);
             registries.fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
         }
 
@@ -230,8 +237,8 @@ impl TagReplicator {
     /// Handles a replication request from another manager. Returns `None` for other requests.
     ///
     /// `PUT …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes
-    /// the tag. `deployer=true` marks a deployer's change. A `PUT` may also name another registry, or a digest in
-    /// place of the tag.
+    /// the tag. `deployer=true` marks a deployer's change, and `service=true` a stack's image. A `PUT` may also name
+    /// another registry, or a digest in place of the tag.
     pub(super) async fn handle_replication(
         &self,
         caller: CallerRole,
@@ -262,7 +269,8 @@ impl TagReplicator {
         };
 
         let writer = route::query_param(uri.query(), DEPLOYER_PARAM).map_or(Writer::Admin, |_| Writer::Deployer);
-        let record = TagRecord { since, digest, writer };
+        let origin = route::query_param(uri.query(), SERVICE_PARAM).map_or(Origin::User, |_| Origin::Service);
+        let record = TagRecord { since, digest, writer, origin };
         let name = match reference {
             TagOrDigest::Tag(tag) => format!("{domain}/{name}:{tag}"),
             TagOrDigest::Digest(digest) => format!("{domain}/{name}@{digest}"),
@@ -291,7 +299,7 @@ impl TagReplicator {
         let peers = self.sources.peers().all();
         let leases = self.sources.registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
         blocking("tagging an image", move || {
-            store.tag_manifest(record.writer, &name, digest, record.since)?;
+            store.tag_manifest_from(record.origin, record.writer, &name, digest, record.since)?;
             drop(leases);
             Ok(())
         })
@@ -317,6 +325,11 @@ impl TagReplicator {
         let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
 
         for (name, record) in missed_updates(&own, responses) {
+            // This manager copies a stack's image while it is needed, and must not get it back after deleting it.
+            if record.origin == Origin::Service && !has_image(&self.store, record.digest).await {
+                continue;
+            }
+
             match self.apply_tag_record(&name, record).await {
                 Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),
                 Err(error) => {

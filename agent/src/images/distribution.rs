@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use image::Store;
-use image::catalog::{TagRecord, Writer};
+use image::catalog::{Origin, TagRecord, Writer};
 use oci::{Digest, Reference};
 use registry::Peer;
 
@@ -78,10 +78,13 @@ impl ImageSources {
         if name.tag().is_some() {
             let store = store.clone();
             let name = name.clone();
-            blocking("tagging an image", move || Ok(store.tag_manifest(writer, &name, root, since)?)).await?;
+            blocking("tagging an image", move || {
+                Ok(store.tag_manifest_from(Origin::Service, writer, &name, root, since)?)
+            })
+            .await?;
         }
 
-        let record = &TagRecord { since, digest: Some(root), writer };
+        let record = &TagRecord { since, digest: Some(root), writer, origin: Origin::Service };
         let copies = self.peers().managers().into_iter().map(|peer| async move {
             let error = self.registries().replicate_image(name, record, &peer).await.err()?;
             Some(format!("cannot copy {} to the manager at {}: {error}", name.familiar(), peer.address))

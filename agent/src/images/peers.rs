@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::listener::Caller;
 use http::{Request, StatusCode};
+use image::catalog::Origin;
 use image::store::TagInfo;
 use image::{Store, Unpacker};
 use model::{NodeId, NodeRole, WireGuardEndpoint};
@@ -54,6 +55,11 @@ impl ImagePeers {
     /// Returns whether this node is in a cluster, and may therefore have peers.
     pub fn is_in_cluster(&self) -> bool {
         self.managers.borrow().identity.is_some()
+    }
+
+    /// Returns whether this node has a session with a manager.
+    pub fn has_session(&self) -> bool {
+        self.session.borrow().error.is_none()
     }
 
     /// Returns the other managers, which are the only nodes that are trusted to resolve image names.
@@ -184,7 +190,7 @@ impl ImageSources {
         requester: Requester,
         credentials: Option<Credentials>,
     ) -> Result<()> {
-        let registries = self.registries.on_behalf_of(requester);
+        let registries = self.registries.on_behalf_of(requester).with_origin(Origin::Service);
         let name = &reference;
         let request = PullRequest { credentials, ..request(name.clone()) };
         let fetching = self.pulls.track(name, |reporter| async move {
@@ -206,7 +212,8 @@ impl ImageSources {
     pub async fn copy_from_managers(&self, store: &Arc<Store>, unpacker: &Unpacker, name: Reference) -> Result<bool> {
         let unobserved = registry::Reporter::new(tokio::sync::mpsc::channel(1).0);
         let managers = self.peers.managers();
-        Ok(self.registries.fetch_from_peers(store, unpacker, &request(name), &managers, &unobserved).await?)
+        let registries = self.registries.clone().with_origin(Origin::Service);
+        Ok(registries.fetch_from_peers(store, unpacker, &request(name), &managers, &unobserved).await?)
     }
 
     /// Returns the number of bytes that [`fetch`](Self::fetch) would download.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use api::image::PinMode;
+use api::image::{PinMode, PullOrigin};
 use clap::ValueEnum;
 use client::private_images::{RegistryCredentials, private_images, registry_credentials};
 use model::ServiceSpec;
 
 use super::credentials;
-use super::pull::pull_image;
+use super::progress::ProgressBars;
+use super::pull::{pull_request, pull_with};
 use crate::client::Client;
 use crate::error::Result;
 use crate::output::options::warn;
@@ -54,8 +55,13 @@ pub fn credentials_to_store(services: &[ServiceSpec], with_registry_auth: bool) 
 pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
     let pinned = images.into_iter().filter(|image| image.contains('@')).collect();
     for image in private_images(client, pinned).await? {
+        let pull = async {
+            let request = pull_request(&image, None, PullOrigin::Service)?;
+            pull_with(client, request, &mut ProgressBars::stderr(quiet)).await
+        };
+
         // The image may be only for the platform of other nodes.
-        if let Err(error) = pull_image(client, &image, None, quiet).await {
+        if let Err(error) = pull.await {
             warn(&format!("the nodes that run {image} will pull it themselves, because this node cannot: {error}"));
         }
     }

@@ -1,6 +1,6 @@
 //! Pulls images through the daemon.
 
-use api::image::{PullRequest, ResolveRequest};
+use api::image::{PullOrigin, PullRequest, ResolveRequest};
 use docker_types::convert::pull_status;
 
 use super::progress::ProgressBars;
@@ -10,14 +10,14 @@ use crate::error::Result;
 
 /// Pulls `image`, with progress on standard error.
 pub async fn pull_image(client: &mut Client, image: &str, platform: Option<&str>, quiet: bool) -> Result<()> {
-    let request = pull_request(image, platform.map(str::to_owned))?;
+    let request = pull_request(image, platform.map(str::to_owned), PullOrigin::User)?;
     pull_with(client, request, &mut ProgressBars::stderr(quiet)).await
 }
 
 /// Builds the request to pull `image`, including the user's credentials for its registry.
-pub fn pull_request(image: &str, platform: Option<String>) -> Result<PullRequest> {
+pub fn pull_request(image: &str, platform: Option<String>, origin: PullOrigin) -> Result<PullRequest> {
     let credentials = credentials(&parse(image)?)?;
-    Ok(PullRequest { reference: image.to_owned(), platform, all_tags: false, credentials })
+    Ok(PullRequest { reference: image.to_owned(), platform, all_tags: false, credentials, origin: origin.into() })
 }
 
 /// Returns the current digest of `image` in its registry, without pulling it.

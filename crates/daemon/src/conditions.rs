@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use agent::Agent;
-use agent::conditions::{Monitor, SAMPLE_INTERVAL, reclaim_under_pressure};
+use agent::conditions::{Monitor, SAMPLE_INTERVAL, collect_images, reclaim_under_pressure};
 use tokio::task::JoinSet;
 
 use crate::node::ClusterNode;
@@ -13,6 +13,7 @@ use crate::node::ClusterNode;
 pub fn spawn(agent: &Agent, cluster: Arc<ClusterNode>, data_dir: &Path, auto_prune: bool) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     if auto_prune {
+        tasks.spawn(collect_images(agent.node().clone()));
         tasks.spawn(reclaim_under_pressure(agent.node().clone(), data_dir.to_owned()));
     }
 

@@ -17,8 +17,8 @@ pub use body::Body;
 pub use client::{
     CopyEndpoint, Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState,
     NAMESPACE_PARAM, NodeNetwork, Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved,
-    Responder, Result, SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebError, WebFile,
-    artifact, credentials, endpoint, login, lookup, resolvers,
+    Responder, Result, SERVICE_PARAM, SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient,
+    WebError, WebFile, artifact, credentials, endpoint, login, lookup, resolvers,
 };
 #[cfg(feature = "store")]
 pub use client::{Peer, PullRequest, PushOptions, PushRequest};

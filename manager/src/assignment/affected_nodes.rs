@@ -267,7 +267,7 @@ impl AffectedNodes {
 
         if services.any(|(old, new)| of_service(old) != of_service(new))
             || before.backup_images != after.backup_images
-            || stacks.any(|stack| images::of_rollback(before, stack) != images::of_rollback(after, stack))
+            || stacks.any(|stack| images::of_releases(before, stack) != images::of_releases(after, stack))
         {
             self.all_nodes = true;
             self.changes.images = true;

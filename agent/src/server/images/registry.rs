@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::image as wire;
+use image::catalog::Origin;
 use image::store::{Provenance, TagInfo};
 use oci::manifest::{ImageConfig, Platform};
 use oci::reference::DEFAULT_DOMAIN;
@@ -31,14 +32,19 @@ pub async fn pull(
     service: &ImagesService,
     request: wire::PullRequest,
 ) -> Result<ResponseStream<wire::Progress>, Status> {
-    let wire::PullRequest { reference, platform: wanted, all_tags, credentials } = request;
+    let origin = match request.origin() {
+        wire::PullOrigin::User => Origin::User,
+        wire::PullOrigin::Service => Origin::Service,
+        wire::PullOrigin::Project => Origin::Project,
+    };
+    let wire::PullRequest { reference, platform: wanted, all_tags, credentials, origin: _ } = request;
     let reference = reference.parse::<Reference>().map_err(Error::from)?;
     if all_tags && (reference.tag().is_some() || reference.digest().is_some()) {
         return Err(Status::invalid_argument("tag can't be used with --all-tags/-a"));
     }
 
     let wanted = platform(wanted.as_deref())?;
-    let registries = service.registries().with_any_architecture(wanted.is_none());
+    let registries = service.registries().with_any_architecture(wanted.is_none()).with_origin(origin);
     let request = PullRequest {
         reference,
         all_tags,
@@ -57,9 +63,7 @@ pub async fn pull(
         }
         return Ok(stream_progress(on_success, |reporter| async move {
             let node = service.node();
-            node.image_sources
-                .pull_from_cluster(&node.images, &node.unpacker, request, service.requester(), &reporter)
-                .await
+            node.image_sources.pull_from_cluster(&node.images, &node.unpacker, request, &registries, &reporter).await
         }));
     }
 

@@ -209,7 +209,7 @@ async fn pull_image(
 ) -> (RequiredImage, Result<()>) {
     let line = line_id(&need.image);
     let result = async {
-        let request = registry::pull_request(&need.image, need.platform.clone())?;
+        let request = registry::pull_request(&need.image, need.platform.clone(), api::image::PullOrigin::Project)?;
         let mut stream = client::images::pull(&client, request).await.map_err(pull_error)?;
         while let Some(progress) = stream.message().await.map_err(pull_error)? {
             let Some(progress::Event::Layer(layer)) = progress.event else { continue };

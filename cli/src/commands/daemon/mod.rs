@@ -104,7 +104,7 @@ pub struct DaemonArgs {
     /// Do not add the built-in orca/demo image, which contains this binary, to the image store
     #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
     no_demo_image: bool,
-    /// Do not delete build cache and unused images when the disk is nearly full
+    /// Do not delete the images of old releases, or build cache and images when the disk is nearly full
     #[arg(long, global = true)]
     no_auto_prune: bool,
     /// Serve the API without starting or reconciling anything, so that what crashes the daemon can be removed

@@ -40,6 +40,7 @@ pub async fn pull(host: &DaemonTarget, args: PullArgs) -> Result<()> {
         platform: args.platform,
         all_tags: args.all_tags,
         credentials: credentials(&reference)?,
+        ..PullRequest::default()
     };
 
     pull_with(&mut client, request, &mut bars).await?;

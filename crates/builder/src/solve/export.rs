@@ -120,8 +120,11 @@ impl Builder {
         let config = self.final_config(target);
         let now = agent::clock::wall().0.div_euclid(1_000_000_000);
         let writer = self.service.access().writer();
-        Ok(blocking("creating an image", move || Ok(store.finish_build(writer, &config, &layers, &names, now)?))
-            .await?)
+
+        let is_of_project = self.start.labels.contains_key(model::compose_label::PROJECT);
+        let origin = if is_of_project { image::catalog::Origin::Project } else { image::catalog::Origin::User };
+        let finish = move || Ok(store.finish_build_from(origin, writer, &config, &layers, &names, now)?);
+        Ok(blocking("creating an image", finish).await?)
     }
 
     /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the

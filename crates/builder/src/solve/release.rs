@@ -115,7 +115,8 @@ impl Builder {
         let writer = self.service.access().writer();
         let stored = blocking("creating an image", move || {
             let now = agent::clock::wall().unix_seconds();
-            let (id, digest) = store.finish_build(writer, &config, &layers, &[], now)?;
+            let (id, digest) =
+                store.finish_build_from(image::catalog::Origin::Service, writer, &config, &layers, &[], now)?;
             store.add_untagged(&repository, digest, now)?;
             Ok((id, digest))
         });

@@ -290,7 +290,8 @@ fn add_image(store: &Store, reference: &str, image: &SavedImage) -> image::Resul
     }
 
     let Some(tag) = &image.tag else { return Ok(()) };
-    let id = store.tag_manifest(if tag.is_deployers { Writer::Deployer } else { Writer::Admin }, &name, root, now)?;
+    let writer = if tag.is_deployers { Writer::Deployer } else { Writer::Admin };
+    let id = store.tag_manifest_from(store.builder_of(&root), writer, &name, root, now)?;
     match tag.pulled_digest.as_ref().and_then(|digest| digest.parse().ok()) {
         Some(digest) => store.record_repo_digest(&name, digest, &id),
         None => Ok(()),

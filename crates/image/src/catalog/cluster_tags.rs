@@ -6,7 +6,7 @@ use oci::Digest;
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Writer};
+use super::{Catalog, Origin, Writer};
 
 /// How long a removed tag is remembered, in seconds. A manager that stays offline for longer would bring the removed
 /// tag back when it returns.
@@ -20,6 +20,9 @@ pub struct TagRecord {
     /// Digest of the manifest or index. `None` if the tag was removed.
     pub digest: Option<Digest>,
     pub writer: Writer,
+    /// Who brought the image.
+    #[serde(default, skip_serializing_if = "Origin::is_user")]
+    pub origin: Origin,
 }
 
 impl TagRecord {
@@ -88,7 +91,7 @@ impl Catalog {
 
     /// Records that the canonical tag `name` was removed at `since`.
     pub fn add_tombstone(&mut self, writer: Writer, name: String, since: i64) {
-        self.withdrawn.insert(name, TagRecord { since, digest: None, writer });
+        self.withdrawn.insert(name, TagRecord { since, digest: None, writer, origin: Origin::User });
         let newest = self.withdrawn.values().map(|removal| removal.since).max().unwrap_or_default();
         self.withdrawn.retain(|_, removal| newest - removal.since < TOMBSTONE_TTL_SECS);
     }
@@ -106,6 +109,7 @@ mod tests {
             since,
             digest: digest.map(|number| Digest::sha256(&[number])),
             writer: Writer::Admin,
+            origin: Origin::User,
         };
         records.iter().map(|(name, since, digest)| ((*name).to_owned(), tag_record(*since, *digest))).collect()
     }

@@ -1,6 +1,7 @@
 //! Maps image names to images: lookup, tagging and Docker's removal rules. Pure. [`crate::store`] persists the catalog.
 
 mod cluster_tags;
+mod collect;
 mod needed;
 mod origin;
 mod prune;
@@ -13,9 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use cluster_tags::{ClusterTags, TagRecord, missed_updates};
+pub use collect::{Disuse, Origin, UnusedImage};
 pub use needed::NeededImages;
 pub use origin::Writer;
-pub use prune::{EvictionCandidate, PruneOptions};
+pub use prune::PruneOptions;
 pub use remove::{ImageUser, ImageUsers, Removal};
 
 use oci::Digest;
@@ -66,6 +68,11 @@ pub struct ImageRecord {
     /// The registry and top-level digests to which services are pinned. They outlive the names that they came with.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<Digest>,
+    #[serde(default, skip_serializing_if = "Origin::is_user")]
+    pub origin: Origin,
+    /// Whether the node's cluster has needed the image since it was last stored.
+    #[serde(skip)]
+    was_needed: bool,
 }
 
 /// All images, keyed by image ID (the digest of the config).
@@ -140,9 +147,14 @@ impl Catalog {
         self.images.get(id)
     }
 
-    /// Adds an image at time `now`. `layer_sizes` are the uncompressed sizes, bottom first. An existing image keeps its
-    /// manifest, names and time added.
+    /// Adds a user's image at time `now`. `layer_sizes` are the uncompressed sizes, bottom first. An existing image
+    /// keeps its manifest, names and time added.
     pub fn add(&mut self, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
+        self.add_from(Origin::User, id, manifest, layer_sizes, now);
+    }
+
+    /// Like [`Catalog::add`], for an image of any `origin`.
+    pub fn add_from(&mut self, origin: Origin, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
         let record = self.images.entry(id).or_insert_with(|| ImageRecord {
             manifest,
             previous_manifests: Vec::new(),
@@ -157,8 +169,13 @@ impl Catalog {
             deployer_tags: BTreeSet::new(),
             whole: BTreeMap::new(),
             pinned: BTreeSet::new(),
+            origin,
+            was_needed: false,
         });
+
         record.tagged = now;
+        record.origin = record.origin.max(origin);
+        record.was_needed = false;
     }
 
     /// Replaces the manifest of `id` with a manifest for the same layers in another compression. The old manifest
@@ -296,10 +313,12 @@ impl ImageRecord {
 
     /// Returns whether `digest` is one of the image's manifest, registry, top-level or pinned digests.
     pub fn has_digest(&self, digest: &Digest) -> bool {
-        self.has_manifest(digest)
-            || self.registry_digests().any(|candidate| candidate == *digest)
-            || self.has_top_digest(digest)
-            || self.pinned.contains(digest)
+        self.all_digests().any(|candidate| candidate == *digest)
+    }
+
+    fn all_digests(&self) -> impl Iterator<Item = Digest> {
+        let retained = self.whole.values().chain(&self.pinned).copied();
+        self.manifests().map(|manifest| manifest.digest).chain(self.registry_digests()).chain(retained)
     }
 
     /// Returns whether one of the image's tags has `digest` as its top-level manifest or index.

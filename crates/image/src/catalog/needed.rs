@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oci::Digest;
 
-use super::Catalog;
+use super::{Catalog, ImageRecord};
 
 /// Maps each image reference that the cluster needs to the name of one service that needs it.
 pub type NeededImages = Arc<BTreeMap<String, String>>;
@@ -18,7 +18,35 @@ impl Catalog {
             let known = record.registry_digests().chain(record.whole.values().chain(&record.pinned).copied());
             record.pinned = known.filter(|digest| digests.contains(digest)).collect();
         }
+
         self.needed = needed;
+        self.mark_needed();
+    }
+
+    /// Remembers which images are needed, so that they count as released once they no longer are.
+    pub(crate) fn mark_needed(&mut self) {
+        for id in self.needed_ids() {
+            self.images.entry(id).and_modify(|record| record.was_needed = true);
+        }
+    }
+
+    /// Forgets which images were needed, because that was in another cluster.
+    pub(crate) fn forget_needs(&mut self) {
+        for record in self.images.values_mut() {
+            record.was_needed = false;
+        }
+    }
+
+    /// Returns the IDs of all needed images.
+    pub(super) fn needed_ids(&self) -> BTreeSet<Digest> {
+        let digests: BTreeSet<Digest> = self.needed.keys().filter_map(|reference| pinned_digest(reference)).collect();
+        let is_pinned = |(id, record): &(&Digest, &ImageRecord)| {
+            digests.contains(*id) || record.all_digests().any(|digest| digests.contains(&digest))
+        };
+        let by_digest = self.images.iter().filter(is_pinned).map(|(id, _)| *id);
+
+        let names = self.needed.keys().filter(|reference| pinned_digest(reference).is_none());
+        by_digest.chain(names.filter_map(|name| self.resolve(name).ok())).collect()
     }
 
     /// Returns the needed references that lead to the image `id`, each with its service.

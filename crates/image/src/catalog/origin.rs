@@ -5,7 +5,7 @@ use oci::Digest;
 use oci::reference::Reference;
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, ImageRecord, familiar};
+use super::{Catalog, ImageRecord, Origin, familiar};
 use crate::error::{Error, Result};
 
 /// The role that wrote or removed a tag. The greater role takes precedence.
@@ -39,7 +39,7 @@ impl Catalog {
         self.write_tag(writer, name, id, now)
     }
 
-    /// Makes `name` mean what `source` means, without checking its previous writer.
+    /// Makes `name` mean what `source` means, without checking its previous writer. The image becomes a user's.
     pub(crate) fn copy_tag(&mut self, writer: Writer, source: &str, name: &Reference, now: i64) -> Result<()> {
         let id = self.resolve(source)?;
         let top = self.top_digest(source);
@@ -47,6 +47,7 @@ impl Catalog {
         let pulled = sibling.and_then(|source| self.get(&id)?.pulled_digest(&source));
 
         self.write_tag(writer, name, &id, now)?;
+        self.images.entry(id).and_modify(|record| record.origin = Origin::User);
         if let Some(digest) = top {
             self.set_top_digest(&name.clone().with_default_tag().to_string(), digest);
         }

@@ -197,26 +197,6 @@ fn version_1_golden_file_round_trips() {
     assert!(matches!(newer, Err(Error::StoreVersion { found: 2, known: 1, .. })));
 }
 
-#[test]
-fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
-    let mut catalog = catalog();
-    let unused = ImageUsers::new();
-    assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "built or loaded");
-    catalog.set_pulled(&name("example.com/db:2"), id(102), &id(2));
-    assert_eq!(catalog.eviction_candidate(&id(2), &unused).unwrap().names.len(), 2);
-
-    let users = [(id(2), ImageUser { container: "stopped".into(), running: false })].into();
-    assert_eq!(catalog.eviction_candidate(&id(2), &users), None);
-    for tag in ["app", "app:v1"] {
-        catalog.tag(&name(tag), &id(2), NOW).unwrap();
-    }
-
-    assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "has a local tag");
-    assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "has no name");
-    catalog.add_digest(&name("registry.orca/app"), id(101), &id(1));
-    assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "exists only in the cluster");
-}
-
 fn need(catalog: &mut Catalog, reference: &str) {
     catalog.set_needed(BTreeMap::from([(reference.to_owned(), "web".to_owned())]).into());
 }
@@ -231,7 +211,6 @@ fn needed_image_is_removed_only_by_force() {
 
         catalog.prune(&users, true, |_| true);
         assert!(catalog.get(&id(1)).is_none());
-        assert_eq!(catalog.eviction_candidate(&id(2), &users), None);
         for text in ["example.com/db:2", &id(2).short()] {
             assert!(matches!(catalog.remove(text, &users, false), Err(Error::Needed { .. })), "{reference}");
         }

@@ -11,7 +11,7 @@ use oci::{Digest, chain_ids};
 use serde::{Deserialize, Serialize};
 
 use super::{Image, Lease, Store};
-use crate::catalog::Writer;
+use crate::catalog::{Origin, Writer};
 use crate::content::ingest;
 use crate::error::{Error, Result};
 
@@ -181,6 +181,19 @@ impl Store {
         names: &[Reference],
         now: i64,
     ) -> Result<(Digest, Digest)> {
+        self.finish_build_from(Origin::User, writer, config, layers, names, now)
+    }
+
+    /// Like [`Store::finish_build`], for a build of any `origin`.
+    pub fn finish_build_from(
+        &self,
+        origin: Origin,
+        writer: Writer,
+        config: &ImageConfig,
+        layers: &[BuiltLayer],
+        names: &[Reference],
+        now: i64,
+    ) -> Result<(Digest, Digest)> {
         if let Some(name) = names.iter().find(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
@@ -188,7 +201,7 @@ impl Store {
         let _shared = self.gc_lock.read();
         let descriptors = image.manifest.layers;
         let sizes = layers.iter().map(|layer| layer.size).collect();
-        let id = self.add_commit(None, &image.config, descriptors, sizes, now)?;
+        let id = self.add_commit(origin, None, &image.config, descriptors, sizes, now)?;
         names.iter().try_for_each(|name| self.update_catalog(|catalog| catalog.tag_as(writer, name, &id, now)))?;
         let (_, record) = self.find(&id.to_string())?;
         Ok((id, record.manifest.digest))

@@ -28,8 +28,8 @@ const VERSION: u32 = 1;
 const ALIAS_VERSION: u32 = 2;
 /// The `version` of records for cache mounts.
 const MOUNT_VERSION: u32 = 3;
-/// The smallest size limit of the build cache, in bytes. It applies when 10% of the filesystem would be less.
-const CACHE_MIN: u64 = 2 << 30;
+/// The size in bytes that the build cache may reach if that is between 10% and 20% of the filesystem.
+const CACHE_BYTES: u64 = 2 << 30;
 
 /// The cached result of one build step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -282,10 +282,12 @@ impl Store {
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(used).saturating_sub(free))
     }
 
-    /// Evicts the least recently used records if the cache exceeds both 10% of the filesystem and 2 GiB.
+    /// Evicts the least recently used records while the cache exceeds its limit.
     pub fn trim_cache(&self) -> Result<()> {
         let disk = self.disk()?;
-        let limit = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
+        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+        // A filesystem may report no size.
+        let limit = if size == 0 { CACHE_BYTES } else { CACHE_BYTES.clamp(size / 10, size / 5) };
         let kept = self.recent_cache(limit)?;
         if kept.len() < self.cache_records()?.len() {
             self.prune_cache(|entry| !kept.contains(&entry.key))?;

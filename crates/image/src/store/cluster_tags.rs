@@ -24,10 +24,10 @@ impl Store {
             // a build and may be garbage-collected.
             let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
             let is_retained = !is_index || self.catalog.lock().top_digest(&name).is_some();
-            is_retained.then_some((
-                name,
-                TagRecord { since: known.tagged_at, digest: Some(known.digest), writer: known.writer },
-            ))
+
+            let origin = self.find(&name).ok()?.1.origin;
+            let record = TagRecord { since: known.tagged_at, digest: Some(known.digest), writer: known.writer, origin };
+            is_retained.then_some((name, record))
         });
         tombstones.into_iter().chain(known).collect()
     }

@@ -9,6 +9,7 @@ use oci::reference::Reference;
 
 use super::{Image, Store};
 use crate::archive::{Decoder, LimitedReader, TarReader};
+use crate::catalog::Origin;
 use crate::content::{Ingested, StagedBlob, ingest};
 use crate::error::{Error, Result};
 
@@ -65,7 +66,7 @@ impl Store {
         let mut sizes = Vec::from_iter(self.layers_of(parent).iter().map(|layer| layer.size));
         sizes.extend(layer.as_ref().and_then(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size));
         let _shared = self.gc_lock.read();
-        let id = self.add_commit(layer, &config, layers, sizes, now)?;
+        let id = self.add_commit(Origin::User, layer, &config, layers, sizes, now)?;
         name.map_or(Ok(()), |name| self.update_catalog(|catalog| catalog.tag(&name, &id, now)))?;
         Ok(id)
     }
@@ -78,6 +79,7 @@ impl Store {
 
     pub(super) fn add_commit(
         &self,
+        origin: Origin,
         layer: Option<Ingested>,
         config: &ImageConfig,
         layers: Vec<Descriptor>,
@@ -96,7 +98,7 @@ impl Store {
         let descriptor = Descriptor::new(MEDIA_MANIFEST, self.content.put(&manifest)?, manifest.len() as u64);
 
         self.update_catalog(|catalog| {
-            catalog.add(id, descriptor, sizes, now);
+            catalog.add_from(origin, id, descriptor, sizes, now);
             Ok(id)
         })
     }

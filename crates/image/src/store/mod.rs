@@ -83,7 +83,7 @@ pub struct Store {
     limits: Limits,
     catalog: Mutex<Catalog>,
     /// Has its own lock, because that of the catalog is held during disk writes.
-    needed: Mutex<NeededImages>,
+    needed: Mutex<Needs>,
     /// Counter that is incremented on every catalog change.
     changes: watch::Sender<u64>,
     /// Read-locked while adding content to the catalog, and write-locked during garbage collection. Must only be held
@@ -95,6 +95,14 @@ pub struct Store {
     temp_images: Mutex<BTreeMap<Digest, (Image, usize)>>,
     next_scratch: AtomicU64,
     _lock: File,
+}
+
+/// The latest list of needed images.
+#[derive(Default)]
+struct Needs {
+    images: NeededImages,
+    /// Whether the catalog still has the list of another cluster.
+    is_of_new_cluster: bool,
 }
 
 /// The number of blobs and snapshots that garbage collection removed.
@@ -202,18 +210,45 @@ impl Store {
 
     /// Sets the images that the cluster needs, which only a forced removal deletes. Returns whether they changed.
     pub fn set_needed(&self, needed: &NeededImages) -> bool {
-        std::mem::replace(&mut *self.needed.lock(), needed.clone()) != *needed
+        self.replace_needed(&mut self.needed.lock(), needed)
+    }
+
+    /// Like [`Store::set_needed`], for a list that may come from another cluster. It releases no image by omitting it.
+    pub fn set_needed_by_new_cluster(&self, needed: &NeededImages) -> bool {
+        let mut needs = self.needed.lock();
+        needs.is_of_new_cluster = true;
+        self.replace_needed(&mut needs, needed)
+    }
+
+    fn replace_needed(&self, needs: &mut Needs, needed: &NeededImages) -> bool {
+        let has_changed = std::mem::replace(&mut needs.images, needed.clone()) != *needed;
+        if has_changed {
+            self.changes.send_modify(|count| *count += 1);
+        }
+        has_changed
     }
 
     /// Locks the catalog, and updates its list of needed images.
     fn catalog_with_needs(&self) -> MutexGuard<'_, Catalog> {
         let mut catalog = self.catalog.lock();
-        let needed = self.needed.lock().clone();
+        let needed = {
+            let mut needs = self.needed.lock();
+            if std::mem::take(&mut needs.is_of_new_cluster) {
+                catalog.forget_needs();
+            }
+            needs.images.clone()
+        };
+
         catalog.set_needed(needed);
         catalog
     }
 
-    /// Subscribes to a counter that is incremented whenever images or their tags change.
+    /// Records which images are needed now. Without this, a list that is replaced before its first use has no effect.
+    pub fn apply_needed(&self) {
+        drop(self.catalog_with_needs());
+    }
+
+    /// Subscribes to a counter that is incremented whenever images, their tags or the needed images change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -442,6 +477,7 @@ impl Store {
         let mut catalog = self.catalog_with_needs();
         let mut changed = catalog.clone();
         let outcome = change(&mut changed)?;
+        changed.mark_needed();
         if changed != *catalog {
             self.write_catalog(&changed.to_bytes()?)?;
             *catalog = changed;

@@ -10,7 +10,7 @@ use oci::manifest::{
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 
 use super::{Image, Store};
-use crate::catalog::Writer;
+use crate::catalog::{Origin, Writer};
 use crate::error::{Error, Result};
 
 /// A stored manifest or index, with the content that it references.
@@ -133,6 +133,18 @@ impl Store {
     /// Returns [`Error::NoSuchBlob`] if content is missing, [`Error::TagNeeded`], or an error if the image is invalid.
     /// Tags are unchanged on error.
     pub fn tag_manifest(&self, writer: Writer, name: &Reference, root: Digest, now: i64) -> Result<Digest> {
+        self.tag_manifest_from(Origin::User, writer, name, root, now)
+    }
+
+    /// Like [`Store::tag_manifest`], for an image of any `origin`.
+    pub fn tag_manifest_from(
+        &self,
+        origin: Origin,
+        writer: Writer,
+        name: &Reference,
+        root: Digest,
+        now: i64,
+    ) -> Result<Digest> {
         let what = name.familiar();
         let host = Platform::host();
         let tree = self.reachable_digests(&root)?;
@@ -154,7 +166,7 @@ impl Store {
         let _shared = self.gc_lock.read();
 
         self.update_catalog(|catalog| {
-            catalog.add(id, descriptor, sizes, now);
+            catalog.add_from(origin, id, descriptor, sizes, now);
             catalog.tag_as(writer, name, &id, now)?;
             let is_published = name.domain() == CLUSTER_DOMAIN;
             if is_published {

@@ -10,7 +10,7 @@ use oci::{Digest, chain_ids};
 
 use super::{Image, Lease, Store};
 use crate::archive::LimitedReader;
-use crate::catalog::{ImageRecord, Writer};
+use crate::catalog::{ImageRecord, Origin, Writer};
 use crate::content::{ContentStore, compute_diff, ingest};
 use crate::error::{Error, Result};
 use crate::hashing::drain;
@@ -252,12 +252,12 @@ impl Store {
 
     /// Adds a pulled image to the catalog and tags it at time `now`. Returns whether the name is new or previously
     /// resolved to another image.
-    pub fn add_pulled(&self, pulled: PulledImage<'_>, now: i64) -> Result<bool> {
+    pub fn add_pulled(&self, origin: Origin, pulled: PulledImage<'_>, now: i64) -> Result<bool> {
         let _shared = self.gc_lock.read();
         let PulledImage { image, manifest, sizes, name, digest } = pulled;
         self.update_catalog(|catalog| {
             let before = catalog.by_name(&name.to_string());
-            catalog.add(image.id, manifest.clone(), sizes, now);
+            catalog.add_from(origin, image.id, manifest.clone(), sizes, now);
             catalog.add_digest(name, digest, &image.id);
             if name.digest().is_none() {
                 catalog.tag(name, &image.id, now)?;

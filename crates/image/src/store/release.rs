@@ -6,16 +6,13 @@ use oci::manifest::{DOCUMENT_LIMIT, Descriptor, History, ImageConfig, Index, MED
 use oci::{Digest, Reference};
 
 use super::{Image, Lease, Store};
+use crate::catalog::Origin;
 use crate::error::{Error, Result};
 
 /// The prefix of the history comment that holds the digest of a build's inputs.
 const SOURCE_PREFIX: &str = "orca.source.v1 ";
 /// The maximum number of images in an index that is stored without a tag.
 const PLATFORMS_MAX: usize = 64;
-/// The number of builds to keep for each repository and platform. A stack has as many releases.
-const KEPT_BUILDS: usize = 10;
-/// How long any build is kept, in seconds. Its deployment may not have been submitted yet.
-const MIN_AGE_SECS: i64 = 86_400;
 
 /// Returns the entry that ends the history of an image built from `source`. Derived images would inherit a label.
 pub fn source_entry(source: &Digest, created: Option<String>) -> History {
@@ -93,8 +90,8 @@ impl Store {
         Ok((self.content.put(&index)?, lease))
     }
 
-    /// Adds every image of the stored manifest or index `root` to the repository of `name`, and changes no tag. `now`
-    /// is in seconds since the Unix epoch.
+    /// Adds every image of the stored manifest or index `root` to the repository of `name` for a service, and changes
+    /// no tag. `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
     /// Fails if content is missing or invalid.
@@ -132,32 +129,18 @@ impl Store {
         let _shared = self.gc_lock.read();
         self.update_catalog(|catalog| {
             for (id, descriptor, sizes) in images {
-                catalog.add(id, descriptor, sizes, now);
+                catalog.add_from(Origin::Service, id, descriptor, sizes, now);
                 catalog.add_digest(name, root, &id);
             }
             Ok(())
         })
     }
 
-    /// Returns the IDs of the untagged release images that enough newer ones have replaced. Some may still be in use.
-    pub fn superseded_builds(&self, now: i64) -> Vec<Digest> {
-        let records = Vec::from_iter(self.catalog.lock().images().map(|(id, record)| (*id, record.clone())));
-        let mut groups = BTreeMap::<_, Vec<(i64, Digest)>>::new();
-        for (id, record) in records {
-            if record.tags.is_empty()
-                && let Some((repository, _)) = record.digests.first().and_then(|name| name.split_once('@'))
-                && let Ok(image) = self.read_image(id, &record)
-                && source_of(&image.config).is_some()
-            {
-                groups.entry((repository.to_owned(), image.config.platform())).or_default().push((record.tagged, id));
-            }
-        }
-
-        let older = groups.into_values().flat_map(|mut builds| {
-            builds.sort_unstable();
-            builds.into_iter().rev().skip(KEPT_BUILDS)
-        });
-        older.filter(|(stored_at, _)| now.saturating_sub(*stored_at) > MIN_AGE_SECS).map(|(_, id)| id).collect()
+    /// Returns who built the image with the manifest or index `root`: a stack if it records its source, or else a user.
+    pub fn builder_of(&self, root: &Digest) -> Origin {
+        let has_source =
+            |digest: &Digest| self.read_platform(digest).is_ok_and(|(_, it)| source_of(&it.config).is_some());
+        if self.manifests_in(root).is_ok_and(|all| all.iter().any(has_source)) { Origin::Service } else { Origin::User }
     }
 
     fn manifests_in(&self, root: &Digest) -> Result<Vec<Digest>> {
@@ -224,17 +207,6 @@ mod tests {
         assert_eq!(store.by_digest(&root).unwrap().config.platform(), Platform::host());
         assert_eq!(store.built_from(&root, &Digest::sha256(&[2])), Some(arm));
         assert_eq!(store.built_from(&root, &Digest::sha256(&[3])), None);
-    }
-
-    #[test]
-    fn only_old_builds_beyond_the_newest_ten_are_superseded() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(dir.path()).unwrap();
-        build(&store, "arm64", 0);
-        let ids = Vec::from_iter((1..=11).map(|number| build(&store, "amd64", number).0));
-
-        assert!(store.superseded_builds(MIN_AGE_SECS).is_empty());
-        assert_eq!(store.superseded_builds(2 * MIN_AGE_SECS), [ids[0]]);
     }
 
     #[test]

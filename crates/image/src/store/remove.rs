@@ -1,5 +1,5 @@
-//! `rmi` and `image prune`. Both query which images are in use while holding the garbage collection lock exclusively,
-//! so that the store cannot change between the check and the removal.
+//! `rmi`, `image prune` and the collection of unused images. Each queries which images are in use while holding the
+//! garbage collection lock exclusively, so that the store cannot change between the check and the removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use model::rfc3339;
 use oci::{Digest, chain_ids};
 
 use super::Store;
-use crate::catalog::{EvictionCandidate, ImageRecord, ImageUsers, PruneOptions, Removal, Writer};
+use crate::catalog::{ImageRecord, ImageUsers, PruneOptions, Removal, UnusedImage, Writer};
 use crate::error::Result;
 
 /// The result of `image prune`.
@@ -86,38 +86,32 @@ impl Store {
         Ok(PruneReport { reclaimed, removals })
     }
 
-    /// Returns the candidates for [`Store::evict`] that were last pulled or tagged before the Unix time `before`,
-    /// oldest first.
-    pub fn eviction_candidates(&self, users: &ImageUsers, before: i64) -> Vec<EvictionCandidate> {
-        let catalog = self.catalog_with_needs();
-        let candidates = catalog.images().filter_map(|(id, _)| catalog.eviction_candidate(id, users));
-        let mut candidates: Vec<_> = candidates.filter(|candidate| candidate.tagged_at < before).collect();
-        candidates.sort_by_key(|candidate| candidate.tagged_at);
-        candidates
+    /// Returns the images that [`Store::collect`] may delete, oldest first.
+    pub fn unused(&self, users: &ImageUsers) -> Vec<UnusedImage> {
+        self.catalog_with_needs().unused(users)
     }
 
-    /// Deletes an image, unless it has changed since it was selected, or a container, build or transfer uses it.
-    /// Returns whether the image was deleted.
+    /// Deletes those of the `selected` images that are still unused, and that no build or transfer reads.
     ///
     /// # Errors
     /// Returns an error if the manifest or config of an image is invalid, or [`crate::Error::Io`].
-    pub fn evict(&self, candidate: &EvictionCandidate, users: impl FnOnce() -> ImageUsers) -> Result<bool> {
+    pub fn collect(&self, mut selected: Vec<UnusedImage>, users: impl FnOnce() -> ImageUsers) -> Result<Vec<Removal>> {
         let trash = self.trash();
         let _alone = self.gc_lock.write();
         let users = users();
-        let leased = self.leases.digests();
-        let Some(record) = self.catalog.lock().get(&candidate.id).cloned() else { return Ok(false) };
-        let layers = self.read_manifest(&candidate.id, &record.manifest)?.layers;
-        if layers.last().is_some_and(|top| leased.contains(&top.digest)) {
-            return Ok(false);
-        }
 
-        let removals = self.update_catalog(|catalog| {
-            let is_unchanged = catalog.eviction_candidate(&candidate.id, &users).as_ref() == Some(candidate);
-            Ok(catalog.prune(&users, true, |id| is_unchanged && *id == candidate.id))
-        })?;
-        self.sweep(&BTreeSet::new(), &trash)?;
-        Ok(!removals.is_empty())
+        let leased = self.leases.digests();
+        let is_leased = |id: &Digest| {
+            let image = self.get(&id.to_string());
+            image.is_ok_and(|image| image.manifest.layers.last().is_some_and(|top| leased.contains(&top.digest)))
+        };
+        selected.retain(|image| !is_leased(&image.id));
+
+        let removals = self.update_catalog(|catalog| Ok(catalog.collect(&selected, &users)))?;
+        if !removals.is_empty() {
+            self.sweep(&BTreeSet::new(), &trash)?;
+        }
+        Ok(removals)
     }
 
     fn prune_info(&self) -> Result<BTreeMap<Digest, PruneInfo>> {

@@ -24,7 +24,13 @@ fn index_of(store: &Store, tags: &[&str]) -> Digest {
 
 fn pull(store: &Store, source: &str, name: &Reference, digest: Digest) {
     let (image, manifest, _) = store.get_with_manifest(source).unwrap();
-    store.add_pulled(PulledImage { image: &image, manifest: &manifest, sizes: Vec::new(), name, digest }, 2).unwrap();
+    store
+        .add_pulled(
+            Origin::User,
+            PulledImage { image: &image, manifest: &manifest, sizes: Vec::new(), name, digest },
+            2,
+        )
+        .unwrap();
 }
 
 #[test]
@@ -43,7 +49,9 @@ fn pull_records_the_verified_layers_of_an_image_that_is_removed_meanwhile() {
     let (VerifiedImage { image, manifest, sizes }, _lease) = store.lease_image(&id).unwrap();
     store.remove("base/os", false, ImageUsers::new).unwrap();
     assert!(store.lease_image(&id).is_none());
-    store.add_pulled(PulledImage { image: &image, manifest: &manifest, sizes, name: &tag, digest }, 2).unwrap();
+    store
+        .add_pulled(Origin::User, PulledImage { image: &image, manifest: &manifest, sizes, name: &tag, digest }, 2)
+        .unwrap();
 
     assert_eq!(store.get("base/os").unwrap().manifest.layers[0].digest, blob);
     assert!(store.has_blob(&blob));
@@ -62,7 +70,6 @@ fn pull_by_digest_changes_no_tag() {
     store.tag("base/os", &name("base/os:2"), 1).unwrap();
     assert_eq!(store.resolve_tag(&tag), before);
     assert_eq!(store.resolve_tag(&name("base/os:2")), before);
-    assert!(store.eviction_candidates(&ImageUsers::new(), 9).is_empty());
 
     pull(&store, "base/os", &tag, index);
     assert_eq!(store.resolve_tag(&tag).map(|known| (known.digest, known.pulled)), Some((index, true)));

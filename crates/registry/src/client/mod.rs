@@ -103,7 +103,7 @@ pub use proxy_rules::Proxies;
 pub use pull::PullRequest;
 #[cfg(feature = "store")]
 pub use push::{PushOptions, PushRequest};
-pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
+pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SERVICE_PARAM, SINCE_PARAM};
 pub use web::{WebClient, WebError};
 
 use oci::Digest;
@@ -153,6 +153,9 @@ pub struct Registries {
     /// Whether a pull accepts an image that has no index, whatever its architecture.
     #[cfg(feature = "store")]
     any_architecture: bool,
+    /// Who brings the images that a pull stores.
+    #[cfg(feature = "store")]
+    origin: image::catalog::Origin,
 }
 
 /// An image reference with the credentials for its registry.
@@ -193,6 +196,8 @@ impl Registries {
             build_cache_key: None,
             #[cfg(feature = "store")]
             any_architecture: false,
+            #[cfg(feature = "store")]
+            origin: image::catalog::Origin::User,
         }
     }
 
@@ -241,6 +246,13 @@ impl Registries {
     #[must_use]
     pub fn with_any_architecture(self, any_architecture: bool) -> Registries {
         Registries { any_architecture, ..self }
+    }
+
+    /// Sets who brings the images that a pull stores. The default is a user.
+    #[cfg(feature = "store")]
+    #[must_use]
+    pub fn with_origin(self, origin: image::catalog::Origin) -> Registries {
+        Registries { origin, ..self }
     }
 
     /// Returns the requester's upload slots. With shared slots, a deployer's slow registry could stall every push.

@@ -271,6 +271,7 @@ impl Pull<'_> {
         let name = name.clone();
         let now = self.request.now;
         let build_cache_key = self.registries.build_cache_key;
+        let origin = self.registries.origin;
 
         // Others look up the same index, so a deployer must not choose which of its images they find.
         let is_admin = self.registries.egress.requester == Requester::Operator;
@@ -285,7 +286,7 @@ impl Pull<'_> {
             let pulled = PulledImage { image: &image, manifest: &manifest, sizes, name: &name, digest };
             let changed = match build_cache_key {
                 Some(key) => store.cache_base(&key, &pulled, served.digest, now).map(|()| false)?,
-                None => store.add_pulled(PulledImage { digest: recorded, ..pulled }, now)?,
+                None => store.add_pulled(origin, PulledImage { digest: recorded, ..pulled }, now)?,
             };
             Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: served.size })
         })

@@ -48,6 +48,8 @@ pub const DIGEST_PARAM: &str = "digest";
 pub const SINCE_PARAM: &str = "since";
 /// The query parameter that marks a replicated tag or removal as a deployer's.
 pub const DEPLOYER_PARAM: &str = "deployer";
+/// The query parameter that marks a replicated image as one that a stack brought.
+pub const SERVICE_PARAM: &str = "service";
 /// Timeout for another manager to replicate an image.
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Timeout for another manager to remove a tag.
@@ -224,6 +226,9 @@ impl Repository {
         url.query_pairs_mut().append_pair(SINCE_PARAM, &record.since.to_string());
         if record.writer == Writer::Deployer {
             url.query_pairs_mut().append_pair(DEPLOYER_PARAM, "true");
+        }
+        if record.origin == image::catalog::Origin::Service {
+            url.query_pairs_mut().append_pair(SERVICE_PARAM, "true");
         }
 
         let (method, name, timeout) = match record.digest {

@@ -21,6 +21,7 @@ pub async fn pull(engine: Engine, name: &str, query: &Query, headers: &HeaderMap
         platform: reference::platform(query)?,
         all_tags: name.tag().is_none() && name.digest().is_none(),
         credentials: registry_auth::from_headers(headers),
+        ..PullRequest::default()
     };
 
     let events = client::images::pull(&engine, request).await?;

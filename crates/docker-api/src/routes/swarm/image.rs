@@ -3,7 +3,7 @@
 //! The managers store the registry credentials of a request. This node also pulls a private image immediately, because
 //! they may expire before a task needs them (ADR 101).
 
-use api::image::{Credentials, PinMode, PullRequest};
+use api::image::{Credentials, PinMode, PullOrigin, PullRequest};
 use axum::http::HeaderMap;
 use client::pinned_image::pin;
 use client::private_images::{RegistryCredentials, private_images, registry_credentials};
@@ -68,7 +68,12 @@ async fn prepare(
     if !is_private {
         return Ok(());
     }
-    let request = PullRequest { reference: spec.container.image.clone(), credentials, ..PullRequest::default() };
+    let request = PullRequest {
+        reference: spec.container.image.clone(),
+        credentials,
+        origin: PullOrigin::Service.into(),
+        ..PullRequest::default()
+    };
     let mut progress = client::images::pull(engine, request).await?;
     while progress.message().await?.is_some() {}
     Ok(())
