@@ -75,9 +75,7 @@ pub enum Error {
     #[error("unpacking layer {layer} failed: {reason}")]
     Unpack { layer: Digest, reason: String },
 
-    #[error(
-        "cannot write {path}: the disk is full (the last {reserved_mib} MiB are reserved for running containers); run 'orca system prune' to remove unused data"
-    )]
+    #[error("cannot write {path}: the disk is full (the last {reserved_mib} MiB are reserved for running containers)")]
     DiskFull { path: PathBuf, reserved_mib: u64 },
     #[error("on the other node: {0}")]
     Peer(String),

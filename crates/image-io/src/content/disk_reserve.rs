@@ -1,5 +1,7 @@
-//! Reserves free disk space, so that running containers can still write logs and state however large an incoming image
-//! is.
+//! The disk space that Orca leaves to running containers, however large its own images and copies are.
+//!
+//! Only the space that every user can write counts. ext4 keeps some free blocks for root, so a disk that the daemon can
+//! write to may be full for a database.
 
 use std::fs::File;
 use std::path::Path;
@@ -11,6 +13,8 @@ const RESERVE_DIVISOR: u64 = 50;
 const MAX_RESERVE: u64 = 1 << 30;
 /// Number of bytes written between two checks of the free space.
 const CHECK_INTERVAL_BYTES: u64 = 1 << 20;
+/// The space that the smallest file takes.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// The number of bytes that may be written before the free space is checked again.
 #[derive(Default)]
@@ -23,33 +27,30 @@ impl DiskBudget {
     /// # Errors
     /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].
     pub fn consume(&mut self, file: &File, path: &Path, bytes: u64) -> Result<()> {
+        let bytes = bytes.max(BLOCK_BYTES);
         if self.0 < bytes {
-            check_reserve(file, path, |disk| disk.f_bfree)?;
+            Self::check_usable(file, path)?;
             self.0 = bytes.max(CHECK_INTERVAL_BYTES);
         }
         self.0 -= bytes;
         Ok(())
     }
 
-    /// Checks that the reserve is available to every user. ext4 keeps some free blocks for root, so a disk that the
-    /// daemon can write to may be full for a container.
+    /// Checks that the reserve is free on the disk of `file`, which is at `path`.
     ///
     /// # Errors
     /// Returns [`Error::DiskFull`] or [`Error::Io`].
     pub fn check_usable(file: &File, path: &Path) -> Result<()> {
-        check_reserve(file, path, |disk| disk.f_bavail)
-    }
-}
+        let disk = rustix::fs::fstatvfs(file);
+        let disk = disk.map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
 
-fn check_reserve(file: &File, path: &Path, free_blocks: fn(&rustix::fs::StatVfs) -> u64) -> Result<()> {
-    let disk =
-        rustix::fs::fstatvfs(file).map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
-    let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
-    if free_blocks(&disk).saturating_mul(disk.f_frsize) < reserved {
-        let path = crate::error::shorten(path.display().to_string()).into();
-        return Err(Error::DiskFull { path, reserved_mib: reserved >> 20 });
+        let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < reserved {
+            let path = crate::error::shorten(path.display().to_string()).into();
+            return Err(Error::DiskFull { path, reserved_mib: reserved >> 20 });
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Returns the number of bytes to keep free on a disk of `size` bytes.
