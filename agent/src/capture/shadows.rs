@@ -277,9 +277,7 @@ impl Claim {
     }
 
     fn no_space(&self, what: &str) -> Error {
-        let mut reason = format!(
-            "the disk of Orca's data directory has no space to spare for {what}; `orca system df` shows what takes it"
-        );
+        let mut reason = format!("the disk of Orca's data directory has no space to spare for {what}");
         if self.slot.purpose == Purpose::Backup {
             reason += &format!("; to need less, {}", BackupPolicy::REMEDIES);
         }

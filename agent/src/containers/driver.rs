@@ -166,7 +166,9 @@ impl ContainerManagerInner {
             Action::Prepare => {
                 let event = match self.prepare(id).await {
                     Ok(()) => Event::Prepared,
-                    Err(error) => Event::PrepareFailed(error.text()),
+                    Err(error) => Event::PrepareFailed(
+                        crate::space::explain_text(self.executor.paths().data(), error.text()).await,
+                    ),
                 };
                 self.dispatch(id, event);
             }
@@ -375,7 +377,8 @@ impl ContainerManagerInner {
             Err(failure) => {
                 self.hold_without_lease(&record);
                 self.executor.release_mounts(id).await;
-                let event = Event::StartFailed { generation, code: failure.code, error: failure.message };
+                let error = crate::space::explain_text(self.executor.paths().data(), failure.message).await;
+                let event = Event::StartFailed { generation, code: failure.code, error };
                 self.dispatch(id, event);
             }
         }

@@ -211,7 +211,7 @@ impl ContainerManager {
     }
 
     /// Returns the node's directories.
-    pub(crate) fn paths(&self) -> &crate::paths::Paths {
+    pub fn paths(&self) -> &crate::paths::Paths {
         self.shared.executor.paths()
     }
 

@@ -68,6 +68,7 @@ impl Error {
 
             Self::Spec { key, .. } => &format!("invalid {key}"),
             Self::Volume { name, .. } => &format!("volume {name} cannot be used"),
+            Self::PauseExceeded { name, .. } => &format!("volume {name} cannot be copied within its pause"),
             Self::HiddenFiles { .. } => "an anonymous volume would hide the new files of its image",
             Self::HiddenData { .. } | Self::MovedVolume { .. } | Self::UncopiedVolume(_) => {
                 "it would not find the data in its anonymous volume"
@@ -77,6 +78,7 @@ impl Error {
             Self::NoAddress { network, .. } => &format!("cannot allocate an address in network {network}"),
             // The locations may come from environment values.
             Self::LaterData { .. } => "this definition was restored, and a later one kept its data elsewhere",
+            Self::Registry(error) if error.is_disk_full() => "the disk is full",
             Self::Registry(error) => pull_summary(error),
             Self::ShimClient(ShimClientError::Refused(failure)) => shim_summary(failure.class),
             Self::Image(error) if error.is_disk_full() => "the disk is full",

@@ -1,10 +1,23 @@
-//! Measures the disk usage of containers.
+//! Measures the disk usage of containers, and of the whole data directory.
 
 use api::node as wire;
 use image::fs_archive::dir_size;
 use tonic::Status;
 
 use super::{NodeService, blocking};
+
+pub async fn get_disk_usage(
+    service: &NodeService,
+    _: wire::GetDiskUsageRequest,
+) -> Result<wire::GetDiskUsageResponse, Status> {
+    let usage = crate::space::measure(&service.parts.data_dir).await?;
+    let uses = usage.sizes.into_iter().map(|(kind, size)| wire::DiskUse {
+        name: kind.name().into(),
+        size,
+        remedy: kind.remedy().into(),
+    });
+    Ok(wire::GetDiskUsageResponse { uses: uses.collect(), free: usage.free })
+}
 
 /// Fills in each container's writable layer size and its total size including the image.
 pub async fn measure(

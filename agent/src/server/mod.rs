@@ -153,6 +153,11 @@ impl NodeService {
         )))
     }
 
+    /// Adds what takes the disk space to an error about space.
+    async fn explain_space(&self, status: Status) -> Status {
+        crate::space::explain_status(&self.parts.data_dir, crate::space::Reader::of(&self.scope), status).await
+    }
+
     fn visible(&self) -> Visible {
         Visible::new(self.node(), &self.scope)
     }
@@ -191,7 +196,10 @@ macro_rules! delegate {
 
             $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
                 let service = self.for_request(&request);
-                $module::$name(&service, request.into_inner()).await.map(Response::new)
+                match $module::$name(&service, request.into_inner()).await {
+                    Ok(reply) => Ok(Response::new(reply)),
+                    Err(status) => Err(service.explain_space(status).await),
+                }
             })+
         }
     };
@@ -199,6 +207,7 @@ macro_rules! delegate {
 
 delegate! {
     node::get_node(wire::GetNodeRequest) -> wire::GetNodeResponse;
+    disk_usage::get_disk_usage(wire::GetDiskUsageRequest) -> wire::GetDiskUsageResponse;
     preflight::preflight(wire::PreflightRequest) -> wire::PreflightResponse;
     reset::reset(wire::ResetRequest) -> wire::ResetResponse;
     containers::create_container(wire::CreateContainerRequest) -> wire::CreateContainerResponse;

@@ -139,6 +139,7 @@ impl VolumeMover {
                     Err(Setback::Permanent(error)) => (MoveOutcome::Failed, error),
                 };
 
+                let error = self.explain_space(error).await;
                 let error: String = error.chars().take(ERROR_MAX).collect();
                 if self.report(MoveReport { id, step: step.step, outcome, bytes: 0, error: error.clone() }) {
                     tracing::info!(volume = step.names(), phase = ?step.phase, ?outcome, ?error, "volume move");
@@ -154,6 +155,11 @@ impl VolumeMover {
 
         self.reports.send_if_modified(|reports| reports.remove(&id).is_some());
         id
+    }
+
+    /// Adds what takes the disk space to an error about space.
+    async fn explain_space(&self, error: String) -> String {
+        crate::space::explain(self.node.containers.paths().data(), crate::space::Reader::Stack, error).await
     }
 
     /// Returns a future that completes when `step` is no longer the current step of its move.

@@ -68,7 +68,7 @@ impl UsageError {
 
 /// Returns whether the program was started as `docker`: through a link, or by the script of `orca daemon install`,
 /// which sets a variable because `sh` cannot set a program's name.
-fn runs_as_docker() -> bool {
+pub fn runs_as_docker() -> bool {
     let program = std::env::args_os().next().unwrap_or_default();
     std::path::Path::new(&program).ends_with("docker") || std::env::var_os("ORCA_AS_DOCKER").is_some()
 }

@@ -142,6 +142,17 @@ impl Node {
         self.has_disk = true;
     }
 
+    /// Like [`mount_disk`](Self::mount_disk), with ext4. It keeps a fifth of its blocks for root.
+    pub fn mount_ext4_disk(&mut self, size: &str) {
+        std::fs::create_dir_all(self.data_dir()).unwrap();
+        let script = r#"mkfs.ext4 -q -m 20 "$0" "$1" >/dev/null && mount -o loop "$0" "$2""#;
+
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).arg(self.dir().join("disk")).arg(size).arg(self.data_dir());
+        assert!(command.status().unwrap().success());
+        self.has_disk = true;
+    }
+
     /// Returns the directory that contains all of the node's files.
     pub fn dir(&self) -> &Path {
         self.dir.path()

@@ -115,6 +115,10 @@ impl Error {
     pub fn is_disk_full(&self) -> bool {
         match self {
             Error::DiskFull { .. } => true,
+            // The helper process reports only text.
+            Error::Unpack { reason, .. } => {
+                reason.contains("the disk is full (") || reason.contains("No space left on device")
+            }
             Error::Io { source, .. } => {
                 matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
             }

@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{NodeService, ResponseStream, RpcResult};
 use crate::node::Node;
 use crate::offload::on_dedicated_thread;
+use crate::space::{self, Reader};
 
 /// The number of frames that may wait in each direction.
 const QUEUED_FRAMES: usize = 4;
@@ -56,7 +57,10 @@ impl NodeBackups for NodeService {
         let incoming = request.into_inner();
         let (outgoing, receiver) = mpsc::channel(QUEUED_FRAMES);
         tokio::spawn(async move {
-            let result = follow_order(node, incoming, &outgoing).await;
+            let result = match follow_order(node.clone(), incoming, &outgoing).await {
+                Err(status) => Err(space::explain_status(node.containers.paths().data(), Reader::Stack, status).await),
+                done => done,
+            };
             // The leader may be gone.
             let _ = outgoing.send(result.map(|done| message(ToLeader::Done(done)))).await;
         });

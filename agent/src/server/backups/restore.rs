@@ -145,8 +145,7 @@ async fn download(run: &Run, volume: &OrderedVolume, staging: &Staging) -> Resul
     };
 
     let Some(result) = ended.filter(|_| !staging.is_disk_full()) else {
-        let reason = "the disk of Orca's data directory has no space for the backup next to the current files; remove \
-                      snapshots of volumes, run `orca system prune`, or enlarge the disk";
+        let reason = "the disk of Orca's data directory has no space for the backup next to the current files";
         return Err(Error::Volume { name: volume.name.clone(), reason: reason.into() }.into());
     };
     result

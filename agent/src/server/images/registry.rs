@@ -44,7 +44,8 @@ pub async fn pull(
     }
 
     let wanted = platform(wanted.as_deref())?;
-    let registries = service.registries().with_any_architecture(wanted.is_none()).with_origin(origin);
+    let registries = service.registries().with_origin(origin);
+    let any_architecture = wanted.is_none();
     let request = PullRequest {
         reference,
         all_tags,
@@ -61,15 +62,18 @@ pub async fn pull(
                 "--all-tags is not supported when pulling from registry.orca: pull each tag separately",
             ));
         }
-        return Ok(stream_progress(on_success, |reporter| async move {
+        return Ok(stream_progress(service.clone(), on_success, |reporter| async move {
             let node = service.node();
             node.image_sources.pull_from_cluster(&node.images, &node.unpacker, request, &registries, &reporter).await
         }));
     }
 
-    Ok(stream_progress(on_success, |reporter| async move {
+    Ok(stream_progress(service.clone(), on_success, |reporter| async move {
         let store = &service.node().images;
-        registries.pull(store, &service.node().unpacker, request, &reporter).await
+        registries
+            .with_any_architecture(any_architecture)
+            .pull(store, &service.node().unpacker, request, &reporter)
+            .await
     }))
 }
 
@@ -79,7 +83,7 @@ pub fn pull_to_cache(service: &ImagesService, request: PullRequest, key: Digest)
     let node = service.node().clone();
     let work =
         |reporter: Reporter| async move { registries.pull(&node.images, &node.unpacker, request, &reporter).await };
-    stream_progress(|| (), work)
+    stream_progress(service.clone(), || (), work)
 }
 
 pub async fn push(
@@ -129,13 +133,13 @@ pub fn start_push(
                 "--all-tags is not supported when pushing to registry.orca: push each tag separately",
             ));
         }
-        return Ok(stream_progress(on_success, |reporter| async move {
+        return Ok(stream_progress(service.clone(), on_success, |reporter| async move {
             let node = service.node();
             node.image_sources.push_to_cluster(&node.images, request, service.access().writer(), &reporter).await
         }));
     }
 
-    Ok(stream_progress(on_success, |reporter| async move {
+    Ok(stream_progress(service.clone(), on_success, |reporter| async move {
         service.registries().push(&service.node().images, request, &reporter).await
     }))
 }
@@ -500,6 +504,7 @@ fn event_callback(
 /// Runs `work` and streams its progress to the client. Calls `on_success` if `work` succeeds. A client disconnect
 /// cancels `work`.
 fn stream_progress<F>(
+    service: ImagesService,
     on_success: impl FnOnce() + Send + 'static,
     work: impl FnOnce(Reporter) -> F,
 ) -> ResponseStream<wire::Progress>
@@ -528,7 +533,7 @@ where
 
         let (result, ()) = tokio::join!(work, forward);
         if let Err(error) = result {
-            let _ = sender.send(Err(Error::from(error).into())).await;
+            let _ = sender.send(Err(service.explain_space(Error::from(error).into()).await)).await;
         }
     });
     ReceiverStream::new(receiver)

@@ -14,6 +14,7 @@ use super::access::ImageAccess;
 use super::visible::VisibleImages;
 use super::{cluster_backup, declared_volumes, names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
+use crate::space::{self, Reader};
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -85,6 +86,12 @@ impl ImagesService {
         self.access.requester().clone()
     }
 
+    /// Adds what takes the disk space to an error about space.
+    pub async fn explain_space(&self, status: Status) -> Status {
+        let reader = if self.requester() == Requester::Operator { Reader::Node } else { Reader::Stack };
+        space::explain_status(self.node.containers.paths().data(), reader, status).await
+    }
+
     /// Returns a registry client that acts on behalf of the client.
     pub fn registries(&self) -> Registries {
         self.node.image_sources.registries().on_behalf_of(self.requester())
@@ -104,7 +111,10 @@ macro_rules! delegate {
 
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
                 let service = self.for_request(&request);
-                $module::$name(&service, request.into_inner()).await.map(Response::new)
+                match $module::$name(&service, request.into_inner()).await {
+                    Ok(reply) => Ok(Response::new(reply)),
+                    Err(status) => Err(service.explain_space(status).await),
+                }
             })+
         }
     };

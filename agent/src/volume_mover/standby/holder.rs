@@ -31,7 +31,7 @@ const MIN_WAIT: Duration = Duration::from_millis(100);
 /// How long a transfer that did not fit is not repeated, unless space is freed.
 const FULL_DISK_WAIT: Duration = Duration::from_secs(900);
 const DISK_FULL: &str = "the holder's disk has no space to spare for the standby copy, which takes up to twice the \
-                         size of its volumes; free some space there, or choose another node";
+                         size of its volumes";
 
 /// Returns whether the disk is well clear of disk pressure.
 fn has_room(path: &Path) -> bool {
@@ -322,7 +322,8 @@ impl Holder {
             Err(error) if is_disk_full(&error) => {
                 let free = self.free_bytes().await?;
                 self.full_disk = Some((end + FULL_DISK_WAIT, free.saturating_add(free / 10 + 1)));
-                self.set_error(DISK_FULL);
+                let error = self.mover.explain_space(DISK_FULL.into()).await;
+                self.set_error(&error);
                 RETRY_INTERVAL
             }
             Err(error) => {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use api::image::BuildCacheEntry;
-use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
+use api::node::{
+    Container, GetDiskUsageRequest, GetDiskUsageResponse, Image, ListContainersRequest, ListImagesRequest,
+    ListVolumesRequest, Volume,
+};
 use clap::Args;
 use client::disk_usage;
 use client::layers::Layers;
@@ -11,6 +14,7 @@ use docker_types::types::UsageTotals;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
+use tonic::Code;
 
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
@@ -37,6 +41,8 @@ struct DiskUsage {
     containers: Vec<Container>,
     volumes: Vec<Volume>,
     cache: Vec<BuildCacheEntry>,
+    /// Everything on the disk of the data directory.
+    disk: Vec<Json>,
 }
 
 const SUMMARY: Listing<'_> = Listing {
@@ -45,7 +51,13 @@ const SUMMARY: Listing<'_> = Listing {
     headers: &[("TotalCount", "TOTAL")],
 };
 
-/// Shows the disk usage of images, containers, volumes and the build cache.
+const DISK: Listing<'_> = Listing {
+    kind: "*formatter.diskUsageImagesContext",
+    columns: "{{.Use}}\t{{.Size}}\t{{.Remedy}}",
+    headers: &[("Use", "ON DISK"), ("Remedy", "TO FREE IT")],
+};
+
+/// Shows the disk usage of images, containers, volumes and the build cache, and then of the whole disk.
 pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
@@ -59,14 +71,38 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
         containers,
         volumes: client.node.list_volumes(volumes).await?.into_inner().volumes,
         cache: build::cache_entries(&mut client).await?,
+        disk: disk_rows(&mut client, &args).await?,
     };
 
+    print_objects(&disk_usage, &args)?;
+    if matches!(args.format, Format::Table) && !disk_usage.disk.is_empty() {
+        let rows = Vec::from_iter(disk_usage.disk.iter().map(Value::from));
+        format::write(&format!("\n{}", DISK.render(&Format::Table, &rows)?))?;
+    }
+    Ok(())
+}
+
+/// Returns the uses of the disk. There are none where the output must be Docker's, or the user cannot read them.
+async fn disk_rows(client: &mut Client, args: &UsageArgs) -> Result<Vec<Json>> {
+    if crate::compat::runs_as_docker() || !(args.verbose || matches!(args.format, Format::Table)) {
+        return Ok(Vec::new());
+    }
+
+    let GetDiskUsageResponse { uses, free } = match client.node.get_disk_usage(GetDiskUsageRequest {}).await {
+        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => return Ok(Vec::new()),
+        response => response?.into_inner(),
+    };
+    let row = |name: &str, bytes: u64, remedy: &str| json!({ "Use": name, "Size": human::total_size(bytes), "Bytes": bytes, "Remedy": remedy });
+    Ok(uses.iter().map(|it| row(&it.name, it.size, &it.remedy)).chain([row("free", free, "")]).collect())
+}
+
+fn print_objects(disk_usage: &DiskUsage, args: &UsageArgs) -> Result<()> {
     match (args.verbose, &args.format) {
-        (false, format) => SUMMARY.print(format, &summary(&disk_usage).iter().map(Value::from).collect::<Vec<_>>()),
-        (true, Format::Table) => format::write(&verbose(&disk_usage)?),
-        (true, Format::Json) => format::write(&format!("{}\n", details(&disk_usage, true))),
+        (false, format) => SUMMARY.print(format, &summary(disk_usage).iter().map(Value::from).collect::<Vec<_>>()),
+        (true, Format::Table) => format::write(&verbose(disk_usage)?),
+        (true, Format::Json) => format::write(&format!("{}\n", details(disk_usage, true))),
         (true, Format::Template(text)) => {
-            format::print_one(Some(text), "*formatter.diskUsageContext", &details(&disk_usage, true), String::new)
+            format::print_one(Some(text), "*formatter.diskUsageContext", &details(disk_usage, true), String::new)
         }
         (true, Format::Columns(text)) => Err(Error::Flag {
             flag: "--format",
@@ -122,15 +158,20 @@ fn volume_rows(disk_usage: &DiskUsage) -> Vec<Json> {
     disk_usage.volumes.iter().map(row).collect()
 }
 
-/// Returns the rows of all four tables. IDs are truncated unless `no_trunc` is set.
+/// Returns the rows of all tables. IDs are truncated unless `no_trunc` is set.
 fn details(disk_usage: &DiskUsage, no_trunc: bool) -> Json {
     let now = clock::now();
-    json!({
+    let mut details = json!({
         "Images": image_rows(disk_usage, now, no_trunc),
         "Containers": disk_usage.containers.iter().map(|container| ps::row(container, now, no_trunc)).collect::<Vec<_>>(),
         "Volumes": volume_rows(disk_usage),
         "BuildCache": cache_rows(disk_usage, now, no_trunc),
-    })
+    });
+
+    if !disk_usage.disk.is_empty() {
+        details["Disk"] = disk_usage.disk.clone().into();
+    }
+    details
 }
 
 fn cache_rows(disk_usage: &DiskUsage, now: Timestamp, no_trunc: bool) -> Vec<Json> {

@@ -78,6 +78,7 @@ pub async fn build(
     if job.start.export() == wire::BuildExport::Image && job.start.release.is_none() {
         job.local_names(&names).await?;
     }
+    let images = images.clone();
     let store = images.node().images.clone();
 
     tokio::spawn(async move {
@@ -87,7 +88,7 @@ pub async fn build(
             () = sender.closed() => return,
         };
         if let Err(failure) = outcome {
-            let _ = sender.send(Err(failure.into())).await;
+            let _ = sender.send(Err(images.explain_space(failure.into()).await)).await;
         }
 
         drop(sender);

@@ -182,7 +182,10 @@ impl Builder {
             Ok::<_, agent::Error>((id, ContainerGuard { containers, id: Some(id) }))
         });
         let (id, container) = creating.await.map_err(|_| agent::Error::Thread("creating a container"))??;
-        let (code, tail) = self.run_and_stream(id, number).await?;
+        let (code, tail) = tokio::select! {
+            ended = self.run_and_stream(id, number) => ended?,
+            error = agent::space::reserve_reached(self.node.containers.paths().data()) => return Err(error.into()),
+        };
 
         if code != 0 {
             let program = args.join(" ");

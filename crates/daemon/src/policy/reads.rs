@@ -82,6 +82,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.control.v1.Control/GetCertificate", Scoped),
     ("/orca.control.v1.Control/GetLocalCa", Public),
     ("/orca.node.v1.Node/GetNode", Scoped),
+    ("/orca.node.v1.Node/GetDiskUsage", Denied),
     ("/orca.node.v1.Node/TopContainer", Scoped),
     ("/orca.node.v1.Node/Stats", Scoped),
     ("/orca.node.v1.Node/ReadMetrics", Scoped),

@@ -93,6 +93,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/Backup", ADMIN),
     // Containers, images and volumes of a node.
     ("/orca.node.v1.Node/GetNode", VIEWER),
+    ("/orca.node.v1.Node/GetDiskUsage", VIEWER),
     ("/orca.node.v1.Node/TopContainer", VIEWER.restrict::<node::TopContainerRequest>()),
     ("/orca.node.v1.Node/Stats", VIEWER),
     ("/orca.node.v1.Node/ReadMetrics", VIEWER),

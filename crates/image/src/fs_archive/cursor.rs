@@ -200,6 +200,15 @@ impl Cursor {
 
 /// Visits the regular files below `root`. Skips unreadable directories and other filesystems.
 pub(super) fn for_each_regular_file(root: Node, mut visit: impl FnMut(&Node)) {
+    for_each_file(root, |node| {
+        if node.kind() == FileType::RegularFile {
+            visit(node);
+        }
+    });
+}
+
+/// Visits the files of all types below `root`. Skips unreadable directories and other filesystems.
+pub(super) fn for_each_file(root: Node, mut visit: impl FnMut(&Node)) {
     let device = root.stat.st_dev;
     let mut cursor = Cursor::new();
     cursor.enter(root);
@@ -207,9 +216,12 @@ pub(super) fn for_each_regular_file(root: Node, mut visit: impl FnMut(&Node)) {
     while let Some(found) = cursor.next_file().transpose() {
         let Ok((_, node)) = found else { continue };
         match node.kind() {
-            FileType::RegularFile => visit(&node),
-            FileType::Directory if node.stat.st_dev == device && cursor.path.len() < PATH_MAX => cursor.enter(node),
-            _ => {}
+            FileType::Directory if node.stat.st_dev == device && cursor.path.len() < PATH_MAX => {
+                visit(&node);
+                cursor.enter(node);
+            }
+            FileType::Directory => {}
+            _ => visit(&node),
         }
     }
 }

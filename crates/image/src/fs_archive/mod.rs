@@ -41,7 +41,7 @@ pub use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner,
 pub use layer::{LayerOptions, pack_layer};
 pub use remove::{remove, remove_directory};
 pub use root::{PathStat, Root};
-pub use size::dir_size;
+pub use size::{allocated_size, dir_size};
 
 /// Writes the file or directory at `path` under `root` to an archive, as an entry called `name`.
 ///

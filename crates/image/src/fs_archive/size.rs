@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::cursor::for_each_regular_file;
+use rustix::fs::FileType;
+
+use super::cursor::for_each_file;
 use super::node::Node;
 use crate::create::open_dir;
 
@@ -15,11 +17,21 @@ const TOTAL_MAX: u64 = 1 << 50;
 /// Returns the total size in bytes of the files under a directory. Counts hard-linked files once and ignores unreadable
 /// ones. Does not follow symlinks or cross into other filesystems.
 pub fn dir_size(directory: &Path) -> u64 {
+    let length = |file: &Node| if file.kind() == FileType::RegularFile { file.stat.st_size.cast_unsigned() } else { 0 };
+    sum(directory, length)
+}
+
+/// Like [`dir_size`], but counts the blocks that files and directories take on disk, as du(1) does.
+pub fn allocated_size(directory: &Path) -> u64 {
+    sum(directory, |file| file.stat.st_blocks.cast_unsigned().saturating_mul(512))
+}
+
+fn sum(directory: &Path, size_of: impl Fn(&Node) -> u64) -> u64 {
     let Ok(top) = open_dir(rustix::fs::CWD, directory.join(".")).and_then(Node::new) else { return 0 };
     let mut seen: BTreeSet<(u64, u64)> = BTreeSet::new();
     let mut total = 0;
-    for_each_regular_file(top, |file| {
-        let mut size = file.stat.st_size.cast_unsigned();
+    for_each_file(top, |file| {
+        let mut size = size_of(file);
         match file.hard_link_id() {
             Some(id) if seen.contains(&id) => return,
             Some(_) if seen.len() == LINKS_MAX => size /= file.link_count(),

@@ -1,7 +1,7 @@
 //! Tests that one user's writes do not change what another user runs (ADR 96).
 
 use super::*;
-use crate::catalog::ImageUsers;
+use crate::catalog::{ImageUsers, Origin};
 
 fn name(text: &str) -> Reference {
     text.parse().unwrap()

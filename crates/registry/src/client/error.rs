@@ -147,6 +147,15 @@ impl Error {
         }
     }
 
+    /// Returns whether this node's disk has no space for the image.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Error::Pull { error, .. } => error.is_disk_full(),
+            Error::Image(error) => error.is_disk_full(),
+            _ => false,
+        }
+    }
+
     /// Returns the delay that the registry requested with `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         match self {

@@ -102,6 +102,9 @@ impl Registries {
                 }
             };
 
+            if error.is_disk_full() {
+                return Err(error);
+            }
             match search.step(&failures(&sources), !unresponsive.is_empty()) {
                 NextStep::Query => registry_error = Some(error),
                 NextStep::Wait(delay) => tokio::time::sleep(delay).await,
@@ -144,6 +147,7 @@ impl Registries {
             for source in &sources {
                 match copy::fetch_all_platforms(source, store, top).await {
                     Ok(leases) => return Ok(leases),
+                    Err(error) if error.is_disk_full() => return Err(error),
                     Err(error) => {
                         tracing::warn!(image = %name, host = source.host(), %error, "failed to fetch image from another node");
                         failed = Some(error);
