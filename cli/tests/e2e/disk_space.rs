@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use oci::manifest::Compression;
 use serde_json::Value;
 
-use crate::registry::images::RegistryContent;
+use crate::registry::images::{Compression, RegistryContent};
 use crate::registry::server::Server;
 use crate::support::Node;
 

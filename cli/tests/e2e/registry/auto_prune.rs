@@ -21,23 +21,25 @@ fn backdate(node: &Node, newest: &str) {
 }
 
 #[test]
-fn disk_pressure_deletes_only_what_can_be_pulled_or_built_again() {
+fn disk_pressure_deletes_only_build_cache_and_the_unused_images_of_projects() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("160m");
     node.start_daemon();
     let mut node = node.with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
-    let lost = Registry::start(&node, "127.0.0.1:5001", "");
-    let names = [registry.name("unused:1"), registry.name("used:1"), lost.name("lost:1")];
+    let names = [registry.name("unused:1"), registry.name("used:1"), registry.name("manual:1")];
     let tar = node.files().join("busybox.tar");
     for name in &names {
         node.ok(&["import", "-c", &format!("LABEL name={name}"), tar.to_str().unwrap(), name]);
-        for command in ["push", "rmi", "pull"] {
+        for command in ["push", "rmi"] {
             node.ok(&[command, name]);
         }
     }
-    drop(lost);
-    let [unused, used, lost] = &names;
+
+    let [unused, used, manual] = &names;
+    let project = format!("name: old\nservices: {{ a: {{ image: '{unused}' }}, b: {{ image: '{used}' }} }}");
+    node.ok(&["compose", "-f", node.file("old.yml", &project).to_str().unwrap(), "pull"]);
+    node.ok(&["pull", manual]);
     node.ok(&["create", used, "true"]);
     node.file("Dockerfile", "FROM busybox\nCOPY Dockerfile /\n");
     node.ok(&["build", "-t", "built", node.files().to_str().unwrap()]);
@@ -51,7 +53,7 @@ fn disk_pressure_deletes_only_what_can_be_pulled_or_built_again() {
     let events = ["events", "--since", "1", "--until", "0s", "--filter", "event=delete"];
     node.wait_for("the unused image is deleted", || node.ok(&events).contains(unused.as_str()));
     node.fails(1, &["image", "inspect", unused]);
-    node.ok(&["image", "inspect", "busybox", used, lost]);
+    node.ok(&["image", "inspect", "busybox", used, manual]);
     assert_eq!(fs::read_dir(node.data_dir().join("image/build-cache")).unwrap().count(), 0);
     // The only node still runs new tasks.
     let file = node.file("compose.yml", "name: app\nservices: { web: { image: built, command: [cat, /Dockerfile] } }");
