@@ -20,7 +20,7 @@ EXTERNAL_PACKAGES := apparmor buildah lintian nfs-kernel-server postgresql-clien
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light passt uidmap wireguard-tools wrk
 PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
-CHAOS_PACKAGES := e2fsprogs iproute2 mount nftables python3 util-linux
+CHAOS_PACKAGES := busybox-static e2fsprogs iproute2 mount nftables python3 util-linux
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
@@ -267,9 +267,9 @@ power-cuts: build ## Cut a host's power during pulls, builds, deployments and vo
 	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" ORCA_CUTS=$(or $(CUTS),200) ORCA_SEED=$(or $(SEED),$$(date +%s)) \
 		$(CLIPPY) tools/scripts/test power-cuts --no-capture
 
-chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
+chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n] [LONG=n]
 	@tools/scripts/need $(CHAOS_PACKAGES)
-	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(CHAOS_ARGS)
+	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long $(LONG)) $(CHAOS_ARGS)
 
 man: build ## Write man pages into target/man
 	$(ORCA) man target/man

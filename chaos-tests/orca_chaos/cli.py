@@ -22,6 +22,7 @@ from . import (
     release_faults,
     report,
     sabotage,
+    soak,
     standby_faults,
     storage_faults,
     usage,
@@ -63,6 +64,8 @@ def parse_arguments():
     choices = f"the groups {', '.join(GROUPS)}, and the faults {', '.join(FAULTS)}"
     parser.add_argument("--faults", default=",".join(FAULTS), help=f"a comma-separated subset of {choices}")
     parser.add_argument("--sabotage", choices=SABOTAGE, help="cause damage that must make the run fail")
+    long_help = "inject no faults, deploy N releases (default: 1500), and check that resources level off"
+    parser.add_argument("--long", type=int, nargs="?", const=1500, metavar="N", help=long_help)
     options = parser.parse_args()
     options.faults = [name for word in options.faults.split(",") for name in fault_names(word)]
     if options.rounds:
@@ -139,6 +142,8 @@ def main():
     options = parse_arguments()
     enter_mount_namespace()
     output = create_output()
+    if options.long:
+        sys.exit(soak.run(options.orca, output, options.long))
     print(f"chaos: seed {options.seed}, logs in {output}", flush=True)
     result, cluster = report.Result(options.seed), None
     with Sandbox("chaos") as sandbox:

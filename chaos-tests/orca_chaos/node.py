@@ -65,6 +65,7 @@ class Node(Machine):
         super().__init__(sandbox, switch, number, storage)
         self.program, self.output = program, output
         self.daemon = None
+        self.daemon_flags = []
 
     def orca(self, *args):
         """Runs a command and returns its stdout. Raises Failed if it fails."""
@@ -80,6 +81,7 @@ class Node(Machine):
         if not self.init:
             self.power_on()
         argv = self.command(self.program, "daemon", "--no-demo-image", "--data-dir", self.disk / "orca")
+        argv += self.daemon_flags
         with (self.output / f"{self}.log").open("ab") as log:
             self.daemon = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
 
