@@ -82,12 +82,14 @@ impl Message {
 
     /// Returns the body for Slack, Mattermost or Discord. Mentions and link markup are disabled.
     pub fn slack(&self) -> Value {
-        let mut text = format!("{}\n{}", self.subject(), self.text(CHAT_MAX));
-        for (active, inert) in [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("@", "@\u{200b}"), ("](", "] (")] {
-            text = text.replace(active, inert);
-        }
+        let text = format!("{}\n{}", self.subject(), self.text(CHAT_MAX));
+        let mut text = sanitize_multiline(&escape_for_chat(&text), CHAT_MAX);
 
-        let text = sanitize_multiline(&text, CHAT_MAX);
+        // The size limit may have cut an entity short.
+        if let Some(at) = text.rfind('&').filter(|at| !text[*at..].contains(';')) {
+            let name = text[at + 1..].bytes().take_while(u8::is_ascii_lowercase).count();
+            text.replace_range(at..=at + name, "");
+        }
         json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
     }
 
@@ -126,6 +128,28 @@ impl Message {
         records.sort_by_key(|record| (!record.is_firing(), !record.alert.is_critical, record.alert.kind));
         records
     }
+}
+
+/// Escapes Slack's three control characters, and breaks mentions and Markdown links. An `@` inside a word, as in an
+/// image's digest or `root@host`, mentions nobody, and stays as it is so that commands can be pasted.
+///
+/// Source: <https://docs.slack.dev/messaging/formatting-message-text/>
+fn escape_for_chat(text: &str) -> String {
+    let mut escaped = String::new();
+    for (at, character) in text.char_indices() {
+        let is_in_word = || escaped.ends_with(|last: char| last.is_ascii_alphanumeric());
+        // Discord finds these anywhere.
+        let is_broadcast = || ["@everyone", "@here"].iter().any(|mention| text[at..].starts_with(mention));
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '@' if !is_in_word() || is_broadcast() => escaped.push_str("@\u{200b}"),
+            '(' if escaped.ends_with(']') => escaped.push_str(" ("),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 fn headline(record: &AlertRecord) -> String {

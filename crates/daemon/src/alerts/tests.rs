@@ -277,6 +277,25 @@ fn flood_is_bounded_and_displaces_no_other_stack() {
 }
 
 #[test]
+fn slack_text_has_whole_entities_and_commands_that_can_be_pasted() {
+    let slack = |text: String| {
+        let mut world = World::new();
+        world.run(5, &[bound(Alert::new(AlertKind::Job, "a", "a".to_owned(), text))]);
+        let records = world.tracker.log.records;
+        let message = Message { cluster: "c".into(), sender: "n1".into(), now: world.now, records };
+        message.slack()["text"].as_str().unwrap().to_owned()
+    };
+
+    let text = slack("ssh root@host1 && <@U1> @all x@here".into());
+    assert!(text.contains("ssh root@host1 &amp;&amp; &lt;@\u{200b}U1&gt; @\u{200b}all x@\u{200b}here"), "{text}");
+
+    for padding in 0..5 {
+        let text = slack(" ".repeat(padding) + &"&".repeat(CHAT_MAX));
+        assert_eq!(text.matches('&').count(), text.matches("&amp;").count());
+    }
+}
+
+#[test]
 fn hostile_text_adds_no_header_and_mentions_nobody() {
     let hostile = "é\r\nBcc: eve@example.com\r\n\r\n<!channel> @everyone [a](http://b) ".repeat(500);
     let mut world = World::new();
