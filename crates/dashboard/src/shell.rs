@@ -9,9 +9,10 @@ use api::client::{Connection, EXIT_CODE_KEY};
 use api::files::StatPathRequest;
 use api::node::exec_input::Input;
 use api::node::stream_output::Output;
-use api::node::{ExecInput, ExecStart, StreamOutput, TerminalSize};
+use api::node::{ExecInput, ExecStart, InspectContainerRequest, StreamOutput, TerminalSize};
 use axum::extract::State;
 use axum::response::Response;
+use docker_types::convert::summary;
 use futures::channel::mpsc;
 use futures::{SinkExt, StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,8 @@ const OUTPUT_WINDOW: usize = 256 << 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of input messages that are queued for a process that does not read.
 const INPUT_CAPACITY: usize = 64;
+/// How long a node may take to describe the container after its stream has broken.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What to run, and where.
 #[derive(Debug, Deserialize)]
@@ -96,6 +99,12 @@ struct Process {
     output: Streaming<StreamOutput>,
 }
 
+/// How the output of a process ends, unless its node reports an error.
+enum End {
+    Exited(i32),
+    Broken,
+}
+
 /// Runs a command until it exits or the browser leaves. The daemon rejects callers other than admins.
 pub async fn open(State(app): State<App>, Params(request): Params<Request>, upgrade: Upgrade) -> Response {
     upgrade.accept(move |socket: Socket| async move {
@@ -110,13 +119,38 @@ pub async fn open(State(app): State<App>, Params(request): Params<Request>, upgr
 }
 
 async fn run(app: &App, request: &Request, sender: &Sender, receiver: &mut Receiver) -> Result<i32> {
-    let Process { command, input, output } = start(app.client_for(&request.node)?, request).await?;
+    let client = app.client_for(&request.node)?;
+    let Process { command, input, output } = start(client.clone(), request).await?;
     sender.send_json(&Event::Running { command }).await?;
     let unprocessed = watch::Sender::new(0);
-    tokio::select! {
-        result = forward_output(output, sender, &unprocessed) => result,
-        error = forward_input(receiver, input, &unprocessed) => Err(error),
+    let end = tokio::select! {
+        end = forward_output(output, sender, &unprocessed) => end?,
+        error = forward_input(receiver, input, &unprocessed) => return Err(error),
+    };
+
+    match end {
+        End::Exited(code) => Ok(code),
+        End::Broken => Err(ApiError::unavailable(explain_break(client, &request.container).await)),
     }
+}
+
+/// Says why a stream has broken, because its own error describes only the protocol.
+async fn explain_break(mut client: Connection, container: &str) -> &'static str {
+    let request = InspectContainerRequest { container: container.to_owned(), size: false };
+    match timeout(INSPECT_TIMEOUT, client.node.inspect_container(request)).await {
+        Ok(Ok(reply)) if summary::is_up(reply.get_ref()) => {
+            "the connection to the daemon was interrupted, which ended the command. The container is running."
+        }
+        Ok(Ok(_)) => "the container has stopped, which ended the command.",
+        Ok(Err(status)) if status.code() == Code::NotFound => "the container was removed, which ended the command.",
+        _ => "the daemon has stopped or cannot be reached, which ended the command. Try again once it is back.",
+    }
+}
+
+/// Returns whether a status comes from a broken connection, to the daemon or from there to the container's node.
+fn is_broken(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+        || ["lost connection to", "h2 protocol error"].iter().any(|text| status.message().contains(text))
 }
 
 async fn start(mut client: Connection, request: &Request) -> Result<Process> {
@@ -171,18 +205,23 @@ async fn exec(client: &mut Connection, request: &Request, args: Vec<String>) -> 
     Ok(Process { command, input, output: client.node.exec(messages).await?.into_inner() })
 }
 
-/// Forwards output as fast as the browser processes it. Returns the exit code.
+/// Forwards output as fast as the browser processes it.
 async fn forward_output(
     mut output: Streaming<StreamOutput>,
     sender: &Sender,
     unprocessed: &watch::Sender<usize>,
-) -> Result<i32> {
+) -> Result<End> {
     let mut window = unprocessed.subscribe();
     let mut is_skipping = false;
-    while let Some(message) = output.message().await? {
+    loop {
+        let message = match output.message().await {
+            Ok(Some(message)) => message,
+            Err(status) if !is_broken(&status) => return Err(status.into()),
+            Ok(None) | Err(_) => return Ok(End::Broken),
+        };
         let bytes = match message.output {
             Some(Output::Stdout(bytes) | Output::Stderr(bytes)) => bytes,
-            Some(Output::ExitCode(code)) => return Ok(code),
+            Some(Output::ExitCode(code)) => return Ok(End::Exited(code)),
             _ => continue,
         };
         if is_skipping && *window.borrow() >= OUTPUT_WINDOW {
@@ -197,7 +236,6 @@ async fn forward_output(
             sender.send(Message::Binary(bytes)).await?;
         }
     }
-    Err(ApiError::unavailable("the connection to the container was lost"))
 }
 
 /// Forwards input until the browser leaves or sends an invalid message.

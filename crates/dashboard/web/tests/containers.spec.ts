@@ -102,6 +102,20 @@ test("a terminal stays readable when its node goes down", { tag: "@disruptive" }
   await expect(screen(page)).toContainText("42-before");
 });
 
+test("a shell says in plain words that its daemon has stopped", { tag: "@disruptive" }, async ({
+  page,
+  cluster,
+  unique,
+}) => {
+  const { host, path } = await runContainer(cluster, unique("orphaned"));
+  await page.goto(`${path}/shell`);
+  await startShell(page);
+
+  await host.killDaemon();
+  await expect(page.getByText("The daemon has stopped or cannot be reached, which ended the command")).toBeVisible();
+  await host.startDaemon();
+});
+
 test("closing the tab ends the shell and its jobs", async ({ page, cluster, unique }) => {
   const container = await runContainer(cluster, unique("jobs"));
   await container.sh(String.raw`printf '#!/bin/sh\nexec sh -s 7770' >/bin/bash; chmod +x /bin/bash`);
