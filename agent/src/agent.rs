@@ -267,6 +267,7 @@ impl Agent {
             api_sockets,
         });
 
+        let retained_logs = executor.retained_logs().clone();
         let containers =
             ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone(), safe_mode);
         let node = Arc::new(Node {
@@ -292,6 +293,7 @@ impl Agent {
             assignment_error: watch::Sender::default(),
             last_clone: watch::Sender::default(),
             default_log,
+            retained_logs,
             description: watch::Sender::new(description),
             listener_warnings: parking_lot::Mutex::default(),
             config_warnings: parking_lot::Mutex::default(),
@@ -319,6 +321,7 @@ impl Agent {
 
         loops.spawn(containers.clone().run_timer());
         loops.spawn(node.history.clone().run());
+        loops.spawn(node.retained_logs.clone().run());
         loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(node.volumes.plugins.clone().run(node.description.clone()));
         loops.spawn(containers.clone().retry_addresses());

@@ -14,6 +14,7 @@ use crate::events::Events;
 use crate::history::Recorder;
 use crate::images::ImageSources;
 use crate::keyed_lock::KeyedLocks;
+use crate::logs::retained::RetainedLogs;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
@@ -50,6 +51,8 @@ pub struct Node {
     pub host: Arc<HostInfo>,
     /// The log configuration for containers that do not specify a log driver.
     pub default_log: LogConfig,
+    /// The logs of removed tasks.
+    pub retained_logs: Arc<RetainedLogs>,
     /// The part of the node's description that comes from the host and the daemon's configuration.
     pub description: tokio::sync::watch::Sender<model::NodeDescription>,
     /// Warnings about the daemon's configuration, for `info`.

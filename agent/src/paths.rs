@@ -108,6 +108,16 @@ impl Paths {
         self.bundle(id).join(format!("{id}-json.log"))
     }
 
+    /// Returns the parent of the logs that have outlived their containers.
+    pub fn retained_logs(&self) -> PathBuf {
+        self.data.join("logs")
+    }
+
+    /// Returns the directory of a removed container's log.
+    pub fn retained_log(&self, id: ContainerId) -> PathBuf {
+        self.retained_logs().join(id.to_string())
+    }
+
     /// Returns the parent of all volume directories.
     pub fn volumes(&self) -> PathBuf {
         self.data.join("volumes")

@@ -116,7 +116,11 @@ impl Node {
             unpacker: Unpacker::InProcess,
             programs: |sealed| Arc::new(TestReexec { binary: SealedBinary(sealed) }),
             networks: Default::default(),
-            logging: agent::Logging { default: model::LogConfig::default(), journal: "/nonexistent/journal".into() },
+            logging: agent::Logging {
+                default: model::LogConfig::default(),
+                journal: "/nonexistent/journal".into(),
+                retention: Default::default(),
+            },
             runtimes: Default::default(),
             users: None,
             rootless: None,

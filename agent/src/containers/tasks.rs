@@ -9,10 +9,11 @@ use model::{Assignments, ContainerId, ErrorText, Task, TaskId, TaskState, TaskSt
 use super::index::IndexKey;
 use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, quarantine};
+use crate::logs::retained::LogRecord;
 use crate::mounts::{Volumes, payloads_exist};
 use crate::offload::blocking;
 use crate::record::TaskRef;
-use crate::task::Event;
+use crate::task::{DesiredState, Event};
 use crate::worker::{self, Action, Observed, ObservedContainer, VolumeWriter, first_revision};
 use crate::{Result, clock};
 
@@ -38,6 +39,20 @@ impl ContainerManager {
         self.shared.free_scratch_volumes();
         self.shared.inspect_awaited_paths();
         self.shared.check_storage(desired);
+    }
+
+    /// Describes the logs of the tasks' containers that have exited or are being removed. The managers may have
+    /// dropped such a task before its log is retained.
+    pub(crate) fn ended_logs(&self) -> Vec<LogRecord> {
+        let now = clock::wall();
+        let has_ended = |entry: &&Entry| {
+            let has_exited = !entry.machine.is_active() && entry.machine.last_exit().is_some();
+            has_exited || matches!(entry.machine.desired_state(), DesiredState::Remove { .. })
+        };
+
+        let state = self.shared.state.lock();
+        let ended = state.entries.with_key(&IndexKey::Task).filter(has_ended);
+        ended.filter_map(|entry| LogRecord::of(&entry.record, now)).collect()
     }
 
     /// Returns the latest status of every task.

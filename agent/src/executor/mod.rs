@@ -46,6 +46,7 @@ use crate::bundle::HostInfo;
 use crate::health::truncate_output;
 use crate::images::{ImageSources, check_lookup, decode_credentials};
 use crate::keyed_lock::KeyedLocks;
+use crate::logs::retained::{LogRecord, LogRetention, RetainedLogs};
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::offload::{blocking, on_dedicated_thread};
@@ -76,6 +77,7 @@ pub struct Executor {
     /// The staging directory, where shims mount the paths that a container with a user namespace must reach.
     staging_dir: PathBuf,
     logging: Logging,
+    retained_logs: Arc<RetainedLogs>,
     /// The secrets and configs from the latest assignments.
     contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
@@ -92,6 +94,8 @@ pub struct Logging {
     pub default: model::LogConfig,
     /// The path of the journald socket.
     pub journal: PathBuf,
+    /// The limits of the logs of removed tasks, when the daemon starts.
+    pub retention: LogRetention,
 }
 
 /// The dependencies of an [`Executor`].
@@ -132,6 +136,7 @@ impl Executor {
         // A container's root may enter the directories of a user who is mapped in its namespace.
         let stage = if host.rootless.is_some() { paths.run().join("stage") } else { staging_dir(&key) };
         let start_locks = KeyedLocks::default();
+        let retained_logs = Arc::new(RetainedLogs::new(paths.clone(), logging.retention));
 
         Arc::new(Self {
             paths,
@@ -144,6 +149,7 @@ impl Executor {
             cgroups,
             staging_dir: stage,
             logging,
+            retained_logs,
             contents: deps.contents,
             sources: deps.sources,
             api_sockets: deps.api_sockets,
@@ -175,6 +181,11 @@ impl Executor {
     /// Returns the log configuration for containers that do not specify a log driver.
     pub fn default_log(&self) -> &model::LogConfig {
         &self.logging.default
+    }
+
+    /// Returns the logs of removed tasks.
+    pub fn retained_logs(&self) -> &Arc<RetainedLogs> {
+        &self.retained_logs
     }
 
     /// Returns information about the host.
@@ -361,17 +372,22 @@ impl Executor {
         }
     }
 
-    /// Removes all of a container's resources on the node except its record. Resources that no longer exist are
-    /// ignored.
+    /// Removes all of a container's resources on the node except its record and the log of a task. Resources that no
+    /// longer exist are ignored.
     ///
     /// # Errors
     /// Fails if a resource cannot be removed.
     pub async fn remove(&self, record: &ContainerRecord) -> Result<()> {
         let id = record.id;
         let paths = self.paths.clone();
+        let retained_logs = self.retained_logs.clone();
+        let log = LogRecord::of(record, crate::clock::wall());
         let files = async {
             self.wait_for_shim_exit(id).await?;
             let remove = move || {
+                if let Some(log) = log {
+                    retained_logs.retain(log);
+                }
                 crate::mounts::scratch::remove(&paths, id)?;
                 let dirs = [paths.memory_files(id), paths.shim_state(id), paths.bundle(id)];
                 dirs.iter().try_for_each(|dir| remove_tree(dir))

@@ -16,6 +16,31 @@ const MAX_FILES: u32 = 10_000;
 /// The number of attempts to open a consistent set of files while the log is being rotated.
 const ATTEMPTS: u32 = 100;
 
+/// The path of a log's current file, and where that file moves when its container is removed.
+#[derive(Debug, Clone)]
+pub struct LogPath {
+    pub(super) live: PathBuf,
+    retained: Option<PathBuf>,
+}
+
+impl LogPath {
+    pub(super) fn new(live: PathBuf, retained: PathBuf) -> Self {
+        Self { live, retained: Some(retained) }
+    }
+
+    /// Opens the files, newest first. A retained log is complete before the first of its live files is deleted.
+    fn open_once(&self) -> Result<Vec<LogFile>> {
+        let retained = self.retained.as_deref().map(open_once).transpose()?.unwrap_or_default();
+        if retained.is_empty() { open_once(&self.live) } else { Ok(retained) }
+    }
+}
+
+impl<P: Into<PathBuf>> From<P> for LogPath {
+    fn from(live: P) -> Self {
+        Self { live: live.into(), retained: None }
+    }
+}
+
 /// The identity of a file, which does not change when it is renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileId {
@@ -147,15 +172,15 @@ pub fn read_compressed(decoder: &mut GzipReader, buffer: &mut [u8]) -> io::Resul
     }
 }
 
-/// Opens all files of the log at `path`, oldest first. No file is duplicated or missed, even during a rotation. The
-/// result may be empty.
+/// Opens all files of the log at `path`, oldest first. No file is duplicated or missed, even during a rotation or a
+/// move. The result may be empty.
 ///
 /// # Errors
 /// Fails if a file cannot be opened, or if the log rotates too fast to get a consistent set.
-pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
+pub fn open_all(path: &LogPath) -> Result<Vec<LogFile>> {
     let mut last: Option<Vec<FileId>> = None;
     for _ in 0..ATTEMPTS {
-        let mut files = open_once(path)?;
+        let mut files = path.open_once()?;
         let ids: Vec<FileId> = files.iter().map(|file| file.id).collect();
         // Two identical scans in a row mean that no rotation happened in between.
         if last.as_ref() == Some(&ids) {
@@ -164,7 +189,9 @@ pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
         }
         last = Some(ids);
     }
-    Err(Error::io("open", path)(io::Error::new(ErrorKind::Interrupted, "the log is rotated too often to be read")))
+
+    let error = io::Error::new(ErrorKind::Interrupted, "the log is rotated too often to be read");
+    Err(Error::io("open", &path.live)(error))
 }
 
 /// Opens the log's files, newest first. One missing file number is tolerated, because a rotation in progress leaves

@@ -5,17 +5,20 @@
 //! - [`files`]: opens the set of rotated files
 //! - [`reader`]: reads the files forwards and follows new output
 //! - [`tail`]: finds the last N lines
+//! - [`retained`]: keeps the logs of removed tasks
+//! - `merged`: reads many of those in time order
 
 mod batch;
 mod files;
 mod line;
+mod merged;
 mod reader;
+pub mod retained;
 mod tail;
 #[cfg(test)]
 mod tests;
 
 use std::future::Future;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use model::Timestamp;
@@ -24,7 +27,9 @@ use tokio::sync::mpsc;
 use crate::Result;
 use crate::offload::blocking;
 pub use batch::{LogBatcher, Text, TextChunk};
+pub use files::LogPath;
 pub use line::Line;
+pub use merged::{Merged, MergedBatch};
 pub use reader::{Progress, Reader};
 
 /// The interval at which a followed log file is polled.
@@ -72,7 +77,7 @@ type Batches<C> = mpsc::Receiver<Result<<C as LogBatcher>::Batch>>;
 
 /// Reads the current contents of the log at `path` in batches. The channel is bounded, and dropping the receiver stops
 /// the read.
-pub fn read<C: LogBatcher>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
+pub fn read<C: LogBatcher>(path: impl Into<LogPath>, query: Query, collect: C) -> Batches<C> {
     follow(path, query, collect, std::future::ready(()))
 }
 
@@ -81,14 +86,15 @@ pub fn read<C: LogBatcher>(path: PathBuf, query: Query, collect: C) -> Batches<C
 ///
 /// A missing file is treated as an empty log.
 pub fn follow<C: LogBatcher>(
-    path: PathBuf,
+    path: impl Into<LogPath>,
     query: Query,
     collect: C,
     ended: impl Future<Output = ()> + Send + 'static,
 ) -> Batches<C> {
+    let path = path.into();
     let (sender, receiver) = mpsc::channel(BUFFERED_BATCHES);
     tokio::spawn(async move {
-        if let Err(error) = pump(&path, query, collect, &sender, ended).await {
+        if let Err(error) = pump(path, query, collect, &sender, ended).await {
             // Ignore the error if the receiver was dropped.
             let _ = sender.send(Err(error)).await;
         }
@@ -97,14 +103,13 @@ pub fn follow<C: LogBatcher>(
 }
 
 async fn pump<C: LogBatcher>(
-    path: &Path,
+    path: LogPath,
     query: Query,
     mut collect: C,
     sender: &mpsc::Sender<Result<C::Batch>>,
     ended: impl Future<Output = ()> + Send,
 ) -> Result<()> {
-    let opened = path.to_path_buf();
-    let mut reader = blocking("reading a log", move || Reader::open(&opened, query)).await?;
+    let mut reader = blocking("reading a log", move || Reader::open(path, query)).await?;
     tokio::pin!(ended);
     let mut is_last_round = false;
     loop {

@@ -4,21 +4,20 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use memchr::{memchr_iter, memrchr};
 use model::Timestamp;
 
 use super::batch::LogBatcher;
-use super::files::{FileId, LogFile, Source, open_all};
+use super::files::{FileId, LogFile, LogPath, Source, open_all};
 use super::line::{Decoder, Line, MAX_LINE_BYTES};
 use super::{Query, tail};
 use crate::{Error, Result};
 
 /// The tolerance for file modification times. They come from a coarser clock than line timestamps and can lag slightly
 /// behind.
-const CLOCK_SLACK: Duration = Duration::from_secs(1);
+pub const CLOCK_SLACK: Duration = Duration::from_secs(1);
 
 /// Indicates whether a log reader has more to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +33,7 @@ pub enum Progress {
 /// A cursor that reads a log across its rotated files.
 #[derive(Debug)]
 pub struct Reader {
-    path: PathBuf,
+    path: LogPath,
     query: Query,
     current: Option<Position>,
     next: VecDeque<LogFile>,
@@ -67,16 +66,17 @@ impl Reader {
     ///
     /// # Errors
     /// Fails if a file cannot be opened or read.
-    pub fn open(path: &Path, query: Query) -> Result<Self> {
-        let mut files = open_all(path)?;
+    pub fn open(path: impl Into<LogPath>, query: Query) -> Result<Self> {
+        let path = path.into();
+        let mut files = open_all(&path)?;
         let (first, offset) = match query.tail {
-            Some(wanted) => tail::find(&files, &query, wanted).map_err(Error::io("read", path))?,
-            None => (first_since(&files, query.since).map_err(Error::io("read", path))?, 0),
+            Some(wanted) => tail::find(&files, &query, wanted).map_err(Error::io("read", &path.live))?,
+            None => (first_since(&files, query.since).map_err(Error::io("read", &path.live))?, 0),
         };
         let mut next: VecDeque<LogFile> = files.drain(..).skip(first).collect();
         let current = next.pop_front().map(|file| Position::at(file, offset)).transpose();
-        let current = current.map_err(Error::io("read", path))?;
-        Ok(Self { path: path.into(), query, current, next, decoder: Decoder::default() })
+        let current = current.map_err(Error::io("read", &path.live))?;
+        Ok(Self { path, query, current, next, decoder: Decoder::default() })
     }
 
     /// Reads the next lines into `out`.
@@ -92,7 +92,7 @@ impl Reader {
         }
 
         let Some(id) = self.current.as_ref().map(|position| position.id) else { return self.open_newer_files() };
-        if FileId::from_path(&self.path).map_err(Error::io("stat", &self.path))? == Some(id) {
+        if FileId::from_path(&self.path.live).map_err(Error::io("stat", &self.path.live))? == Some(id) {
             return Ok(Progress::Drained);
         }
 
@@ -121,7 +121,7 @@ impl Reader {
             ControlFlow::Continue(())
         });
 
-        Ok(match step.map_err(Error::io("read", &self.path))? {
+        Ok(match step.map_err(Error::io("read", &self.path.live))? {
             Step::Read => Some(Progress::More),
             Step::Stop => Some(Progress::Done),
             Step::End => None,
@@ -140,7 +140,7 @@ impl Reader {
 
     fn enter_next(&mut self) -> Result<Progress> {
         let Some(file) = self.next.pop_front() else { return Ok(Progress::Drained) };
-        self.current = Some(Position::at(file, 0).map_err(Error::io("read", &self.path))?);
+        self.current = Some(Position::at(file, 0).map_err(Error::io("read", &self.path.live))?);
         Ok(Progress::More)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
+use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 
@@ -38,13 +39,13 @@ impl LogBatcher for Records {
     }
 }
 
-fn encode(at: i64, stderr: bool, text: &str) -> String {
+pub(super) fn encode(at: i64, stderr: bool, text: &str) -> String {
     let stream = if stderr { "stderr" } else { "stdout" };
     let time = Timestamp(at).to_rfc3339();
     format!("{}\n", serde_json::json!({"log": text, "stream": stream, "time": time}))
 }
 
-fn append(path: &Path, text: &str) {
+pub(super) fn append(path: &Path, text: &str) {
     OpenOptions::new().append(true).create(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
 }
 

@@ -104,5 +104,6 @@ fn probe(Probe { kind: _, start, end, exit_code, output }: Probe) -> wire::Healt
 }
 
 pub fn log_batch(runs: Vec<TextChunk>) -> wire::LogBatch {
-    wire::LogBatch { runs: runs.into_iter().map(|TextChunk { stderr, text }| wire::LogRun { stderr, text }).collect() }
+    let runs = runs.into_iter().map(|TextChunk { stderr, text }| wire::LogRun { stderr, text, origin: None });
+    wire::LogBatch { runs: runs.collect() }
 }

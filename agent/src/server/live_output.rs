@@ -56,7 +56,7 @@ async fn forward(
                 // The connection also breaks if the process fails to start.
                 Ok(Some(Event::Exit { .. }) | None) | Err(_) => break,
             };
-            send(Some(wire::LogRun { stderr, text: text.into() })).await.ok()?;
+            send(Some(wire::LogRun { stderr, text: text.into(), origin: None })).await.ok()?;
         }
         send(None).await.ok()?;
     }

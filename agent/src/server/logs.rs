@@ -7,10 +7,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{NodeService, ResponseStream, convert};
+use super::{NodeService, ResponseStream, blocking, convert, removed_logs};
 use crate::bundle::logging::has_log_files;
 use crate::containers::ContainerManager;
-use crate::logs::{self, LogBatcher, Query, Text, TextChunk};
+use crate::logs::{self, Query, Text, TextChunk};
 use crate::{Error, Result};
 
 /// Number of batched messages buffered for a slow client.
@@ -21,25 +21,11 @@ pub async fn logs_batched(
     service: &NodeService,
     request: wire::LogsRequest,
 ) -> Result<ResponseStream<wire::LogBatch>, Status> {
-    let collect = Text::new(request.timestamps, request.details).with_small_batches(request.small_batches);
-    Ok(forward(open(service, &request, collect)?))
-}
-
-fn open<C: LogBatcher>(
-    service: &NodeService,
-    request: &wire::LogsRequest,
-    collect: C,
-) -> Result<mpsc::Receiver<Result<C::Batch>>, Status> {
-    let containers = service.containers();
-    let id = service.resolve(&request.container)?;
-    let container = containers.get(id)?;
-    if !has_log_files(&container.spec.log) {
-        return Err(Error::NoLog { name: container.name }.into());
-    }
     if !request.stdout && !request.stderr {
         return Err(Status::invalid_argument("choose at least one of stdout and stderr"));
     }
 
+    let text = Text::new(request.timestamps, request.details).with_small_batches(request.small_batches);
     let query = Query {
         tail: request.tail,
         since: request.since.map(Timestamp),
@@ -47,13 +33,40 @@ fn open<C: LogBatcher>(
         stdout: request.stdout,
         stderr: request.stderr,
     };
+    if let Some(tasks) = request.removed {
+        return Ok(removed_logs::stream(service.node().clone(), tasks, query, text));
+    }
 
-    let path = containers.log_path(id);
+    let containers = service.containers();
+    let retained_logs = &service.node().retained_logs;
+    let container = match service.visible().resolve(&request.container).and_then(|id| containers.get(id)) {
+        Ok(container) => container,
+        Err(error) => {
+            let id = find_retained(service, &request.container).await.ok_or(error)?;
+            return Ok(forward(logs::read(retained_logs.path(id), query, text)));
+        }
+    };
+    if !has_log_files(&container.spec.log) {
+        return Err(Error::NoLog { name: container.name }.into());
+    }
+
+    let path = retained_logs.path(container.id);
     let run = request.until_exit.then_some(container.status.started_at);
-    Ok(match request.follow {
-        true => logs::follow(path, query, collect, wait_stopped(containers, id, run)),
-        false => logs::read(path, query, collect),
-    })
+    Ok(forward(match request.follow {
+        true => logs::follow(path, query, text, wait_stopped(containers, container.id, run)),
+        false => logs::read(path, query, text),
+    }))
+}
+
+/// Returns the removed container with this full ID, if its log is retained and the client may read it.
+async fn find_retained(service: &NodeService, container: &str) -> Option<ContainerId> {
+    let id = container.parse().ok()?;
+    let retained_logs = service.node().retained_logs.clone();
+    let record = blocking("looking up a log", move || Ok(retained_logs.get(id))).await.ok()??;
+
+    let visible = service.visible();
+    let is_visible = visible.is_all() || visible.services().any(|it| it.service == record.service);
+    is_visible.then_some(id)
 }
 
 /// Converts log batches to messages and streams them to the client.

@@ -2,6 +2,7 @@
 //!
 //! - [`containers`]: container lifecycle and listing.
 //! - [`logs`], [`live_output`], [`attach`], [`exec`]: streams, built on [`session`].
+//! - [`removed_logs`]: the logs of removed tasks.
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`volume_backup`]: snapshots, exports and imports of volumes.
@@ -28,6 +29,7 @@ mod networks;
 mod node;
 mod port_forward;
 mod preflight;
+mod removed_logs;
 mod reset;
 mod shared_hosts;
 mod stats;

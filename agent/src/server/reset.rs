@@ -12,7 +12,7 @@ use super::{NodeService, blocking};
 use crate::containers::ContainerManager;
 use crate::node::Node;
 
-/// Removes all containers, networks, volumes and images, then shuts down the daemon. Containers are removed first
+/// Removes all containers, logs, networks, volumes and images, then shuts down the daemon. Containers go first
 /// because they use the other resources. Anything that cannot be removed is reported and does not stop the reset.
 pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetResponse, Status> {
     let parts = service.parts.clone();
@@ -22,6 +22,12 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
         parts.node.containers.close();
         parts.node.proxy.reset().await;
         let mut left_behind = remove_containers(&parts.node.containers).await;
+        let logs = parts.node.retained_logs.clone();
+        let cleared = blocking("deleting logs", move || {
+            logs.clear();
+            Ok(())
+        });
+        left_behind.extend(cleared.await.err().map(|error| format!("logs: {error}")));
         let pruned = parts.node.containers.prune_networks(|_| true).await;
         left_behind.extend(pruned.err().map(|error| format!("networks: {error}")));
         left_behind.extend(parts.node.networks.teardown().await.err().map(|error| format!("networks: {error}")));

@@ -99,6 +99,7 @@ mod registry;
 mod release_rules;
 mod releases;
 mod remote_containers;
+mod retained_logs;
 mod retire;
 mod rootless;
 mod route_backends;

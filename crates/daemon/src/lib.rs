@@ -54,7 +54,7 @@ pub use agent::archive::main as files_main;
 pub use agent::bundle::BUILT_IN_RUNTIME;
 pub use agent::mounts::late_disk;
 pub use agent::runtimes::warnings as runtime_warnings;
-pub use agent::{Logging, UsernsConfig, check_cgroup_parent, enter_user_manager};
+pub use agent::{LogRetention, Logging, UsernsConfig, check_cgroup_parent, enter_user_manager};
 pub use config::Config;
 pub use error::{Error, Result};
 pub use node::{AddressSpec, default_route_source};

@@ -39,6 +39,8 @@ pub struct Reloaded {
     pub runtimes: BTreeMap<String, PathBuf>,
     /// The registry settings, of which the mirrors and the lists of registries are applied.
     pub registries: registry::Settings,
+    /// The limits of the logs of removed tasks.
+    pub log_retention: agent::LogRetention,
     /// Warnings for the log and for `info`.
     pub warnings: Vec<String>,
 }
@@ -63,9 +65,10 @@ pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, id: CurrentI
 }
 
 fn apply(node: &Node, id: &CurrentId, reloaded: Reloaded) {
-    let Reloaded { labels, runtimes, registries, warnings } = reloaded;
+    let Reloaded { labels, runtimes, registries, log_retention, warnings } = reloaded;
     node.image_sources.registries().set_endpoints(registries.mirrors, registries.insecure, registries.for_deployers);
     *node.host.runtimes.write() = runtimes;
+    node.retained_logs.set_retention(log_retention);
     node.description.send_modify(|description| description.labels = labels);
 
     publish_warnings(node, warnings);

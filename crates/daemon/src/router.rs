@@ -146,6 +146,11 @@ impl Router {
             return status.into_http();
         }
 
+        let manager = self.manager.borrow().clone();
+        if let Err(status) = policy::removed_logs::limit(manager, &principal, &mut request).await {
+            return status.into_http();
+        }
+
         // Projects and stacks share the node's images, so `compose build` keeps its client's role.
         let is_for_local_images = is_for_images && !request.headers().contains_key(api::tunnel::NODE_HEADER);
         if request.headers().contains_key(PROJECTS_HEADER)

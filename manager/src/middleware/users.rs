@@ -40,6 +40,12 @@ impl AuthProxyLayer {
         crate::deployer::tenant(&store.snapshot(), stacks, store.node())
     }
 
+    /// Returns whether the local state has the service `id` in one of the stacks of `scope`.
+    pub fn has_service_in(&self, scope: &model::access::ReadScope, id: model::ServiceId) -> bool {
+        let state = self.shared.store.snapshot();
+        state.services.get(&id).is_some_and(|it| !it.spec.belongs_to_node() && scope.includes(it.spec.owning_stack()))
+    }
+
     /// Looks up [`State::credentials_for_update`](crate::state::State::credentials_for_update) in the local state.
     pub fn credentials_for_update(
         &self,

@@ -419,5 +419,6 @@ fn logs_request(container: ContainerId, since: Timestamp) -> LogsRequest {
         details: false,
         until_exit: false,
         small_batches: false,
+        removed: None,
     }
 }

@@ -32,7 +32,7 @@ pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
         Located::Container(client, container) => print(client, LogsRequest { container, ..request }).await,
         Located::Service(client, service) => {
             let flags = TaskLogsFlags::new(args.flags, args.details);
-            tasks::print(client, &args.container, Source::Services(vec![*service]), flags).await
+            tasks::print(client, &args.container, Source::Services(vec![*service]), flags.history(), flags).await
         }
     }
 }

@@ -67,6 +67,12 @@ pub struct DaemonArgs {
     /// Default log driver options for containers
     #[arg(long, global = true, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
+    /// How long to keep the logs of removed tasks, such as 12h or 30d; 0 keeps none [default: 7d]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = model::duration::parse_with_days)]
+    log_retention: Option<std::time::Duration>,
+    /// Disk space for the logs of removed tasks, such as 500m [default: 5% of the disk, up to 2g]
+    #[arg(long, global = true, value_name = "SIZE", value_parser = model::size::parse)]
+    log_retention_size: Option<u64>,
     /// Path to the journald socket
     #[arg(long, hide = true, default_value = JOURNALD_SOCKET, value_name = "PATH")]
     journal_socket: PathBuf,
@@ -188,12 +194,16 @@ impl DaemonArgs {
         }
 
         let default = crate::opts::log_driver::config(self.log_driver.as_deref(), &self.log_opt)?;
+        let retention = daemon::LogRetention {
+            age: self.log_retention.unwrap_or(daemon::LogRetention::default().age),
+            size: self.log_retention_size,
+        };
         let AddressFlags { advertise, listen, data_path } = self.addresses;
         Ok(daemon::Config {
             data_dir: self.data_dir,
             run_dir: self.run_dir,
             networks: self.networks.config()?,
-            logging: daemon::Logging { default, journal: self.journal_socket },
+            logging: daemon::Logging { default, journal: self.journal_socket, retention },
             registries: self.registries.settings()?,
             runtimes: self.add_runtime.into_iter().collect(),
             users: self.userns_remap.map(|remap| daemon::UsernsConfig {

@@ -49,6 +49,7 @@ impl LogsFlags {
             details: false,
             until_exit: false,
             small_batches: false,
+            removed: None,
         })
     }
 }

@@ -3,20 +3,20 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::node::LogsRequest;
+use api::node::{LogOrigin, LogsRequest};
 use api::tunnel::MAX_TUNNELS;
 use client::groups;
-use client::log_mux::{LogScope, StartedTask};
+use client::log_mux::{LogScope, RemovedLogs, StartedTask};
 use client::projects::{ProjectState, StateWatch};
 use client::services::fetch;
-use model::{GroupMember, Node, NodeId, Service, ServiceId, Task, TaskId};
+use model::{GroupMember, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId};
 
 use super::{LogsFlags, wait_until};
 use crate::client::Client;
 use crate::error::{Error, Result, combine_errors};
 use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
-use crate::output::reporter;
 use crate::output::table::printable;
+use crate::output::{options, reporter};
 
 /// Flags shared by `orca service logs` and `orca stack logs`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +38,24 @@ impl TaskLogsFlags {
     pub fn new(lines: LogsFlags, details: bool) -> Self {
         Self { lines, details, member: None, prefix: PrefixFlags::default() }
     }
+
+    /// Returns the tasks that `service logs` reads: as in Docker, unless a time range asks for the past.
+    pub fn history(&self) -> History {
+        if self.lines.since.is_some() || self.lines.until.is_some() { History::Retained } else { History::Listed }
+    }
+
+    fn request(&self) -> Result<LogsRequest> {
+        Ok(LogsRequest { details: self.details, ..self.lines.request(String::new())? })
+    }
+}
+
+/// The ended tasks whose logs are printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    /// Those that the managers list.
+    Listed,
+    /// Also those of which only a node still has the log.
+    Retained,
 }
 
 /// Flags that configure the prefix of each log line.
@@ -61,6 +79,15 @@ impl PrefixFlags {
     /// Leaves out sidecars and init steps if their lines would have no prefix to identify them.
     fn default_scope(&self) -> LogScope {
         if self.raw { LogScope::Main } else { LogScope::All }
+    }
+
+    /// Formats the part of a prefix between the task's name and its node.
+    fn task_id(&self, id: &str, suffix: &str) -> String {
+        match (self.no_task_ids, self.no_trunc) {
+            (true, _) => suffix.to_owned(),
+            (_, true) => format!(".{id}{suffix}"),
+            _ => format!(".{id:.12}{suffix}"),
+        }
     }
 }
 
@@ -88,6 +115,15 @@ impl Source {
         Ok((Self::Services(services), scope))
     }
 
+    /// Selects the removed tasks of the source. A single task has none.
+    fn removed(&self) -> Option<RemovedLogs> {
+        match self {
+            Self::Services(services) => Some(RemovedLogs::of_services(services)),
+            Self::Stack(stack, services) => Some(RemovedLogs::of_stack(stack, services)),
+            Self::Task(..) => None,
+        }
+    }
+
     async fn watch(&self, client: &Client) -> Result<StateWatch> {
         let session = reporter::session(client);
         let ids = match self {
@@ -101,8 +137,14 @@ impl Source {
 
 /// Prints the logs of tasks from all nodes. With `--follow`, also includes tasks that start later, until their services
 /// are removed. Errors refer to the source as `name`.
-pub async fn print(mut client: Client, name: &str, source: Source, flags: TaskLogsFlags) -> Result<()> {
-    let request = LogsRequest { details: flags.details, ..flags.lines.request(String::new())? };
+pub async fn print(
+    mut client: Client,
+    name: &str,
+    source: Source,
+    history: History,
+    flags: TaskLogsFlags,
+) -> Result<()> {
+    let request = flags.request()?;
     let (source, scope) = match &flags.member {
         Some(member) => source.narrow(&mut client, member).await?,
         None => (source, flags.prefix.default_scope()),
@@ -118,6 +160,10 @@ pub async fn print(mut client: Client, name: &str, source: Source, flags: TaskLo
     let view = watch.next().await?;
     if printer.request.follow && task.is_none() {
         check_followable(&view, name)?;
+    }
+
+    if let Some(removed) = source.removed().filter(|_| history == History::Retained) {
+        printer.read_removed(removed, &view.tasks).await?;
     }
 
     let mut following = printer.update(&view).await;
@@ -142,6 +188,29 @@ pub async fn print(mut client: Client, name: &str, source: Source, flags: TaskLo
             combine_errors(printer.failed)
         }
     }
+}
+
+/// Prints the logs that the nodes keep of something that no longer exists. Fails with `missing` if there are none.
+pub async fn print_removed(client: Client, removed: RemovedLogs, flags: TaskLogsFlags, missing: Error) -> Result<()> {
+    let request = LogsRequest { follow: false, ..flags.request()? };
+    let scope = flags.member.map_or(flags.prefix.default_scope(), LogScope::Member);
+    let mut printer = LogPrinter::new(client, flags.prefix, request, None, scope).await?;
+    printer.read_removed(removed, &[]).await?;
+
+    let mut is_found = false;
+    while printer.outputs.is_active() {
+        let event = printer.outputs.next().await;
+        is_found |= matches!(&event, LogEvent::Lines(lines) if !lines.is_empty());
+        if !printer.print(event) {
+            return Ok(());
+        }
+    }
+
+    if !is_found {
+        printer.failed.iter().for_each(|warning| eprintln!("{warning}"));
+        return Err(missing);
+    }
+    combine_errors(printer.failed)
 }
 
 /// Fails if the tasks run on more nodes than a manager can stream from at the same time.
@@ -189,6 +258,8 @@ struct LinePrefix {
     text: String,
     /// A description of the task and its node, for warnings.
     source: String,
+    /// The ID and the name of the node, if the stream has the lines of all its removed tasks.
+    removed_on: Option<(NodeId, String)>,
 }
 
 impl LogPrinter {
@@ -258,13 +329,8 @@ impl LogPrinter {
 
         let (started, following) = self.outputs.expect_tasks(&view, self.task, &self.scope, self.request.follow);
         for StartedTask { service, task, node, member, container } in started {
-            let client = match node.to_string() {
-                node if node == self.local_node => Ok(self.client.clone()),
-                node => self.client.for_node(&node),
-            };
-
             // This cannot fail, because `node` is a valid node ID.
-            let Ok(client) = client else { continue };
+            let Ok(client) = self.client_for(node) else { continue };
             let line_prefix = self.line_prefix(service, task, member, node);
             self.prefixes.push(line_prefix);
             self.outputs.add_reader(
@@ -277,6 +343,37 @@ impl LogPrinter {
         // `--tail` does not apply to containers that start later, because all of their lines are new.
         self.request.tail = None;
         following
+    }
+
+    /// Starts reading the logs of removed tasks from every node, since any may have run one. Call it before
+    /// [`update`](Self::update), with the tasks of the same view.
+    async fn read_removed(&mut self, removed: RemovedLogs, listed: &[Task]) -> Result<()> {
+        let local = removed.narrow(&self.scope, listed);
+        let remote = local.on_other_nodes();
+        for node in self.client.control.nodes().await? {
+            let host = node.name();
+            self.nodes.insert(node.id, host.clone());
+            if node.state == NodeState::Down {
+                options::warn(&format!(
+                    "node {} is down, so the logs of its removed tasks are missing",
+                    printable(&host)
+                ));
+                continue;
+            }
+
+            let removed = if node.id.to_string() == self.local_node { &local } else { &remote };
+            self.outputs.add_reader(self.client_for(node.id)?, removed.request(node.id, &self.request), true);
+            let source = format!("removed tasks on node {host}");
+            self.prefixes.push(LinePrefix { text: String::new(), source, removed_on: Some((node.id, host)) });
+        }
+        Ok(())
+    }
+
+    fn client_for(&self, node: NodeId) -> Result<Client> {
+        match node.to_string() {
+            node if node == self.local_node => Ok(self.client.clone()),
+            node => self.client.for_node(&node),
+        }
     }
 
     async fn look_up_nodes(&mut self, mut ids: BTreeSet<NodeId>) {
@@ -299,7 +396,7 @@ impl LogPrinter {
         let source = format!("{name}{suffix} on node {host}");
         let text =
             if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host), &suffix) };
-        LinePrefix { text: printable(&text), source }
+        LinePrefix { text: printable(&text), source, removed_on: None }
     }
 
     /// Prints each log line to the stream that the container wrote it to: standard output or standard error. Returns
@@ -325,7 +422,13 @@ impl LogPrinter {
                     text.extend_from_slice(line.time());
                     text.push(b' ');
                 }
-                text.extend_from_slice(self.prefixes[*number].text.as_bytes());
+                match &self.prefixes[*number].removed_on {
+                    Some((node, host)) if !self.args.raw => {
+                        let prefix = removed_prefix(&self.args, line.origin.as_deref(), *node, host);
+                        text.extend_from_slice(prefix.as_bytes());
+                    }
+                    _ => text.extend_from_slice(self.prefixes[*number].text.as_bytes()),
+                }
                 text.extend_from_slice(line.text());
             }
             log_mux::write_raw(lines[0].1.stderr, &text)
@@ -336,12 +439,7 @@ impl LogPrinter {
 /// Formats Docker's `SERVICE.SLOT.TASK@NODE    | ` prefix. Slot numbers with fewer digits are padded so that the lines
 /// align. `suffix` follows the task ID.
 fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&str, &str), suffix: &str) -> String {
-    let id = match (args.no_task_ids, args.no_trunc) {
-        (true, _) => suffix.to_owned(),
-        (_, true) => format!(".{}{suffix}", task.id),
-        _ => format!(".{:.12}{suffix}", task.id),
-    };
-
+    let id = args.task_id(&task.id.to_string(), suffix);
     let source = match (args.no_resolve, task.node) {
         (true, Some(node)) => format!("{}.{}{id}@{node}", service.id, task.slot),
         // Unlike `service ps`, Docker's logs give the tasks of a global service the slot 0.
@@ -351,4 +449,19 @@ fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&st
     let digits = |slot: u32| slot.checked_ilog10().unwrap_or_default() as usize;
     let padding = service.spec.mode.slots().map_or(0, digits).saturating_sub(digits(task.slot));
     format!("{source}{}    | ", " ".repeat(padding))
+}
+
+/// Formats the prefix of a removed task. Only its node describes the task, but cannot name another node.
+fn removed_prefix(args: &PrefixFlags, origin: Option<&LogOrigin>, node: NodeId, host: &str) -> String {
+    let unknown = LogOrigin::default();
+    let LogOrigin { task, service, slot, name, member } = origin.unwrap_or(&unknown);
+    let suffix = if member.is_empty() { String::new() } else { format!(".{member}") };
+    let id = args.task_id(task, &suffix);
+
+    let (task, host) = if args.no_resolve {
+        (format!("{service}.{slot}{id}"), node.to_string())
+    } else {
+        (format!("{name}{id}"), host.into())
+    };
+    printable(&format!("{}@{host}    | ", task.replace(['@', '|'], "?")))
 }

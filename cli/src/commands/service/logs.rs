@@ -2,11 +2,12 @@
 
 use api::control::ListTasksRequest;
 use client::groups;
+use client::log_mux::RemovedLogs;
 use client::services::list_named;
 
 use crate::client::services::{connect_to_owner, find};
 use crate::client::{Client, DaemonTarget};
-use crate::commands::logs::tasks::{self, Source, TaskLogsFlags};
+use crate::commands::logs::tasks::{self, History, Source, TaskLogsFlags};
 use crate::error::{Error, Result};
 
 /// Arguments of `orca service logs`.
@@ -23,9 +24,15 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let Args { mut flags, service: name } = args;
     let mut client = connect_to_owner(host, &name).await?;
 
-    let (source, member) = resolve_target(&mut client, &name).await?;
+    let history = flags.history();
+    let (source, member) = match resolve_target(&mut client, &name).await {
+        Err(missing @ Error::NotFound { .. }) if history == History::Retained => {
+            return tasks::print_removed(client, RemovedLogs::of_name(&name), flags, missing).await;
+        }
+        found => found?,
+    };
     flags.member = flags.member.or(member);
-    tasks::print(client, &name, source, flags).await
+    tasks::print(client, &name, source, history, flags).await
 }
 
 /// Resolves a name to a service, to one of its members, or else to a single task by name or ID prefix.

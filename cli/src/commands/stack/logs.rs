@@ -1,9 +1,10 @@
 //! `orca stack logs`.
 
+use client::log_mux::RemovedLogs;
 use model::Service;
 
 use crate::client::{Client, DaemonTarget, services};
-use crate::commands::logs::tasks::{self, Source, TaskLogsFlags};
+use crate::commands::logs::tasks::{self, History, Source, TaskLogsFlags};
 use crate::error::{Error, Result};
 
 /// Arguments of `orca stack logs`.
@@ -18,13 +19,18 @@ pub struct LogsArgs {
     services: Vec<String>,
 }
 
-/// Prints the logs of a stack's services, merged in time order.
+/// Prints the logs of a stack's services and of its removed tasks, merged in time order.
 pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut deployed = services::list_all(&mut client, Some(args.stack.clone())).await?;
     deployed.retain(|service| !service.spec.belongs_to_node());
     if deployed.is_empty() {
-        return Err(Error::NotFound { kind: "stack", name: args.stack });
+        let removed = RemovedLogs::of_stack(&args.stack, []);
+        let missing = Error::NotFound { kind: "stack", name: args.stack };
+        if !args.services.is_empty() {
+            return Err(missing);
+        }
+        return tasks::print_removed(client, removed, args.flags, missing).await;
     }
 
     let source = if args.services.is_empty() {
@@ -32,7 +38,7 @@ pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     } else {
         Source::Services(select(deployed, &args.stack, &args.services)?)
     };
-    tasks::print(client, &args.stack, source, args.flags).await
+    tasks::print(client, &args.stack, source, History::Retained, args.flags).await
 }
 
 /// Keeps the services with these keys or names.

@@ -1,6 +1,8 @@
 //! Splits a container's log into lines and tracks the read position. Pure.
 
-use api::node::LogRun;
+use std::sync::Arc;
+
+use api::node::{LogOrigin, LogRun};
 
 /// The maximum number of bytes buffered for an unterminated line before it is emitted as a line.
 const MAX_LINE_BYTES: usize = 1 << 20;
@@ -12,6 +14,8 @@ const MAX_TIME_BYTES: usize = 64;
 pub struct Line {
     /// Whether the line was written to stderr.
     pub stderr: bool,
+    /// The removed task that wrote the line, as its node describes it.
+    pub origin: Option<Arc<LogOrigin>>,
     /// The line as `TIME TEXT`, including the newline.
     bytes: Vec<u8>,
 }
@@ -41,6 +45,12 @@ fn split_timestamp(bytes: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
+/// Limits the length of each field. They are repeated for each line, and a worker can send any text.
+fn bounded(LogOrigin { task, service, slot, name, member }: &LogOrigin) -> LogOrigin {
+    let [task, service, name, member] = [task, service, name, member].map(|text| format!("{text:.255}"));
+    LogOrigin { task, service, slot: *slot, name, member }
+}
+
 /// A splitter that turns timestamped output into lines. It buffers one partial line each for stdout and stderr.
 #[derive(Debug, Default)]
 pub struct LineSplitter([Vec<u8>; 2]);
@@ -54,6 +64,7 @@ impl LineSplitter {
     /// Like [`split`](Self::split), but begins each line with `prefix`. Use it for output that has no timestamps.
     pub fn split_with_prefix(&mut self, run: &LogRun, prefix: &str) -> Vec<Line> {
         let partial = &mut self.0[usize::from(run.stderr)];
+        let origin = run.origin.as_ref().map(|origin| Arc::new(bounded(origin)));
         let mut lines = Vec::new();
         for chunk in run.text.split_inclusive(|byte| *byte == b'\n') {
             if partial.is_empty() {
@@ -70,15 +81,20 @@ impl LineSplitter {
                 rest = [split_timestamp(&partial[..MAX_TIME_BYTES]).0, b" "].concat();
                 partial.push(b'\n');
             }
-            lines.push(Line { stderr: run.stderr, bytes: std::mem::replace(partial, rest) });
+            lines.push(Line { stderr: run.stderr, origin: origin.clone(), bytes: std::mem::replace(partial, rest) });
         }
         lines
+    }
+
+    /// Returns whether all output so far has been returned as lines.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(Vec::is_empty)
     }
 
     /// Returns the buffered partial lines, each with a newline appended.
     pub fn finish(self) -> Vec<Line> {
         let partial = self.0.into_iter().zip([false, true]).filter(|(bytes, _)| !split_timestamp(bytes).1.is_empty());
-        partial.map(|(bytes, stderr)| Line { stderr, bytes: [&bytes[..], b"\n"].concat() }).collect()
+        partial.map(|(bytes, stderr)| Line { stderr, origin: None, bytes: [&bytes[..], b"\n"].concat() }).collect()
     }
 }
 
@@ -139,14 +155,14 @@ pub mod tests {
 
     /// Parses `text` into stdout lines, each in the form `TIME TEXT`.
     pub fn lines(text: &str) -> Vec<Line> {
-        LineSplitter::default().split(&LogRun { stderr: false, text: text.into() })
+        LineSplitter::default().split(&LogRun { stderr: false, text: text.into(), origin: None })
     }
 
     #[test]
     fn splits_lines_across_chunks() {
         let mut splitter = LineSplitter::default();
         let mut cut = |stderr, text: &str| {
-            let lines = splitter.split(&LogRun { stderr, text: text.into() });
+            let lines = splitter.split(&LogRun { stderr, text: text.into(), origin: None });
             let texts = lines.iter().map(|line| (line.stderr, String::from_utf8_lossy(line.text()).into_owned()));
             texts.collect::<Vec<_>>()
         };

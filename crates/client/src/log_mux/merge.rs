@@ -8,6 +8,10 @@ use super::lines::Line;
 /// lines are emitted anyway.
 const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
+/// The buffered bytes of all sources, and of one of them, above which that source should stop reading.
+const PAUSE_TOTAL_BYTES: usize = 8 << 20;
+const PAUSE_SOURCE_BYTES: usize = 1 << 20;
+
 /// A buffer that merges lines by timestamp, with one queue per source index.
 #[derive(Debug, Default)]
 pub struct LineMerger {
@@ -20,6 +24,8 @@ pub struct LineMerger {
     /// lines.
     awaited: BTreeSet<usize>,
     size: usize,
+    /// The buffered bytes of each source.
+    sizes: BTreeMap<usize, usize>,
 }
 
 impl LineMerger {
@@ -42,9 +48,21 @@ impl LineMerger {
         if queue.is_empty() {
             self.heads.insert((first.time().to_vec(), source));
         }
-        self.size += lines.iter().map(|line| line.with_timestamp().len()).sum::<usize>();
+        let size = lines.iter().map(|line| line.with_timestamp().len()).sum::<usize>();
+        self.size += size;
+        *self.sizes.entry(source).or_default() += size;
         self.awaited.remove(&source);
         queue.extend(lines);
+    }
+
+    /// Returns whether `source` is so far ahead of the others that reading on would overflow the buffer.
+    pub fn is_far_ahead(&self, source: usize) -> bool {
+        self.size > PAUSE_TOTAL_BYTES && self.buffered(source) > PAUSE_SOURCE_BYTES
+    }
+
+    /// Returns the bytes that are queued for `source`.
+    pub fn buffered(&self, source: usize) -> usize {
+        self.sizes.get(&source).copied().unwrap_or_default()
     }
 
     /// Returns the oldest queued line, or `None` if there is none or another source may still deliver an older one.
@@ -57,6 +75,7 @@ impl LineMerger {
         let queue = self.queues.get_mut(&source)?;
         let line = queue.pop_front()?;
         self.size -= line.with_timestamp().len();
+        *self.sizes.entry(source).or_default() -= line.with_timestamp().len();
         if let Some(next) = queue.front() {
             self.heads.insert((next.time().to_vec(), source));
         } else if self.catching_up.contains(&source) {

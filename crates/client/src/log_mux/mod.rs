@@ -7,11 +7,13 @@
 //! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
 //! - [`live`]: reads the output of a container that stores no logs.
 //! - [`merge`]: merges lines by timestamp. Pure.
+//! - [`removed`]: selects the logs of removed tasks.
 //! - [`tasks`]: selects the containers of a service.
 
 mod lines;
 mod live;
 mod merge;
+mod removed;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +31,14 @@ use lines::LogCursor;
 pub use lines::{Line, LineSplitter};
 pub use live::LiveStream;
 use merge::LineMerger;
+pub use removed::RemovedLogs;
 pub use tasks::{LogScope, StartedTask};
 
 /// The delay between attempts to read from an unreachable container.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a node may be silent while its removed tasks are read. Every node is asked, so any could hold up the rest.
+const REMOVED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The capacity of the channel that carries events from the container readers.
 const CHANNEL_CAPACITY: usize = 64;
@@ -64,6 +70,8 @@ pub struct LogMux {
     missing: BTreeSet<usize>,
     has_started: bool,
     expected: watch::Sender<ExpectedRuns>,
+    /// The containers whose existing lines are not read until the others have reached their time.
+    paused: watch::Sender<BTreeSet<usize>>,
     events: mpsc::Receiver<(usize, ReaderEvent)>,
     sender: mpsc::Sender<(usize, ReaderEvent)>,
     read_slots: Arc<Semaphore>,
@@ -123,7 +131,8 @@ impl LogMux {
         let (merger, sources, active, missing) = Default::default();
         let expected = watch::Sender::new(ExpectedRuns::default());
         let read_slots = Arc::new(Semaphore::new(CONCURRENT_READS));
-        Self { merger, sources, active, missing, has_started: false, expected, events, sender, read_slots }
+        let paused = watch::Sender::default();
+        Self { merger, sources, active, missing, has_started: false, expected, paused, events, sender, read_slots }
     }
 
     /// Sets the latest start time of each container, and whether containers may still start or restart. Call this
@@ -169,7 +178,8 @@ impl LogMux {
         let request = LogsRequest { timestamps: true, ..request };
         let cursor = LogCursor::default();
         let read_slots = self.read_slots.clone();
-        LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events, read_slots }
+        let paused = self.paused.subscribe();
+        LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, paused, events, read_slots }
     }
 
     /// Returns whether any known run still has output to deliver.
@@ -200,6 +210,9 @@ impl LogMux {
                 return LogEvent::Lines(lines);
             }
 
+            self.paused
+                .send_if_modified(|paused| paused.extract_if(.., |it| self.merger.buffered(*it) == 0).count() > 0);
+
             // The channel never closes, because `self` also holds a sender.
             let Some((index, event)) = self.events.recv().await else { return LogEvent::Lines(lines) };
             self.has_started = true;
@@ -207,6 +220,9 @@ impl LogMux {
                 ReaderEvent::Lines(lines) => {
                     self.missing.remove(&index);
                     self.merger.push(index, lines);
+                    if self.merger.is_far_ahead(index) {
+                        self.paused.send_if_modified(|paused| paused.insert(index));
+                    }
                 }
                 ReaderEvent::CaughtUp => {
                     self.missing.remove(&index);
@@ -250,8 +266,22 @@ struct LogReader {
     /// The number of consecutive failed reads.
     failures: u32,
     expected: watch::Receiver<ExpectedRuns>,
+    paused: watch::Receiver<BTreeSet<usize>>,
     events: mpsc::Sender<(usize, ReaderEvent)>,
     read_slots: Arc<Semaphore>,
+}
+
+/// Waits for a node's reply, for at most `limit`.
+async fn within<T>(limit: Option<Duration>, reply: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let Some(limit) = limit else { return reply.await };
+    tokio::time::timeout(limit, reply).await.map_err(|_| Status::unavailable("the node does not respond"))?
+}
+
+/// The reason why a read has ended.
+enum ReadEnd {
+    Complete,
+    /// The stream was closed, because one that is not read would hold up the others on its connection.
+    Paused,
 }
 
 impl LogReader {
@@ -274,7 +304,11 @@ impl LogReader {
         let mut follows = false;
         loop {
             match self.read(follows).await {
-                Ok(()) => {
+                Ok(ReadEnd::Paused) => {
+                    self.paused.wait_for(|paused| !paused.contains(&self.index)).await.ok()?;
+                    continue;
+                }
+                Ok(ReadEnd::Complete) => {
                     self.send(ReaderEvent::CaughtUp).await?;
                     let run_finished = follows || self.has_exited;
                     follow.then_some(())?;
@@ -309,6 +343,8 @@ impl LogReader {
         match self.failures {
             // A container that was being followed is eventually removed. That is not an error.
             _ if follows && status.code() == Code::NotFound => {}
+            // A node of an earlier release keeps no logs of removed tasks.
+            _ if from_node && self.request.removed.is_some() && status.code() == Code::NotFound => {}
             _ if from_node && status.code() == Code::FailedPrecondition => {
                 self.send(ReaderEvent::NotStored(status)).await?
             }
@@ -325,11 +361,11 @@ impl LogReader {
     }
 
     /// Reads from the cursor position: the existing lines and, with `follow`, new lines until the current run ends.
-    async fn read(&mut self, follow: bool) -> Result<(), Status> {
+    async fn read(&mut self, follow: bool) -> Result<ReadEnd, Status> {
         let needs_slot = self.client.is_proxied && !follow;
         let _slot = if needs_slot { self.read_slots.clone().acquire_owned().await.ok() } else { None };
         if let Some(tail) = self.request.tail.filter(|_| self.request.follow && !follow) {
-            return self.read_tail(tail).await;
+            return self.read_tail(tail).await.map(|()| ReadEnd::Complete);
         }
 
         let mut request = LogsRequest { follow, ..self.request.clone() };
@@ -339,12 +375,19 @@ impl LogReader {
             (request.since, request.tail) = (Some(since.0.saturating_add(caught_up.into())), None);
         }
 
-        let mut batches = self.client.node.logs_batched(request).await?.into_inner();
+        let limit = request.removed.is_some().then_some(REMOVED_TIMEOUT);
+        let mut batches = within(limit, self.client.node.logs_batched(request)).await?.into_inner();
         self.failures = 0;
         let mut splitter = LineSplitter::default();
-        while let Some(batch) = batches.message().await? {
+        while let Some(batch) = within(limit, batches.message()).await? {
             let lines = batch.runs.iter().flat_map(|run| splitter.split(run)).collect();
             self.send_new_lines(lines).await;
+
+            // A tail can start among the lines of one write, where the cursor could not resume.
+            let can_resume = !follow && self.request.tail.is_none() && splitter.is_empty();
+            if can_resume && self.paused.borrow().contains(&self.index) {
+                return Ok(ReadEnd::Paused);
+            }
         }
 
         let rest = splitter.finish();
@@ -357,7 +400,7 @@ impl LogReader {
         }
 
         self.request.tail = None;
-        Ok(())
+        Ok(ReadEnd::Complete)
     }
 
     /// Reads the last `tail` lines before following the log.

@@ -29,6 +29,7 @@ const FORMATS: &[(&str, u32)] = &[
     ("restore-journal", 1),
     ("slot-records", 1),
     ("standby-state", 1),
+    ("task-logs", 1),
     ("volume-markers", 1),
 ];
 

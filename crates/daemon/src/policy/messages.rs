@@ -21,7 +21,7 @@ const STREAM_BYTES: u64 = 8 << 30;
 pub async fn filter_request(
     body: Body,
     limit: Limit,
-    filter: Option<Filter>,
+    filter: Option<impl Fn(Bytes, &Principal) -> Result<Vec<u8>, Status>>,
     principal: &Principal,
 ) -> Result<Body, Status> {
     let body = Limited::new(body, limit.bytes).collect().await;
@@ -62,7 +62,12 @@ pub fn filter_stream(body: Body, limit: Limit, filter: Option<Filter>, principal
 }
 
 /// Removes the complete messages from `buffer`, and returns them filtered.
-fn drain(buffer: &mut BytesMut, limit: Limit, filter: Option<Filter>, principal: &Principal) -> Result<Bytes, Status> {
+fn drain(
+    buffer: &mut BytesMut,
+    limit: Limit,
+    filter: Option<impl Fn(Bytes, &Principal) -> Result<Vec<u8>, Status>>,
+    principal: &Principal,
+) -> Result<Bytes, Status> {
     let mut output = BytesMut::new();
     while let Some(&[compression, length @ ..]) = buffer.first_chunk::<HEADER_LEN>() {
         let length = u32::from_be_bytes(length) as usize;
@@ -75,7 +80,7 @@ fn drain(buffer: &mut BytesMut, limit: Limit, filter: Option<Filter>, principal:
 
         let mut message = buffer.split_to(HEADER_LEN + length).freeze().slice(HEADER_LEN..);
         limit.check_fields(&message)?;
-        if let Some(filter) = filter {
+        if let Some(filter) = &filter {
             message = filter(message, principal)?.into();
         }
 

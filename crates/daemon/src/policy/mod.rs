@@ -8,6 +8,7 @@ mod build;
 mod messages;
 mod reads;
 mod redact;
+pub mod removed_logs;
 mod restrict;
 mod rule;
 mod size;

@@ -4,6 +4,8 @@
 //! targets ──► one reader per container ──► outbox ──► browser, which merges the lines by time
 //! ```
 //!
+//! Each node's removed tasks are read like one container that has ended.
+//!
 //! Readers never wait for the browser. All requests share one HTTP/2 connection to the daemon, so a few stalled streams
 //! would fill its flow-control window and freeze every page. The outbox drops its oldest lines instead.
 //!
@@ -31,6 +33,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::app::App;
+use crate::cluster::Snapshot;
 use crate::error::{ApiError, Result};
 use crate::json::Params;
 use crate::socket::{Socket, Upgrade};
@@ -133,10 +136,19 @@ async fn supervise(
     let mut tasks = JoinSet::new();
     let mut readers = BTreeMap::<String, watch::Sender<Target>>::new();
     let mut omitted = BTreeSet::new();
+    let mut removed = BTreeMap::new();
     let mut is_first_round = true;
     loop {
-        let mut targets = resolve(app, &request.source, &shared.outbox).await;
+        let (snapshot, mut targets) = resolve(app, &request.source, &shared.outbox).await;
         targets::limit(&mut targets, &mut omitted);
+        let containers = if request.only.is_some() { 1 } else { targets.len() };
+
+        // A task that is removed later has its own reader by then.
+        if is_first_round {
+            removed = request.source.removed(&snapshot, &shared.request);
+        }
+        targets.extend(snapshot.nodes().map(targets::of_removed).filter(|it| removed.contains_key(&it.label.key)));
+
         let labels = targets.iter().map(|target| target.label.clone()).collect();
         targets.retain(|target| request.only.as_ref().is_none_or(|key| *key == target.label.key));
         let keys: BTreeSet<String> = targets.iter().map(|target| target.label.key.clone()).collect();
@@ -145,14 +157,22 @@ async fn supervise(
 
         // In a view that follows, all lines of a container that starts later are new.
         let is_limited = is_first_round || shared.around.is_some();
-        let history = is_limited.then(|| (HISTORY_LINES / keys.len().max(1)).min(HISTORY_LINES_PER_CONTAINER));
+        let share = |readers: usize| (HISTORY_LINES / readers.max(1)).min(HISTORY_LINES_PER_CONTAINER);
         for target in targets {
             let key = target.label.key.clone();
             if let Some(reader) = readers.get(&key) {
                 reader.send_replace(target);
                 continue;
             }
-            let reader = Reader::new(app, shared.clone(), &target, positions.remove(&key), history)?;
+
+            let (lines, history) = match removed.get(&key) {
+                Some(lines) => (lines.clone(), Some(share(removed.len()))),
+                None => {
+                    let lines = LogsRequest { container: target.container.clone(), ..shared.request.clone() };
+                    (lines, is_limited.then(|| share(containers)))
+                }
+            };
+            let reader = Reader::new(app, shared.clone(), &target, lines, positions.remove(&key), history)?;
             let (sender, receiver) = watch::channel(target);
             tasks.spawn(reader.run(receiver));
             readers.insert(key, sender);
@@ -165,10 +185,12 @@ async fn supervise(
 }
 
 /// Waits until the containers of `source` are known, and reports each failure to the browser.
-async fn resolve(app: &App, source: &Source, outbox: &Mutex<Outbox>) -> Vec<Target> {
+async fn resolve(app: &App, source: &Source, outbox: &Mutex<Outbox>) -> (Arc<Snapshot>, Vec<Target>) {
     loop {
-        match source.resolve(app).await {
-            Ok(targets) => return targets,
+        let snapshot = app.cluster.snapshot();
+        let resolved = source.resolve(app, &snapshot).await;
+        match resolved {
+            Ok(targets) => return (snapshot, targets),
             Err(error) => outbox.lock().set_error(error.message),
         }
         tokio::time::sleep(source.interval()).await;

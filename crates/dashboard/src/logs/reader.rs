@@ -70,6 +70,7 @@ impl Reader {
         app: &App,
         shared: Arc<Shared>,
         target: &Target,
+        request: LogsRequest,
         position: Option<Position>,
         history: Option<usize>,
     ) -> Result<Self> {
@@ -77,7 +78,7 @@ impl Reader {
         let is_proxied = app.cluster.snapshot().local_node.is_some_and(|local| local.to_string() != target.node);
         Ok(Self {
             source: LogSource { node, is_proxied },
-            request: LogsRequest { container: target.container.clone(), ..shared.request.clone() },
+            request,
             shared,
             label: target.label.clone(),
             node_id: target.node.clone(),
@@ -134,6 +135,11 @@ impl Reader {
     async fn read(&mut self, follow: bool) -> Result<(), Status> {
         if let Some(time) = self.shared.around {
             return self.read_around(time).await;
+        }
+
+        // The tasks that were removed since the first read have had their own readers.
+        if self.label.removed && self.history.is_none() {
+            return Ok(());
         }
 
         if let Some(wanted) = self.history {

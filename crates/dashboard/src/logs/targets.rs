@@ -1,11 +1,13 @@
 //! Finds the containers whose logs belong to a source.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::node::LogsRequest;
+use client::log_mux::{LogScope, RemovedLogs};
 use docker_types::convert::summary;
-use model::{ContainerPhase, ContainerStatus, GroupMember, NodeState, Task};
+use model::{ContainerPhase, ContainerStatus, GroupMember, Node, NodeState, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -47,6 +49,8 @@ pub struct Label {
     /// The name of the node.
     pub node: String,
     pub running: bool,
+    /// Whether this stands for all removed tasks on the node.
+    pub removed: bool,
 }
 
 /// A container to read.
@@ -67,8 +71,7 @@ impl Source {
     }
 
     /// Returns the current containers, including those of ended tasks.
-    pub async fn resolve(&self, app: &App) -> Result<Vec<Target>> {
-        let snapshot = app.cluster.snapshot();
+    pub async fn resolve(&self, app: &App, snapshot: &Snapshot) -> Result<Vec<Target>> {
         let missing = |kind: &str, id: &str| ApiError::not_found(format!("no such {kind}: {id}"));
         let tasks: Vec<&Task> = match self {
             Self::Container { id, node } => {
@@ -86,8 +89,36 @@ impl Source {
         };
 
         let started = tasks.into_iter().flat_map(|task| client::groups::started(task).map(move |it| (task, it)));
-        Ok(started.filter_map(|(task, (member, status))| of_task(&snapshot, task, member, status)).collect())
+        Ok(started.filter_map(|(task, (member, status))| of_task(snapshot, task, member, status)).collect())
     }
+
+    /// Returns, by key, the request for each node that may keep logs of tasks that are no longer in `snapshot`.
+    pub fn removed(&self, snapshot: &Snapshot, lines: &LogsRequest) -> BTreeMap<String, LogsRequest> {
+        let (services, selected) = match self {
+            Self::Container { .. } | Self::Task { .. } => return BTreeMap::new(),
+            Self::Service { id } => {
+                let service = snapshot.find_service(id);
+                (Vec::from_iter(service), RemovedLogs::of_services(service))
+            }
+            Self::Stack { id } => {
+                let services = Vec::from_iter(snapshot.services_of_stack(id));
+                (services.clone(), RemovedLogs::of_stack(id, services))
+            }
+        };
+
+        let listed = services.iter().flat_map(|service| snapshot.tasks_of(service.id));
+        let selected = selected.narrow(&LogScope::All, listed);
+        let nodes = snapshot.nodes().filter(|node| !selected.is_of_project() || Some(node.id) == snapshot.local_node);
+        nodes.map(|node| (of_removed(node).label.key, selected.request(node.id, lines))).collect()
+    }
+}
+
+/// Returns the target that stands for the removed tasks on a node.
+pub fn of_removed(host: &Node) -> Target {
+    let node = host.id.to_string();
+    let key = key(&node, "removed");
+    let label = Label { key, name: "removed tasks".into(), node: host.name(), running: false, removed: true };
+    Target { label, node, is_node_down: host.state == NodeState::Down, ..Target::default() }
 }
 
 fn key(node: &str, container: &str) -> String {
@@ -103,7 +134,7 @@ fn of_task(snapshot: &Snapshot, task: &Task, member: Option<&GroupMember>, statu
     let name = member.map(|member| member.container_name(&name)).unwrap_or(name);
     let is_up = matches!(status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting);
     let running = is_up && !task.status.state.is_terminal();
-    let label = Label { key: key(&node, &container), name, node: host.name(), running };
+    let label = Label { key: key(&node, &container), name, node: host.name(), running, removed: false };
 
     Some(Target {
         label,
@@ -118,7 +149,7 @@ async fn of_container(app: &App, node: &str, id: &str) -> Result<Target> {
     let (node, container) = containers::inspect(app, node, id).await?;
     let key = key(&node.id, &container.id);
     let name = format!("{:.255}", container.name);
-    let label = Label { key, name, node: node.name, running: summary::is_up(&container) };
+    let label = Label { key, name, node: node.name, running: summary::is_up(&container), removed: false };
     let started_at = container.status.map_or(0, |status| status.started_at);
     Ok(Target { label, node: node.id, container: container.id, started_at, is_node_down: false })
 }

@@ -44,12 +44,17 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, ts(as = "Option<_>", optional))]
     pub marks: Vec<(usize, usize)>,
+    /// The name of the removed task that wrote the line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, ts(optional))]
+    pub task: Option<String>,
 }
 
 impl Entry {
     /// Estimates the memory that the entry uses, in bytes.
     pub fn size(&self) -> usize {
-        size_of::<Self>() + self.time.len() + self.text.len() + 64 * (self.styles.len() + self.marks.len())
+        let task = self.task.as_ref().map_or(0, String::len);
+        size_of::<Self>() + self.time.len() + self.text.len() + task + 64 * (self.styles.len() + self.marks.len())
     }
 }
 
@@ -86,7 +91,11 @@ impl Formatter {
         text.shrink_to_fit();
         let time = String::from_utf8_lossy(line.time()).into_owned();
         let marks = self.marks(&text);
-        Some(Entry { time, text, stderr: line.stderr, truncated, styles, marks })
+        let task = line.origin.as_ref().map(|origin| match origin.member.as_str() {
+            "" => origin.name.clone(),
+            member => format!("{}.{member}", origin.name),
+        });
+        Some(Entry { time, text, stderr: line.stderr, truncated, styles, marks, task })
     }
 
     fn strip(&self, raw: &str) -> (String, Vec<(usize, String)>) {
@@ -138,7 +147,11 @@ mod tests {
     use super::*;
 
     fn format(search: Option<&str>, is_regex: bool, text: &str) -> Option<Entry> {
-        let lines = LineSplitter::default().split(&LogRun { stderr: false, text: format!("1 {text}\n").into_bytes() });
+        let lines = LineSplitter::default().split(&LogRun {
+            stderr: false,
+            origin: None,
+            text: format!("1 {text}\n").into_bytes(),
+        });
         Formatter::new(search, is_regex).unwrap().format(&lines[0])
     }
 

@@ -52,6 +52,25 @@ test("a service's log follows new tasks and keeps ended ones", async ({ page, cl
   await expect(lines(page)).toHaveText(["first"]);
 });
 
+test("a service's log includes removed tasks, and repeats none of their lines", async ({ page, cluster, unique }) => {
+  const name = unique("nightly");
+  const script = "echo $WORD; trap exit TERM; sleep 86400 & wait";
+  await cluster.createService(name, ["--env=WORD=first"], ["sh", "-c", script]);
+  await page.goto(`/logs?source=service:${name}`);
+  await expect(lines(page)).toHaveText(["first"]);
+
+  await cluster.orca("service", "scale", "--detach", `${name}=0`);
+  await expect.poll(() => cluster.orca("service", "ps", "--quiet", name)).toBe("");
+  await cluster.orca("service", "update", "--detach", "--replicas=1", "--env-add=WORD=second", name);
+  await expect(lines(page)).toHaveText(["first", "second"]);
+
+  await page.reload();
+  await expect(lines(page)).toHaveText(["first", "second"]);
+  await expect(page.getByRole("log").getByText(`${name}.1`)).toHaveCount(2);
+  await page.getByRole("searchbox", { name: "Search logs" }).fill("first");
+  await expect(lines(page)).toHaveText(["first"]);
+});
+
 test("search and filters reach lines that the browser never had", async ({ page, cluster, unique }) => {
   const container = await runContainer(cluster, unique("search"));
   await container.log("echo an old Needle >&2");
@@ -247,7 +266,7 @@ test("an unreachable node is named, and its lines arrive later", { tag: "@disrup
 
 test("the buffer sorts late lines, marks dropped ones and is bounded by size", () => {
   const buffer = new LogBuffer();
-  const container = { key: "", name: "", node: "", running: true };
+  const container = { key: "", name: "", node: "", running: true, removed: false };
   const add = (times: string, text: string, dropped = 0) =>
     buffer.add(
       {
@@ -270,7 +289,7 @@ test("the buffer sorts late lines, marks dropped ones and is bounded by size", (
 
 test("the buffer ends where the first container's lines were left out", () => {
   const buffer = new LogBuffer();
-  const container = { key: "", name: "", node: "", running: true };
+  const container = { key: "", name: "", node: "", running: true, removed: false };
   const add = (times: string, newer: string | null) => {
     const chunks = [{ container, lines: [...times].map((time) => ({ time, text: "" })) }];
     buffer.add({ chunks, positions: {}, dropped: 0, older: null, newer, status: null }, true);

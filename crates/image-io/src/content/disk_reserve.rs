@@ -54,7 +54,7 @@ impl DiskBudget {
 }
 
 /// Returns the number of bytes to keep free on a disk of `size` bytes.
-fn reserved_bytes(size: u64) -> u64 {
+pub fn reserved_bytes(size: u64) -> u64 {
     (size / RESERVE_DIVISOR).min(MAX_RESERVE)
 }
 

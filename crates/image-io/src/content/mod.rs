@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use disk_reserve::DiskBudget;
+pub use disk_reserve::{DiskBudget, reserved_bytes};
 pub use in_flight::InFlightBlob;
 pub use ingest::{Ingested, compute_diff, ingest};
 pub use reader::VerifiedReader;

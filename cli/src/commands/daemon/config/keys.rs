@@ -70,6 +70,8 @@ pub const KEYS: &[Key] = &[
     key("log-driver", "log-driver", Shape::Text),
     key("log-level", "log", Shape::Text),
     key("log-opts", "log-opt", Shape::Options),
+    key("log-retention", "log-retention", Shape::Text),
+    key("log-retention-size", "log-retention-size", Shape::Text),
     key("metrics-addr", "metrics-addr", Shape::Text),
     key("mtu", "mtu", Shape::Number),
     key("no-auto-prune", "no-auto-prune", Shape::Bool),
@@ -93,8 +95,17 @@ pub const KEYS: &[Key] = &[
 ];
 
 /// The flags whose keys take effect on SIGHUP.
-pub const RELOADED_FLAGS: &[&str] =
-    &["add-runtime", "debug", "deployer-registry", "insecure-registry", "label", "log", "registry-mirror"];
+pub const RELOADED_FLAGS: &[&str] = &[
+    "add-runtime",
+    "debug",
+    "deployer-registry",
+    "insecure-registry",
+    "label",
+    "log",
+    "log-retention",
+    "log-retention-size",
+    "registry-mirror",
+];
 
 /// Docker's keys that have no effect in Orca, and that are safe to ignore.
 pub const IGNORED: &[&str] = &[

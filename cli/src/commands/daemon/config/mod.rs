@@ -308,6 +308,7 @@ impl daemon::ConfigSource for Source {
             labels: config.labels,
             runtimes: config.runtimes,
             registries: config.registries,
+            log_retention: config.logging.retention,
             warnings,
         })
     }

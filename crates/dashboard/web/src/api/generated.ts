@@ -173,7 +173,11 @@ styles?: Array<[number, string]>,
 /**
  * The start and end of each match of the search.
  */
-marks?: Array<[number, number]>, };
+marks?: Array<[number, number]>,
+/**
+ * The name of the removed task that wrote the line.
+ */
+task?: string, };
 
 /**
  * An event of the audit log.
@@ -241,7 +245,11 @@ key: string, name: string,
 /**
  * The name of the node.
  */
-node: string, running: boolean, };
+node: string, running: boolean,
+/**
+ * Whether this stands for all removed tasks on the node.
+ */
+removed: boolean, };
 
 /**
  * A volume as its node describes it.

@@ -44,6 +44,7 @@ pub fn request(query: &Query) -> Result<LogsRequest> {
         details: query.flag("details"),
         until_exit: false,
         small_batches: false,
+        removed: None,
     })
 }
 

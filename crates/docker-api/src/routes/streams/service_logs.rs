@@ -4,10 +4,10 @@ use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::node::LogsRequest;
 use axum::response::Response;
 use bytes::Bytes;
-use client::log_mux::{Line, LogEvent, LogMux, LogScope, LogSource, StartedTask};
+use client::log_mux::{Line, LogEvent, LogMux, LogScope, LogSource, RemovedLogs, StartedTask};
 use client::projects::{ProjectState, StateWatch};
 use model::access::Role;
-use model::{ServiceId, TaskId};
+use model::{NodeId, NodeState, ServiceId, TaskId};
 
 use super::logs;
 use super::stdio::{Channel, Framing};
@@ -38,10 +38,16 @@ async fn respond(mut engine: Engine, target: Target, version: ApiVersion, query:
     // These routes have no parameter `until`.
     let request = LogsRequest { until: None, ..logs::request(query)? };
     let local_node = engine.local_node().await?;
+    // Docker's CLI inspects each task that the details name, and gives up at one that no longer exists.
+    let reads_removed = target.task.is_none() && request.since.is_some_and(|since| since > 0) && !request.details;
+    let nodes = if reads_removed { engine.control.nodes().await? } else { Vec::new() };
+    let removed_on = nodes.iter().filter(|node| node.state != NodeState::Down).map(|node| node.id).collect();
+
     let watch = StateWatch::services(&engine, vec![target.service.to_string()], RetryWindow::new(RETRY_TIMEOUT, drop));
     let watch = watch.await.map_err(ApiError::unavailable)?;
     let (mux, details, failure) = Default::default();
-    let reader = Reader { engine, local_node, target, request, watch, is_watching: true, mux, details, failure };
+    let reader =
+        Reader { engine, local_node, removed_on, target, request, watch, is_watching: true, mux, details, failure };
     let chunks = futures::stream::unfold(reader, |mut reader| async move { Some((Ok(reader.next().await?), reader)) });
     Ok(streaming(target.framing.content_type(version), chunks))
 }
@@ -49,6 +55,8 @@ async fn respond(mut engine: Engine, target: Target, version: ApiVersion, query:
 struct Reader {
     engine: Engine,
     local_node: String,
+    /// The nodes that have yet to be asked for the logs of removed tasks.
+    removed_on: Vec<NodeId>,
     target: Target,
     request: LogsRequest,
     watch: StateWatch,
@@ -88,20 +96,30 @@ impl Reader {
             self.mux.expect_tasks(view, self.target.task, &LogScope::Main, self.request.follow);
         self.is_watching = is_watching;
         for StartedTask { task, node, container, .. } in started {
-            let node = node.to_string();
-            let remote = self.engine.on_node(&node).ok().filter(|_| node != self.local_node);
-            let source =
-                LogSource { node: remote.as_ref().unwrap_or(&self.engine).node.clone(), is_proxied: remote.is_some() };
             let request = LogsRequest { container, ..self.request.clone() };
-            self.mux.add_reader(source, request, task.status.state.is_terminal());
+            self.mux.add_reader(self.source(node), request, task.status.state.is_terminal());
             self.details.push(format!(
                 "com.docker.swarm.node.id={node},com.docker.swarm.service.id={},com.docker.swarm.task.id={}",
                 task.service, task.id
             ));
         }
 
+        if !self.removed_on.is_empty() {
+            let removed = RemovedLogs::of_services(&view.services).narrow(&LogScope::Main, &view.tasks);
+            for node in std::mem::take(&mut self.removed_on) {
+                self.mux.add_reader(self.source(node), removed.request(node, &self.request), true);
+                self.details.push(String::new());
+            }
+        }
+
         // All lines of a container that starts later are new.
         self.request.tail = None;
+    }
+
+    fn source(&self, node: NodeId) -> LogSource {
+        let node = node.to_string();
+        let remote = self.engine.on_node(&node).ok().filter(|_| node != self.local_node);
+        LogSource { node: remote.as_ref().unwrap_or(&self.engine).node.clone(), is_proxied: remote.is_some() }
     }
 
     fn encode(&self, lines: &[(usize, Line)]) -> Bytes {

@@ -41,14 +41,14 @@ export function LogView({ source }: { source: LogSource }) {
   const [frozen, setFrozen] = useState<Frozen>();
   const [opened, setOpened] = useState<Line>();
 
-  const { buffer, status } = stream;
+  const { buffer } = stream;
   const { around } = query;
   const isPast = !!(around || query.until);
   // No lines arrive later around a time, so there is nothing to pause.
   const paused = frozen?.stream === stream && !around ? frozen : undefined;
   const { lines, older, received } = paused ?? buffer;
   const marked = around ? findMarked(lines, query.mark) : undefined;
-  const containers = status?.containers ?? [];
+  const containers = containersOf(stream);
   const isMerged = source.kind === "stack" || source.kind === "service";
   // A phone has no room for both times and task names.
   const showTimes = query.times ? query.times === "on" : !(isMerged && matchMedia("(max-width: 720px)").matches);
@@ -118,7 +118,7 @@ export function LogView({ source }: { source: LogSource }) {
             centre={around ? centreOf(lines, around, marked) : undefined}
             marked={marked}
             showTimes={showTimes}
-            nameWidth={isMerged ? Math.max(8, ...containers.map(({ name }) => name.length)) : 0}
+            nameWidth={isMerged ? Math.max(8, buffer.longestTask, ...containers.map(({ name }) => name.length)) : 0}
             onPause={pause}
             onOpen={setOpened}
           />
@@ -143,6 +143,8 @@ export function LogView({ source }: { source: LogSource }) {
 function centreOf(lines: Line[], around: string, marked: Line | undefined): number {
   return marked?.time === around ? lines.indexOf(marked) : lines.findLastIndex(({ time }) => time <= around);
 }
+
+const containersOf = (stream: LogStream) => stream.status?.containers.filter(({ removed }) => !removed) ?? [];
 
 const hasFailed = (stream: LogStream) =>
   !!(stream.rejection || stream.status?.error) || stream.has("unreachable") || stream.has("unreadable");
@@ -185,7 +187,7 @@ function NoLines({ stream }: { stream: LogStream }) {
   return (
     <EmptyState
       icon={ScrollText}
-      title={stream.status?.containers.length ? "No output yet" : "No container has started yet"}
+      title={containersOf(stream).length > 0 ? "No output yet" : "No container has started yet"}
     >
       New lines appear here as they are written.
     </EmptyState>

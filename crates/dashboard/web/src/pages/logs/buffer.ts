@@ -24,13 +24,20 @@ export class LogBuffer {
   received = 0;
   /** The number of lines that the server has dropped. */
   dropped = 0;
+  /** The length of the longest name of a removed task. */
+  longestTask = 0;
   private bytes = 0;
 
   /** Adds a batch. `isHistory` says that existing lines were still being read. */
   add(batch: Batch, isHistory: boolean) {
     const added: Line[] = batch.chunks.flatMap(({ container, lines }) =>
-      lines.map((entry) => ({ ...entry, container, id: this.received++ })),
+      lines.map((entry) => ({
+        ...entry,
+        container: entry.task ? { ...container, name: entry.task } : container,
+        id: this.received++,
+      })),
     );
+    for (const { task } of added) this.longestTask = Math.max(this.longestTask, task?.length ?? 0);
     const first = added.sort(byTime)[0];
     if (first && batch.dropped > 0) {
       this.dropped += batch.dropped;
