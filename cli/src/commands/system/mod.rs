@@ -42,7 +42,7 @@ pub enum SystemCommand {
     Events(events::EventsArgs),
     /// Remove unused containers, networks and images, and with --volumes also unused volumes
     Prune(prune::PruneArgs),
-    /// Remove all containers, networks, volumes and images on this node, then stop the daemon
+    /// Remove all containers, logs, networks, volumes and images on this node, then stop the daemon
     #[cfg(feature = "daemon")]
     Reset(reset::ResetArgs),
     /// Stop all containers on this node in dependency order, then stop the daemon

@@ -18,7 +18,7 @@ pub struct ResetArgs {
 /// Removes all of Orca's data from this node, after prompting for confirmation.
 pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     const PROMPT: &str =
-        "This will remove all containers, networks, volumes and images on this node, and its desired state. Continue?";
+        "This will remove this node's containers, logs, networks, volumes, images and desired state. Continue?";
     if !args.force && !terminal::confirm(PROMPT)? {
         return Err(Error::Declined("nothing was removed".into()));
     }
