@@ -73,6 +73,18 @@ impl World {
     }
 }
 
+#[test]
+fn manager_that_was_cut_off_does_not_report_a_quorum_that_has_returned() {
+    let lost = Alert::new(AlertKind::Quorum, "", "The quorum is lost".into(), String::new());
+    let mut world = World { is_slack_down: true, ..World::new() };
+    world.run(65, &[lost]);
+
+    world.is_slack_down = false;
+    world.run(HOUR, &[]);
+    assert_eq!(world.count("slack"), 0);
+    assert_eq!(world.statuses("webhook"), ["firing", "resolved"]);
+}
+
 fn service(stack: &str, number: usize) -> Alert {
     let name = format!("{stack}_{number}");
     Alert { stack: stack.into(), ..Alert::new(AlertKind::Service, &name, name.clone(), String::new()) }

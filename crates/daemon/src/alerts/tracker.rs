@@ -286,7 +286,13 @@ impl Tracker {
         // Alertmanager resolves an alert that is not sent again.
         let needs_refresh =
             |it: &AlertRecord| kind == AlertTargetKind::Alertmanager && it.is_firing() && it.notified.contains(name);
-        let due = self.log.records.iter().filter(|it| it.pending.contains(name) || needs_refresh(it));
+        // A manager that was cut off reaches its targets again when it finds the leader, which makes its alert wrong.
+        let is_outdated = |it: &AlertRecord| {
+            let is_seen = self.sightings.get(&it.alert.key).is_some_and(|seen| seen.last_step == self.steps);
+            it.alert.kind == AlertKind::Quorum && it.is_firing() && !is_seen
+        };
+        let due =
+            self.log.records.iter().filter(|it| it.pending.contains(name) && !is_outdated(it) || needs_refresh(it));
         let records = Vec::from_iter(due.cloned());
         let is_due = if is_heartbeat { round.is_working } else { !records.is_empty() };
         if is_due && queue.last_attempt.is_none_or(|at| self.clock - at >= pause) {
