@@ -230,7 +230,7 @@ enum Command {
     Plan(Box<plan::PlanArgs>),
     /// Apply a saved plan, unless the changes it would make are now different
     Apply(plan::ApplyArgs),
-    /// Explain the current state of a service, task, node or container
+    /// Explain the current state of a stack, service, task, node, container or volume
     Why(why::Args),
     /// View and operate this node or its cluster in the browser
     Dashboard(dashboard::DashboardArgs),

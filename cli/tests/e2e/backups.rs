@@ -159,6 +159,11 @@ fn stack_and_project_of_a_lost_worker_are_restored_on_another_node() {
     cluster.cut_power(2);
     let manager = cluster.host(1);
     cluster.wait_for("the node is down", || ok(manager, "node ls").contains("Down"));
+    let advice = "`orca backup restore --node NODE --accept-data-loss shop_data`";
+    for name in ["host2", "shop", "shop_data"] {
+        assert!(ok(manager, &format!("why {name}")).contains(advice), "why {name}");
+    }
+    cluster.wait_for("the service names the backup", || ok(manager, "why shop_db").contains(advice));
     fails(manager, "backup restore shop_data", "--node");
     fails(manager, "backup restore --node host1 shop_data", "--accept-data-loss");
     ok(manager, "backup restore --node host1 --accept-data-loss shop_data");

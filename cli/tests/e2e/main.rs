@@ -88,6 +88,7 @@ mod port_forward;
 mod probes;
 mod project_files;
 mod projects_in_swarm;
+mod protection;
 mod providers;
 mod proxy_process;
 mod prune;

@@ -80,6 +80,8 @@ fn promotion_loses_only_what_it_states_and_a_drain_loses_nothing() {
     ok(cluster.host(1), "node update --availability active host1");
     wait_for_copy(&cluster, "host1", Timestamp::NEVER);
 
+    assert!(ok(cluster.host(1), "why shop").contains("standby on host1 ("));
+
     // The node is only cut off, so its task keeps writing.
     cluster.unplug(2);
     let container = ok(cluster.host(2), "ps -q");

@@ -3,6 +3,7 @@
 //! A feed does work only while it is polled. A slow browser therefore skips versions instead of queueing them, and
 //! dropping a feed cancels its requests.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
@@ -25,18 +26,21 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The versions of a view, as JSON. Consecutive items differ, and an error does not end the feed.
 pub type Feed = BoxStream<'static, Result<String>>;
 
-/// Computes a view from the current snapshot, and again whenever the snapshot changes.
-pub fn derived<T: Serialize>(app: &App, mut view: impl FnMut(&Snapshot) -> Result<T> + Send + 'static) -> Feed {
+/// Returns the current snapshot, and then each later one, at a limited rate.
+pub fn snapshots(app: &App) -> impl Stream<Item = Arc<Snapshot>> + use<> {
     let mut changes = app.cluster.subscribe();
     changes.mark_changed();
-    let snapshots = stream::unfold((changes, Instant::now()), |(mut changes, earliest)| async move {
+    stream::unfold((changes, Instant::now()), |(mut changes, earliest)| async move {
         changes.changed().await.ok()?;
         sleep_until(earliest).await;
         let snapshot = changes.borrow_and_update().clone();
         Some((snapshot, (changes, Instant::now() + MIN_INTERVAL)))
-    });
+    })
+}
 
-    distinct(snapshots.filter_map(move |snapshot| {
+/// Computes a view from the current snapshot, and again whenever the snapshot changes.
+pub fn derived<T: Serialize>(app: &App, mut view: impl FnMut(&Snapshot) -> Result<T> + Send + 'static) -> Feed {
+    distinct(snapshots(app).filter_map(move |snapshot| {
         let view = view(&snapshot).and_then(|view| json::encode(&view));
         // Until the first attempt to load the state has ended, the page shows that it is loading.
         std::future::ready((view.is_ok() || !snapshot.is_connecting()).then_some(view))

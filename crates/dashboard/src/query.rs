@@ -8,7 +8,7 @@ use crate::app::App;
 use crate::feed::{self, Feed};
 use crate::views::{
     alerts, audit, backups, containers, failure, grants, images, log_sources, networks, nodes, overview, per_node,
-    releases, routes, secrets, services, stacks, tasks, topology, volumes, why,
+    protection, releases, routes, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, metrics};
 
@@ -39,7 +39,6 @@ pub enum Query {
     ServiceSpec { name: String, reveal: bool },
     Task { id: String },
     Routes { service: Option<String>, stack: Option<String> },
-    AuthProblems,
     // Containers.
     Containers { node: Option<String> },
     Container { node: String, id: String },
@@ -61,6 +60,7 @@ pub enum Query {
     Images { node: String },
     Secrets,
     Backups,
+    Protection { stack: Option<String> },
     Alerts,
     Audit { automatic: bool },
     NodeAudit { node: Option<String> },
@@ -94,10 +94,7 @@ impl Query {
                 feed::derived(app, move |snapshot| services::settings(snapshot, &name, reveal))
             }
             Self::Task { id } => feed::derived(app, move |snapshot| tasks::detail(snapshot, &id)),
-            Self::Routes { service, stack } => {
-                feed::derived(app, move |snapshot| routes::list(snapshot, service.as_deref(), stack.as_deref()))
-            }
-            Self::AuthProblems => feed::polled(app, INVENTORY, routes::auth_problems),
+            Self::Routes { service, stack } => feed::streamed(routes::watch(app.clone(), service, stack)),
             // Containers.
             Self::Containers { node } => {
                 feed::polled(app, containers::INTERVAL, move |app| containers::list(app, node.clone()))
@@ -123,6 +120,9 @@ impl Query {
             Self::Images { node } => feed::polled(app, INVENTORY, move |app| images::list(app, node.clone())),
             Self::Secrets => feed::polled(app, INVENTORY, secrets::list),
             Self::Backups => feed::derived(app, backups::list),
+            Self::Protection { stack } => {
+                feed::derived(app, move |snapshot| protection::report(snapshot, stack.as_deref()))
+            }
             Self::Alerts => feed::polled(app, INVENTORY, alerts::list),
             Self::Audit { automatic } => feed::derived(app, move |snapshot| audit::cluster(snapshot, automatic)),
             Self::NodeAudit { node } => feed::streamed(audit::nodes(app.clone(), node)),

@@ -8,7 +8,7 @@ use ts_rs::{Config, TS, TypeVisitor};
 
 use crate::views::{
     alerts, audit, backups, containers, failure, grants, images, log_sources, networks, nodes, overview, per_node,
-    releases, routes, rows, secrets, services, stacks, tasks, topology, volumes, why,
+    protection, releases, routes, rows, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, cluster, logs, metrics, query, shell, spec};
 
@@ -37,7 +37,6 @@ struct Views {
     service_spec: services::Spec,
     task: tasks::TaskDetail,
     routes: routes::Routes,
-    auth_problems: Vec<String>,
     containers: containers::ContainerList,
     container: containers::ContainerDetail,
     log_sources: log_sources::LogSources,
@@ -56,6 +55,7 @@ struct Views {
     images: Vec<images::ImageRow>,
     secrets: Vec<secrets::SecretRow>,
     backups: backups::Backups,
+    protection: protection::Protection,
     alerts: alerts::Alerts,
     audit: Vec<rows::EventRow>,
     node_audit: audit::NodeAudit,

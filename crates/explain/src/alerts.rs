@@ -7,9 +7,10 @@ use model::{
 };
 
 use crate::failure::FailureReport;
-use crate::findings::{self, Finding, Severity, Target, data, rules};
+use crate::findings::{self, Finding, Severity, Target, rules};
 use crate::health::{ServiceHealth, task_health};
 use crate::names::list;
+use crate::protection::{backups, standbys};
 use crate::snapshot::Snapshot;
 
 /// The most bytes of an alert's text that the report on a failed release takes, unless its log is already short.
@@ -39,17 +40,17 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
     }
 
     if let Some(name) = alert.key.strip_prefix("backup/target:") {
-        return data::failing_targets(snapshot).contains_key(name);
+        return backups::failing_targets(snapshot).contains_key(name);
     }
     if let Some(id) = alert.key.strip_prefix("backup/").and_then(|id| id.parse::<model::RepositoryId>().ok()) {
-        let has_failed = |it: &model::BackupRepository| !it.failures.iter().all(data::reports_old_versions);
+        let has_failed = |it: &model::BackupRepository| !it.failures.iter().all(backups::reports_old_versions);
         return snapshot.repositories().any(|it| it.id == id && (has_failed(it) || it.is_overdue(snapshot.now)));
     }
     if let Some(id) = alert.key.strip_prefix("standby/waiting:").and_then(|id| id.parse::<model::StandbyId>().ok()) {
         return snapshot.standbys().any(|it| it.id == id && !it.waiting.is_empty());
     }
     if let Some(id) = alert.key.strip_prefix("standby/").and_then(|id| id.parse::<model::StandbyId>().ok()) {
-        return snapshot.standbys().any(|it| it.id == id && data::standby(it, snapshot.now).is_some());
+        return snapshot.standbys().any(|it| it.id == id && standbys::fault(snapshot, it).is_some());
     }
 
     if alert.key.starts_with("service/maintenance:") {
@@ -130,8 +131,9 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
     let node = match finding.target {
         Target::Quorum | Target::RootCa | Target::Certificate(_) => None,
         Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => None,
+        Target::ClusterState => None,
         // Volumes change nodes, so their keys contain none.
-        Target::Repository(repository) => {
+        Target::Repository(repository) | Target::Replacement(repository) | Target::Schedule(repository) => {
             alert.node.clone_from(&repository.hostname);
             alert.stack = repository.stack.clone().unwrap_or_default();
             alert.service = repository.services.first().cloned().unwrap_or_default();
@@ -146,7 +148,7 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
             None
         }
         Target::Node(node) => Some(node),
-        Target::Service(service) | Target::Maintenance(service) => {
+        Target::Service(service) | Target::Maintenance(service) | Target::Uncovered(service) => {
             alert.stack = service.spec.owning_stack().unwrap_or_default().into();
             alert.service.clone_from(&service.spec.name);
             service.spec.placement.node.and_then(|id| snapshot.node(id))

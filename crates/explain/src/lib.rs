@@ -9,6 +9,7 @@
 //! - [`changes`]: what a service would run after a restart, a rollback or scaling
 //! - [`failure`]: why a release has failed, and what to do next
 //! - [`alerts`]: the findings that are sent to operators
+//! - [`protection`]: which data would survive the loss of a disk, a node or all nodes
 //! - [`causes`]: what a viewer learns about a failed backup or standby
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
@@ -26,12 +27,14 @@ pub mod changes;
 mod conflicts;
 pub mod container_health;
 pub mod failure;
+mod finding;
 pub mod findings;
 pub mod group;
 pub mod health;
 pub mod names;
 pub mod node_audit;
 pub mod node_health;
+pub mod protection;
 pub mod pulls;
 pub mod route_health;
 pub mod schedule;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
 use client::routes::RouteTable;
-use model::{BackupTarget, CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
+use model::{BackupTarget, CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Task, Timestamp};
 use tonic::Status;
 
 use crate::state::ClusterState;
@@ -25,6 +25,8 @@ pub struct Snapshot {
     /// What that node reports about its certificate or its session with the managers. Empty if all is well.
     pub local_error: String,
     pub is_swarm: bool,
+    /// Whether the reader sees only some stacks, and their backup targets.
+    pub is_scoped: bool,
     pub cluster: Option<Arc<model::Cluster>>,
     pub leader: Option<NodeId>,
     /// The managers that the leader has not reached recently.
@@ -79,6 +81,26 @@ impl Snapshot {
         RouteTable::try_from(reply).unwrap_or_default()
     }
 
+    /// Adds the services, tasks and certificates of the connected node's `projects`, whose manager may know the node by
+    /// another ID (ADR 85).
+    pub fn add_projects(&mut self, projects: &Self) {
+        let node = self.local_node;
+        self.now = self.now.max(projects.now);
+
+        for service in projects.services().filter(|service| service.spec.belongs_to_node()) {
+            for task in projects.tasks_of(service.id) {
+                let waiting = projects.waiting(task.id).map(str::to_owned);
+                self.state.put_task(Task { node: task.node.and(node), ..task.clone() }, waiting);
+            }
+            let mut service = service.clone();
+            service.spec.placement.node = node;
+            self.state.put_service(service);
+        }
+        for (host, status) in projects.certificates.iter() {
+            Arc::make_mut(&mut self.certificates).entry(host.clone()).or_insert_with(|| status.clone());
+        }
+    }
+
     /// Applies one message of the watch. Returns `false` if it was only a heartbeat.
     pub fn apply(&mut self, mut update: ClusterUpdate) -> Result<bool, Status> {
         let unreachable: BTreeSet<NodeId> = parse_ids(&update.unreachable)?.into_iter().collect();
@@ -88,6 +110,7 @@ impl Snapshot {
             || !update.tasks.is_empty();
         (self.loaded, self.version) = (true, update.version);
         (self.leader, self.unreachable) = (update.leader.parse().ok(), unreachable);
+        self.is_scoped = update.is_scoped;
         self.apply_removals(&update)?;
 
         if let Some(cluster) = update.cluster {

@@ -33,6 +33,23 @@ pub fn node(number: u128, name: &str) -> Node {
     Node::new(NodeId::from_random(number), Meta::default(), description, NodeState::Ready)
 }
 
+/// Returns the status of a container that has started.
+pub fn started_container() -> model::ContainerStatus {
+    model::ContainerStatus {
+        id: model::ContainerId::from_random([1; 32]),
+        phase: model::ContainerPhase::Running,
+        pid: None,
+        exit_code: None,
+        oom_killed: false,
+        health: model::Health::None,
+        restart_count: 0,
+        restarts_done: 0,
+        started_at: Timestamp(1),
+        finished_at: Timestamp::NEVER,
+        attachments: Vec::new(),
+    }
+}
+
 /// Returns a task of the service `web`.
 pub fn task(number: u128, slot: u32, node: Option<NodeId>) -> Task {
     let id = TaskId::from_random(number);

@@ -1,8 +1,8 @@
 //! Formats names and messages. Pure.
 
 use api::types::AuditEvent;
-use docker_types::convert::human::display_name;
-use model::{BackupOperation, BackupOwner, BackupRepository, Service, Task};
+use docker_types::convert::human::{self, display_name};
+use model::{BackupOperation, BackupOwner, BackupRepository, Service, Task, Timestamp};
 
 /// Returns Docker's name for a task: the service name followed by the slot number or node ID.
 pub fn short_name(service: &Service, task: &Task) -> String {
@@ -11,6 +11,16 @@ pub fn short_name(service: &Service, task: &Task) -> String {
         (true, Some(node)) => format!("{}.{node}", service.spec.name),
         (true, None) => format!("{}.{}", service.spec.name, model::slot_name(task.slot)),
     }
+}
+
+/// Says how long ago `at` was, for the middle of a sentence.
+pub fn ago(at: Timestamp, now: Timestamp) -> String {
+    human::ago(at, now).to_lowercase()
+}
+
+/// Formats a time in whole seconds.
+pub fn utc(at: Timestamp) -> String {
+    model::rfc3339::format_utc(at.unix_seconds(), 0)
 }
 
 /// Names what a repository holds, such as `volume shop_data (shop_db.1)`.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use model::{Backup, BackupFailure, BackupKind, BackupOperation, BackupRepository, Timestamp};
+use explain::protection::backup_status;
+use model::{Backup, BackupFailure, BackupRepository, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -127,23 +128,8 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
         rows.push(row(&format!("{} failed", failure.operation), Some(failure.at), None, &failure.error));
     }
 
-    // A node's error proves no damage, so only a verification settles it.
-    let doubt = repository.failure(BackupOperation::Restore).filter(|it| it.at > repository.verified_at);
     for backup in repository.backups.iter().rev() {
-        let status = if backup.is_damaged {
-            "damaged"
-        } else if backup.is_incomplete {
-            "incomplete"
-        } else if doubt.is_some_and(|failure| backup.at <= failure.at) {
-            "unverified"
-        } else if backup.kind == BackupKind::BeforeRestore {
-            "before restore"
-        } else if repository.replaced_at.is_set() && !repository.precedes_replacement(backup) {
-            "replaced"
-        } else {
-            "ok"
-        };
-        rows.push(row(status, Some(backup.at), Some(backup), ""));
+        rows.push(row(backup_status(repository, backup), Some(backup.at), Some(backup), ""));
     }
 
     if rows.is_empty() && !is_backed_up(repository, all) {
@@ -156,7 +142,7 @@ fn rows(repository: &BackupRepository, all: &[BackupRepository], location: &str,
 mod tests {
     use std::time::Duration;
 
-    use model::{BackupContent, BackupId, NodeId, RepositoryId, RepositoryUpkeep};
+    use model::{BackupContent, BackupId, BackupKind, NodeId, RepositoryId, RepositoryUpkeep};
 
     use super::*;
 

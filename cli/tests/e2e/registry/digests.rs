@@ -1,7 +1,26 @@
-//! Tests for `compose config --resolve-image-digests` and `--lock-image-digests`.
+//! Tests for `compose config --resolve-image-digests` and `--lock-image-digests`, and for other reads of an image
+//! that pull nothing.
 
 use super::Registry;
 use crate::support::Node;
+
+#[test]
+fn volume_of_an_image_that_only_a_registry_has_is_checked_against_the_backups() {
+    let node = Node::start().with_busybox();
+    let registry = Registry::start(&node, "127.0.0.1:5000", "");
+    let image = registry.name("db:17");
+    crate::protection::add_database_image(&node, &image);
+    node.ok(&["push", "-q", &image]);
+    node.ok(&["rmi", &image]);
+
+    let file = format!(
+        "services: {{db: {{image: '{image}', volumes: ['data:/db']}}}}\n\
+         volumes: {{data: {{x-orca-backup: {{target: disk}}}}}}"
+    );
+    let file = node.file("compose.yml", &file);
+    let error = node.fails(1, &["stack", "deploy", "-c", file.to_str().unwrap(), "shop"]);
+    assert!(error.contains("keeps its data in /db/data"), "{error}");
+}
 
 #[test]
 fn compose_config_pins_images_to_registry_digests() {

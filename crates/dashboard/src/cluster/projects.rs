@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::client::Connection;
-use model::Task;
 use tokio::sync::watch;
 
 use super::snapshot::Snapshot;
@@ -28,30 +27,11 @@ pub async fn run(connection: Connection, snapshots: watch::Sender<Arc<Snapshot>>
             if projects.is_connecting() {
                 continue;
             }
-            add(Arc::make_mut(&mut snapshot), &projects);
+            Arc::make_mut(&mut snapshot).add_projects(&projects);
         } else {
             projects = None;
         }
         snapshots.send_replace(snapshot);
-    }
-}
-
-/// Adds the services, tasks and certificates of `projects`, whose manager may know the node by another ID.
-fn add(snapshot: &mut Snapshot, projects: &Snapshot) {
-    let node = snapshot.local_node;
-    snapshot.now = snapshot.now.max(projects.now);
-
-    for service in projects.services().filter(|service| service.spec.belongs_to_node()) {
-        for task in projects.tasks_of(service.id) {
-            let waiting = projects.waiting(task.id).map(str::to_owned);
-            snapshot.state.put_task(Task { node: task.node.and(node), ..task.clone() }, waiting);
-        }
-        let mut service = service.clone();
-        service.spec.placement.node = node;
-        snapshot.state.put_service(service);
-    }
-    for (host, status) in projects.certificates.iter() {
-        Arc::make_mut(&mut snapshot.certificates).entry(host.clone()).or_insert_with(|| status.clone());
     }
 }
 
@@ -70,7 +50,7 @@ mod tests {
         projects.state.put_task(task.clone(), None);
 
         let mut snapshot = cluster();
-        add(&mut snapshot, &projects);
+        snapshot.add_projects(&projects);
 
         assert!(snapshot.tasks_on(node_id(1)).any(|it| it.id == task.id));
         assert_eq!(snapshot.find_service("web9").unwrap().spec.placement.node, Some(node_id(1)));

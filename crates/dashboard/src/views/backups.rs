@@ -1,6 +1,6 @@
 //! The state of backups, and their targets.
 
-use explain::why::Explainer;
+use explain::protection::backup_problems;
 use model::{BackupContent, BackupOwner, BackupRepository, BackupTarget, Node};
 use serde::Serialize;
 
@@ -41,7 +41,7 @@ struct BackupTargetRow {
 
 /// Lists each repository with its last good backup, and the targets.
 pub fn list(snapshot: &Snapshot) -> Result<Backups> {
-    let explainer = Explainer::new(&snapshot.require()?.state, snapshot.now);
+    let now = snapshot.require()?.now;
     let repository = |it: &BackupRepository| BackupRow {
         id: it.id.to_string(),
         name: if it.owner == BackupOwner::Cluster { "Cluster state".into() } else { it.volume.clone() },
@@ -51,7 +51,7 @@ pub fn list(snapshot: &Snapshot) -> Result<Backups> {
         bytes: it.last_good().map(|backup| backup.bytes),
         dump: it.last_good().is_some_and(|backup| backup.content == BackupContent::Dump),
         due: millis(it.due_at),
-        problems: explainer.backup_problems(it),
+        problems: backup_problems(it, now),
     };
 
     let target = |it: &BackupTarget| BackupTargetRow {

@@ -12,6 +12,7 @@ pub mod networks;
 pub mod nodes;
 pub mod overview;
 pub mod per_node;
+pub mod protection;
 pub mod releases;
 pub mod routes;
 pub mod rows;

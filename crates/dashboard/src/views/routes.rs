@@ -1,14 +1,24 @@
 //! HTTP routes with their backends and certificates.
 
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::time::Duration;
+
 use client::routes::{RouteStatus, RouteTable};
 use explain::route_health::{Answer, certificate_health};
+use futures::{Stream, StreamExt};
 use model::{CertificateStatus, EdgeSettings, IpSubnet, Service, Timestamp};
 use serde::Serialize;
+use tokio::time::timeout;
 
 use super::rows::{Health, millis};
 use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::Result;
+use crate::feed;
+
+/// How long the managers may take to say which `forward_auth` services are missing.
+const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Routes sorted by host and path, and a sentence for each certificate or proxy that has failed.
 #[derive(Debug, Serialize)]
@@ -50,43 +60,57 @@ struct Certificate {
     next_attempt: Option<i64>,
 }
 
-/// Lists all routes, or only those of the named service or stack.
-pub fn list(snapshot: &Snapshot, service: Option<&str>, stack: Option<&str>) -> Result<Routes> {
+/// Lists all routes, or only those of the named service or stack, again after every change of the snapshot.
+pub fn watch(app: App, service: Option<String>, stack: Option<String>) -> impl Stream<Item = Result<Routes>> {
+    feed::snapshots(&app).filter(|snapshot| ready(!snapshot.is_connecting())).then(move |snapshot| {
+        let app = app.clone();
+        let service = service.clone();
+        let stack = stack.clone();
+        async move { list(&app, &snapshot, service.as_deref(), stack.as_deref()).await }
+    })
+}
+
+async fn list(app: &App, snapshot: &Snapshot, service: Option<&str>, stack: Option<&str>) -> Result<Routes> {
     let is_selected = |it: &&Service| {
         service.is_none_or(|name| it.spec.name == name) && (stack.is_none() || it.spec.owning_stack() == stack)
     };
-    let table = snapshot.route_table(snapshot.require()?.services().filter(is_selected));
+    let services = Vec::from_iter(snapshot.require()?.services().filter(is_selected));
+    let mut table = snapshot.route_table(services.iter().copied());
+
+    // During an outage, the page still shows what the snapshot knows.
+    let missing = timeout(AUTH_TIMEOUT, missing_auth_services(app, &services)).await.unwrap_or_default();
+    for route in &mut table.routes {
+        route.missing_auth_service = missing.get(&(route.service.clone(), route.url.clone())).cloned();
+    }
+
     let problems = sentences(&table);
     let routes = table.routes.into_iter().map(|status| route(status, snapshot.now)).collect();
     let balancer = snapshot.cluster.as_ref().map(|cluster| balancer(&cluster.spec.edge)).unwrap_or_default();
-
     Ok(Routes { routes, problems, balancer })
 }
 
-/// Returns a sentence for each route that cannot use its `forward_auth` service.
+/// Returns the `forward_auth` services that routes cannot use, by the route's service and URL.
 ///
 /// Only the managers know this, because that service may be in a stack that the user cannot read.
-pub async fn auth_problems(app: App) -> Result<Vec<String>> {
-    let snapshot = app.cluster.snapshot();
-    let mut missing = RouteTable::default();
-
+async fn missing_auth_services(app: &App, services: &[&Service]) -> BTreeMap<(String, String), String> {
+    let mut missing = BTreeMap::new();
     for (client, is_project) in [(app.client(), false), (app.client().for_projects(), true)] {
-        let names = services_with_auth(&snapshot, is_project);
+        let names = names_with_auth(services, is_project);
         if names.is_empty() {
             continue;
         }
 
-        // The other problems of these routes are already in the result of `list`.
-        for RouteStatus { url, missing_auth_service, .. } in RouteTable::fetch(&client, names).await?.routes {
-            missing.routes.push(RouteStatus { url, missing_auth_service, ..RouteStatus::default() });
+        let routes = RouteTable::fetch(&client, names).await.unwrap_or_default().routes;
+        for RouteStatus { service, url, missing_auth_service, .. } in routes {
+            missing.extend(missing_auth_service.map(|name| ((service, url), name)));
         }
     }
-    Ok(sentences(&missing))
+    missing
 }
 
-fn services_with_auth(snapshot: &Snapshot, is_project: bool) -> Vec<String> {
-    let services = snapshot.services().filter(|it| it.spec.belongs_to_node() == is_project);
-    services.filter(|it| !it.auth_service_names().is_empty()).map(|it| it.spec.name.clone()).collect()
+fn names_with_auth(services: &[&Service], is_project: bool) -> Vec<String> {
+    let own = services.iter().filter(|it| it.spec.belongs_to_node() == is_project);
+    own.filter(|it| !it.auth_service_names().is_empty()).map(|it| it.spec.name.clone()).collect()
 }
 
 fn sentences(table: &RouteTable) -> Vec<String> {

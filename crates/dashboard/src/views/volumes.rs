@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use api::client::Connection;
 use api::node::{ListVolumesRequest, Volume};
+use explain::protection::backup_problems;
 use explain::volumes::{ClusterVolumes, copy_health, move_health};
-use explain::why::Explainer;
 use model::{ClusterVolume, MovePhase, Timestamp, VolumeMove, VolumeUser};
 use serde::Serialize;
 
@@ -106,7 +106,6 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         name: user.to_string(),
         service: snapshot.find_service(&user.service).map(|service| service.spec.name.clone()),
     };
-    let explainer = Explainer::new(&snapshot.state, snapshot.now);
     let repositories = || snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
     let (health, status) = copy_health(volumes, copy);
 
@@ -119,7 +118,7 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         standby: volumes.standby_of(copy).map(|standby| volumes.describe_standby(standby)),
         standby_problem: volumes.standby_problem(copy).map(str::to_owned),
         backed_up_at: repositories().filter_map(|it| millis(it.last_good()?.at)).max(),
-        has_backup_problem: repositories().any(|it| !explainer.backup_problems(it).is_empty()),
+        has_backup_problem: repositories().any(|it| !backup_problems(it, snapshot.now).is_empty()),
         users: volumes.users(copy).map(user).collect(),
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use explain::failure::FailureReport;
 use explain::health::worst_first;
+use explain::protection::{Report, Selection};
 use explain::why::{Explainer, Explanation, routes};
 use futures::Stream;
 use model::{Service, Task, TaskId, TaskState};
@@ -135,7 +136,9 @@ impl Subscription {
         Ok(match self.subject {
             Subject::Service => {
                 let service = snapshot.find_service(id).ok_or_else(|| missing("service"))?;
-                let notes = routes::explain(&snapshot.route_table([service].into_iter()), snapshot.now);
+                let mut notes = routes::explain(&snapshot.route_table([service].into_iter()), snapshot.now);
+                let gaps = Report::new(snapshot, Selection::Service(&service.spec.name)).gaps;
+                notes.extend(gaps.iter().map(|gap| format!("{}. {}", gap.title, gap.notes.join(" "))));
                 let explanation = Explanation { notes, ..explainer.service(service, &worst_first(snapshot, service)) };
                 Why::from(explanation).with_failure_of(snapshot, service)
             }

@@ -1,64 +1,18 @@
 //! What needs attention in a cluster, and why. Pure.
 
-pub(crate) mod data;
-mod growth;
 pub mod rules;
 
 use std::cmp::Reverse;
 
-use model::{AlertKind, BackupRepository, Node, Service, Standby, Task, Timestamp, UpdateState, UpdateStatus};
-use serde::{Deserialize, Serialize};
+use model::{AlertKind, Service, Task, Timestamp, UpdateState, UpdateStatus};
 
+pub use crate::finding::{Finding, Severity, Target};
 use crate::health::{task_health, worst_first};
 use crate::snapshot::Snapshot;
 use crate::why::{Explainer, Explanation};
 
 /// The maximum number of tasks to describe for one problem.
 const ITEMS_MAX: usize = 3;
-
-/// From the most to the least urgent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    Critical,
-    Warning,
-    Info,
-}
-
-/// The object that needs attention.
-#[derive(Clone, Copy)]
-pub enum Target<'a> {
-    Quorum,
-    RootCa,
-    Node(&'a Node),
-    Service(&'a Service),
-    /// The maintenance of this service, which hides none of its other problems.
-    Maintenance(&'a Service),
-    /// The certificate of this host.
-    Certificate(&'a str),
-    Repository(&'a BackupRepository),
-    /// The backup target with this name.
-    Storage(&'a str),
-    /// The hold on the backup target with this name.
-    Hold(&'a str),
-    /// The old versions in the backup target with this name.
-    OldVersions(&'a str),
-    /// The limits on the number of repositories.
-    BackupLimit,
-    Standby(&'a Standby),
-    /// The last failover of this standby.
-    Failover(&'a Standby),
-}
-
-/// Something that needs attention.
-pub struct Finding<'a> {
-    pub kind: AlertKind,
-    pub severity: Severity,
-    pub target: Target<'a>,
-    pub title: String,
-    /// Sentences in addition to what `orca why` says about the target.
-    pub notes: Vec<String>,
-}
 
 /// Returns all findings, the most urgent first. An object can have several.
 pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
@@ -69,29 +23,10 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     found.extend(snapshot.services().filter_map(|service| rules::rollback(snapshot, service)));
     found.extend(snapshot.services().filter_map(rules::maintenance));
     found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
-    found.extend(data::all(snapshot));
+    found.extend(crate::protection::findings(snapshot));
 
     found.sort_by(|a, b| a.rank().cmp(&b.rank()));
     found
-}
-
-impl Target<'_> {
-    /// Returns what distinguishes the object from others of its type.
-    pub fn id(self) -> String {
-        match self {
-            Self::Quorum | Self::RootCa => String::new(),
-            Self::Node(node) => node.id.to_string(),
-            Self::Service(service) | Self::Maintenance(service) => service.spec.name.clone(),
-            Self::Certificate(host) => host.to_owned(),
-            Self::Repository(repository) => repository.id.to_string(),
-            Self::Storage(name) => format!("target:{name}"),
-            Self::Hold(name) => format!("hold:{name}"),
-            Self::OldVersions(name) => format!("versions:{name}"),
-            Self::BackupLimit => "limit".into(),
-            Self::Standby(standby) => standby.id.to_string(),
-            Self::Failover(standby) => standby.last_failover.as_ref().map(|it| it.id.to_string()).unwrap_or_default(),
-        }
-    }
 }
 
 impl Finding<'_> {
@@ -121,27 +56,21 @@ impl Finding<'_> {
             Target::Certificate(host) => (3, host),
             Target::Standby(_) | Target::Failover(_) => (4, &self.title),
             Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => (5, &self.title),
-            Target::Repository(repository) => (6, &repository.volume),
+            Target::ClusterState | Target::Uncovered(_) => (5, &self.title),
+            Target::Repository(it) | Target::Replacement(it) | Target::Schedule(it) => (6, &it.volume),
         };
         (self.severity, order, Reverse(Timestamp::NEVER), name)
     }
 
-    /// Returns what `orca why` says about the target, followed by the notes. A failover opens with its lost writes.
+    /// Returns what `orca why` says about the target, followed by the notes.
     pub fn explain(&self, snapshot: &Snapshot) -> Explanation {
         let mut explainer = Explainer::new(snapshot, snapshot.now);
         explainer.limit = ITEMS_MAX;
 
-        let of_lines = |lines| Explanation { lines, ..Explanation::default() };
         let explanation = match self.target {
-            Target::Quorum | Target::RootCa | Target::Certificate(_) | Target::Maintenance(_) => Explanation::default(),
-            Target::Storage(_) | Target::Hold(_) | Target::OldVersions(_) | Target::BackupLimit => {
-                Explanation::default()
-            }
-            Target::Repository(repository) => of_lines(explainer.repository(repository)),
-            Target::Standby(standby) => of_lines(explainer.standby(standby)),
-            Target::Failover(standby) => return of_lines([self.notes.clone(), explainer.standby(standby)].concat()),
             Target::Node(node) => explainer.node(node),
             Target::Service(service) => explainer.service(service, &evidence(snapshot, service)),
+            _ => Explanation::default(),
         };
         Explanation { notes: self.notes.clone(), ..explanation }
     }

@@ -1,14 +1,11 @@
 //! Explains why a service, task, node or container is in its current state.
 
 mod autoscale;
-mod backup;
 pub mod container;
-pub(crate) mod growth;
 mod node;
 pub mod routes;
 mod scheduling;
 mod service;
-mod standby;
 mod task;
 
 use std::collections::BTreeMap;
@@ -17,14 +14,11 @@ use std::fmt;
 use model::{TaskId, Timestamp};
 
 use crate::state::ClusterState;
-pub(crate) use standby::utc;
 
 /// Writes explanations for one state of the cluster.
 pub struct Explainer<'a> {
     state: &'a ClusterState,
     now: Timestamp,
-    /// The time on the managers' clock, which dates standby copies. Defaults to `now`.
-    pub leader_time: Timestamp,
     /// Descriptions of the image pulls that tasks are waiting for.
     pub pulls: BTreeMap<TaskId, String>,
     /// The maximum number of items in an explanation.
@@ -34,11 +28,11 @@ pub struct Explainer<'a> {
 impl<'a> Explainer<'a> {
     /// Creates an explainer that knows of no image pulls and omits no items.
     pub fn new(state: &'a ClusterState, now: Timestamp) -> Self {
-        Self { state, now, leader_time: now, pulls: BTreeMap::new(), limit: usize::MAX }
+        Self { state, now, pulls: BTreeMap::new(), limit: usize::MAX }
     }
 
     fn ago(&self, at: Timestamp) -> String {
-        docker_types::convert::human::ago(at, self.now).to_lowercase()
+        crate::text::ago(at, self.now)
     }
 }
 

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use api::types::AuditEvent;
 use docker_types::convert::human;
-use model::{Availability, Node, NodeState, Task, Timestamp};
+use model::{Availability, Node, NodeState, Task, TaskState, Timestamp};
 
 use super::{Explainer, Explanation};
 use crate::conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address};
 use crate::node_health::{active_tasks, is_draining};
+use crate::protection::lost;
 
 /// The number of tasks to list when a resource is nearly exhausted, largest reservation first.
 const TOP_TASKS: usize = 3;
@@ -22,7 +23,10 @@ impl Explainer<'_> {
 
         // Several former tasks of a slot have the same successor, which has not taken over while one of them runs.
         let mut listed = BTreeSet::from_iter(active.iter().filter_map(|task| Some(self.successor(task)?.id)));
-        let moved = self.state.tasks_on(node.id).filter_map(|task| {
+        // A task that had stopped before its node went down has moved for another reason.
+        let is_lost = node.state == NodeState::Down && node.spec.availability != Availability::Drain;
+        let has_stopped = |task: &Task| task.status.state.is_terminal() && task.status.state != TaskState::Orphaned;
+        let moved = self.state.tasks_on(node.id).filter(|task| !is_lost || !has_stopped(task)).filter_map(|task| {
             let next = self.successor(task).filter(|next| listed.insert(next.id))?;
             let text = match self.state.node_of(next) {
                 Some(to) => format!("{} moved to {} {}", short_name(task), to.name(), self.ago(next.meta.created_at)),
@@ -34,8 +38,9 @@ impl Explainer<'_> {
         let mut all = remaining.into_iter().chain(moved);
         let items = all.by_ref().take(self.limit).collect();
         let omitted = all.count();
-        let mut lines = [self.describe_node(node), self.describe_lost_volumes(node)].concat();
+        let mut lines = self.describe_node(node);
         if node.state == NodeState::Down {
+            lines.extend(lost::describe_node(self.state, node, self.now));
             lines.push(format!("If the server is gone for good, run `orca node retire {}`.", node.name()));
         }
         Explanation { lines, items, omitted, notes: describe_reservations(node, &active) }
@@ -117,12 +122,12 @@ impl Explainer<'_> {
         self.state.events().rfind(|event| event.id == id && event.attributes.get(key).is_some_and(|it| it == value))
     }
 
-    /// Returns the task that replaced `task` on another node.
+    /// Returns the task that replaced `task` on another node, unless it has been replaced too.
     fn successor(&self, task: &Task) -> Option<&Task> {
-        let is_next = |other: &&Task| {
-            other.meta.created_at > task.meta.created_at && other.is_live() && other.spec_version == task.spec_version
-        };
-        self.state.tasks_in_slot(task).find(is_next).filter(|next| next.node != task.node && !task.is_live())
+        let mut later = self.state.tasks_in_slot(task).filter(|other| other.meta.created_at > task.meta.created_at);
+        let next = later.find(|other| other.is_live() || other.node != task.node && other.status.has_run())?;
+        let has_moved = next.node != task.node && next.spec_version == task.spec_version;
+        (has_moved && next.is_live() && !task.is_live()).then_some(next)
     }
 }
 
@@ -175,7 +180,6 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::test_fixture::{Objects, node, task};
-    use model::TaskState;
 
     #[test]
     fn explains_down_drained_and_full_nodes() {
@@ -233,6 +237,35 @@ mod tests {
         assert!(text.contains("The node is draining"), "{text}");
         assert!(text.contains("- web.1 is still stopping, and is moving to host2\n1 task on this node"), "{text}");
         assert!(!text.contains("moved to"), "{text}");
+    }
+
+    #[test]
+    fn lost_node_lists_only_the_moves_that_its_loss_has_caused() {
+        let lost = Node { state: NodeState::Down, ..node(1, "host1") };
+        let nodes = vec![lost.clone(), node(2, "host2"), node(3, "host3")];
+        let on = |number: u8, slot, host: u128, state| {
+            let mut task = task(number.into(), slot, Some(model::NodeId::from_random(host)));
+            task.meta.created_at = Timestamp(number.into());
+            task.desired = if state == TaskState::Running { state } else { TaskState::Shutdown };
+            task.status.state = state;
+            task.status.container = Some(crate::test_fixture::started_container());
+            task
+        };
+
+        let tasks = vec![
+            on(1, 1, 1, TaskState::Shutdown),
+            on(2, 1, 2, TaskState::Running),
+            on(3, 2, 1, TaskState::Orphaned),
+            on(4, 2, 2, TaskState::Shutdown),
+            on(5, 2, 3, TaskState::Running),
+            on(6, 3, 1, TaskState::Orphaned),
+            on(7, 3, 2, TaskState::Running),
+        ];
+        let state = Objects { nodes, tasks, ..Objects::default() }.into_state();
+        let items = Explainer::new(&state, Timestamp(10)).node(&lost).items;
+
+        assert_eq!(items.len(), 1, "{items:?}");
+        assert!(items[0].1.starts_with("web.3 moved to host2"), "{items:?}");
     }
 
     #[test]

@@ -29,8 +29,6 @@ impl Explainer<'_> {
                 self.describe_autoscaling(service),
                 self.describe_scheduling(service),
                 self.describe_changes(service),
-                self.describe_standbys(service),
-                self.describe_backups(service),
             ]
             .concat(),
             items: tasks.iter().take(self.limit).map(item).collect(),

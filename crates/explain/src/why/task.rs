@@ -3,6 +3,7 @@
 use model::{Availability, ContainerPhase, Health, Node, NodeState, Service, Task, TaskState, Timestamp};
 
 use super::Explainer;
+use crate::protection::lost;
 
 impl Explainer<'_> {
     /// Returns whether the node was drained at the time `at`, even if it is active again now.
@@ -133,19 +134,7 @@ impl Explainer<'_> {
                 add(&format!("if that machine has joined again, run `orca node rm --keep-volumes {}`", down.id));
             }
             for name in task.volumes.keys().filter(|_| task.is_live()) {
-                let standby = task.node.and_then(|node| self.state.standbys().find(|it| it.covers(name, node)));
-                let has_backup = self.state.repositories().any(|it| it.volume == *name && it.last_good().is_some());
-                let choice = match standby.and_then(|it| it.newest()) {
-                    Some(_) => format!("use the standby copy: `orca volume promote {name}`"),
-                    None if has_backup => {
-                        format!("restore a backup: `orca backup restore --node NODE --accept-data-loss {name}`")
-                    }
-                    None => format!(
-                        "start without the data: `orca volume rm --cluster --accept-data-loss --node {} {name}`",
-                        down.name()
-                    ),
-                };
-                add(&format!("volume {name} is on that node: bring the node back, or {choice}"));
+                add(&format!("volume {}", lost::describe_volume(self.state, name, down, self.now)));
             }
         }
 

@@ -6,13 +6,13 @@ mod tests;
 
 use std::collections::{BTreeSet, HashSet};
 
-use explain::findings;
+use explain::{findings, protection};
 use model::{Availability, Node, NodeState};
 use serde::Serialize;
 
 use super::rows::{EventRow, Health, NodeSummary, Reserved, ServiceSummary};
 use crate::cluster::Snapshot;
-use problem::Problem;
+pub use problem::Problem;
 
 /// The maximum number of problems to explain.
 const PROBLEMS_MAX: usize = 20;
@@ -29,6 +29,8 @@ pub struct Overview {
     /// The most urgent first.
     problems: Vec<Problem>,
     omitted_problems: usize,
+    /// The number of volumes and host paths that have no backup, which is no problem by itself.
+    without_backup: usize,
     nodes: Count,
     managers: Count,
     services: Count,
@@ -72,6 +74,7 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
         swarm: snapshot.is_swarm,
         leader: snapshot.current_leader().and_then(|id| snapshot.node(id)).map(Node::name),
         omitted_problems: found.len().saturating_sub(PROBLEMS_MAX),
+        without_backup: protection::count_without_backup(snapshot),
         problems: found.into_iter().take(PROBLEMS_MAX).map(|finding| Problem::new(snapshot, finding)).collect(),
         nodes: nodes.iter().map(|node| node.state == NodeState::Ready).collect(),
         managers: managers.map(|node| !snapshot.unreachable.contains(&node.id)).collect(),

@@ -35,6 +35,10 @@ impl Problem {
             Target::Service(_) => "service",
             Target::Maintenance(_) => "maintenance",
             Target::Repository(_)
+            | Target::Replacement(_)
+            | Target::Schedule(_)
+            | Target::Uncovered(_)
+            | Target::ClusterState
             | Target::Storage(_)
             | Target::Hold(_)
             | Target::OldVersions(_)

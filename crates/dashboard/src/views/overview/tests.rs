@@ -7,7 +7,7 @@ use model::{
 };
 
 use super::*;
-use crate::cluster::test_fixture::{NOW, cluster, node, node_id, pending_task, service};
+use crate::cluster::test_fixture::{NOW, cluster, node, node_id, pending_task, running_task, service};
 
 fn titles(snapshot: &Snapshot) -> Vec<String> {
     overview(snapshot).problems.into_iter().map(|problem| problem.title).collect()
@@ -54,6 +54,21 @@ fn view_stays_small_when_thousands_of_tasks_fail() {
     let why = &view.problems[0].why;
     assert_eq!((view.problems.len(), view.omitted_problems, why.items.len(), why.omitted), (20, 30, 3, 37));
     assert!(why.items[0].text.ends_with("not enough memory"), "{why:?}");
+}
+
+#[test]
+fn route_whose_port_has_no_listener_is_reported_once_its_start_is_slow() {
+    let mut snapshot = cluster();
+    let mut task = running_task(1, 1);
+    task.status.message = "waiting for the container to listen on 0.0.0.0:80".into();
+    task.status.container.iter_mut().for_each(|container| container.health = model::Health::Starting);
+    snapshot.state.put_task(task, None);
+    assert!(titles(&snapshot).is_empty());
+
+    snapshot.now = NOW.plus(Duration::from_secs(121));
+    let view = overview(&snapshot);
+    assert_eq!(view.problems.len(), 1);
+    assert!(view.problems[0].why.items[0].text.contains("listen on 0.0.0.0:80"), "{view:?}");
 }
 
 #[test]

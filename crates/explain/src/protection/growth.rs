@@ -1,4 +1,4 @@
-//! Explains that a volume is about to outgrow its way of backing up.
+//! Explains that a volume is about to outgrow its way of backing up. Pure.
 
 use std::time::Duration;
 

@@ -1,14 +1,16 @@
-//! `orca why`: explains the state of a service, task, node or container in plain text.
+//! `orca why`: explains the state of a stack, service, task, node, container or volume in plain text.
+
+mod data;
 
 use std::collections::BTreeSet;
 
 use api::control::ListTasksRequest;
 use client::routes::RouteTable;
 use explain::failure::FailureReport;
-use explain::volumes::ClusterVolumes;
+use explain::protection::{self, Report, Selection};
 use explain::why::{Explainer, container, routes};
 use explain::{ClusterState, Snapshot, pulls};
-use model::{Service, ServiceId, Task};
+use model::{NodeState, Service, ServiceId, Task};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
@@ -19,14 +21,15 @@ use crate::output::format;
 /// Arguments of `orca why`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name or ID of a service, task, node or container, or the host of a route
+    /// Name or ID of a service, task, node or container, name of a stack, project or volume, or host of a route
     #[arg(value_name = "NAME")]
     name: String,
 }
 
-/// Prints an explanation of the state of the named service, task, node or container.
+/// Prints an explanation of the state of the named object.
 pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = services::connect_to_owner(host, &args.name).await?;
+    let cluster = Client::connect(host).await?;
+    let mut client = services::owner_of(cluster.clone(), &args.name).await?;
     let services = match services::list_all(&mut client, None).await {
         Ok(services) => services,
         // A node knows its own containers without a manager.
@@ -35,7 +38,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 
     let mut state = fetch_state(&mut client, &services).await?;
     if let Ok(found) = services::find(&services, &args.name) {
-        return print_services(host, &mut client, &mut state, &[found]).await;
+        return print_services(&cluster, &mut client, &mut state, &[found]).await;
     }
 
     let has_member = |service: &&Service| {
@@ -43,7 +46,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
         key.is_some_and(|key| service.spec.group.member(key).is_some())
     };
     if let Some(found) = services.iter().find(has_member) {
-        return print_services(host, &mut client, &mut state, &[found]).await;
+        return print_services(&cluster, &mut client, &mut state, &[found]).await;
     }
 
     if state.find_node(&args.name).is_some() {
@@ -51,12 +54,22 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
         let node = docker_types::select::node(&Vec::from_iter(state.nodes().cloned()), &args.name)?.clone();
         let request = ListTasksRequest { nodes: vec![node.id.to_string()], whole_slots: true, ..Default::default() };
         add_tasks(&mut client, &mut state, request).await?;
-        return format::write(&Explainer::new(&state, clock::now()).node(&node).to_string());
+
+        let mut snapshot = Snapshot { state, ..Snapshot::default() };
+        if node.state == NodeState::Down {
+            protection::fetch_copies(&mut client, &mut snapshot).await?;
+        }
+        return format::write(&Explainer::new(&snapshot, clock::now()).node(&node).to_string());
     }
 
     let routed: Vec<&Service> = services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
     if !routed.is_empty() {
-        return print_services(host, &mut client, &mut state, &routed).await;
+        return print_services(&cluster, &mut client, &mut state, &routed).await;
+    }
+
+    // The name of a stack takes precedence over the prefix of an ID.
+    if state.services_of_stack(&args.name).next().is_some() {
+        return data::print_named(&cluster, &args.name).await.map(drop);
     }
 
     // The explanation of a task also needs the earlier tasks of its slot.
@@ -65,14 +78,19 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     owners.extend(services.iter().filter(|it| args.name.starts_with(&format!("{}.", it.spec.name))).map(|it| it.id));
     if !owners.is_empty() {
         add_tasks(&mut client, &mut state, of_services(owners)).await?;
+        state = with_copies(&cluster, state).await?;
     }
 
     let tasks: Vec<&Task> = state.tasks().filter(|task| task_matches(&state, task, &args.name)).collect();
     match tasks.as_slice() {
         [task] if !args.name.is_empty() => format::write(&(explainer(&client, &state, &tasks).await.task(task) + "\n")),
         [] | [_] => {
-            let error = Error::NotFound { kind: "service, task, node or container", name: args.name.clone() };
-            print_container_or(&mut client, &args.name, error).await
+            let error =
+                Error::NotFound { kind: "stack, service, task, node, container or volume", name: args.name.clone() };
+            match print_container_or(&mut client, &args.name, error).await {
+                Err(_) if data::print_named(&cluster, &args.name).await? => Ok(()),
+                result => result,
+            }
         }
         several => Err(Error::Usage(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
@@ -113,40 +131,53 @@ async fn explainer<'a>(client: &Client, state: &'a ClusterState, tasks: &[&Task]
     explainer
 }
 
-/// Adds the repositories of the service's backup policies. A project manager has none, so this connects again.
-async fn add_backups(host: &DaemonTarget, state: &mut ClusterState, service: &Service) -> Result<()> {
-    for (name, policy) in service.backup_policies() {
-        let volume = if name.contains("{{") { String::new() } else { name.clone() };
-        let selector = api::backup::Selector { volume, target: policy.target.clone(), ..Default::default() };
-        let mut client = Client::connect(host).await?;
-        let found = client::backups::list(&mut client, selector).await?;
-        found.into_iter().for_each(|repository| state.put_repository(repository));
+/// Adds the standbys and backups if a task has volumes on a node that is down, because they decide the advice.
+async fn with_copies(cluster: &Client, state: ClusterState) -> Result<ClusterState> {
+    let is_lost = |task: &Task| state.node_of(task).is_some_and(|node| node.state == NodeState::Down);
+    let needs_copies = state.tasks().any(|task| !task.volumes.is_empty() && is_lost(task));
+
+    let mut snapshot = Snapshot { state, ..Snapshot::default() };
+    if needs_copies {
+        protection::fetch_copies(&mut cluster.clone(), &mut snapshot).await?;
     }
-    Ok(())
+    Ok(snapshot.state)
 }
 
+/// Prints what would survive of the data of `service`.
+async fn print_data(cluster: &Client, service: &Service) -> Result<()> {
+    let selection = Selection::Service(&service.spec.name);
+    match data::fetch(cluster, selection).await {
+        Ok(snapshot) => {
+            let text = data::render(&snapshot, &Report::new(&snapshot, selection));
+            if text.is_empty() { Ok(()) } else { format::write(&format!("\n{text}")) }
+        }
+        Err(_) if service.backup_policies().next().is_none() => Ok(()),
+        Err(error) => format::write(&format!("Its backups cannot be listed here: {error}\n")),
+    }
+}
+
+/// Explains `services`, which `client` manages. The backups of a project are known only to the `cluster`.
 async fn print_services(
-    host: &DaemonTarget,
+    cluster: &Client,
     client: &mut Client,
     state: &mut ClusterState,
     services: &[&Service],
 ) -> Result<()> {
     add_tasks(client, state, of_services(services.iter().map(|service| service.id))).await?;
-    let volumes = ClusterVolumes::fetch_for(client, Vec::new()).await?;
-    volumes.standbys.into_iter().for_each(|standby| state.put_standby(standby));
+    let state = &with_copies(cluster, state.clone()).await?;
 
     for service in services {
-        let backups = add_backups(host, state, service).await;
         let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
-        let mut explainer = explainer(client, state, &tasks).await;
-        explainer.leader_time = volumes.now;
-        let mut explanation = explainer.service(service, &tasks);
+        let mut explanation = explainer(client, state, &tasks).await.service(service, &tasks);
         if !service.spec.routes.is_empty() {
             let table = RouteTable::fetch(client, vec![service.spec.name.clone()]).await?;
             explanation.notes = routes::explain(&table, clock::now());
         }
-        explanation.notes.extend(backups.err().map(|error| format!("Its backups cannot be listed here: {error}")));
         format::write(&explanation.to_string())?;
+
+        if service.spec.mounts().next().is_some() || tasks.iter().any(|task| task.status.has_anonymous_volume) {
+            print_data(cluster, service).await?;
+        }
 
         if let Some(report) = failure(client, state, service).await? {
             format::write(&format!("\n{report}\n"))?;
