@@ -54,6 +54,7 @@ test("maintenance starts and ends, and the routes page shows why a route is clos
   await page.goto(`/services/${name}`);
   await confirm(await open(page, "End maintenance"), "End maintenance");
   await expect(button(page, "Start maintenance")).toBeVisible();
+  await expect(page.getByRole("row", { name: `${name}.test` })).toContainText("Cannot authenticate");
 });
 
 test("scaling previews pending tasks, and rejects an outdated preview", async ({ page, cluster, unique }) => {

@@ -13,15 +13,6 @@ async function createTarget(cluster: Cluster, name: string): Promise<string> {
   return directory;
 }
 
-/** Deploys a stack whose volume `STACK_data` has these settings, on host 1. */
-async function deployWithVolume(cluster: Cluster, stack: string, volume: object) {
-  const deploy = { placement: { constraints: ["node.hostname==host1"] } };
-  const services = { db: { image: IMAGE, command: IDLE, volumes: ["data:/data"], deploy } };
-  cluster.defer(() => cluster.remove("volume", `${stack}_data`));
-  await cluster.deploy(stack, JSON.stringify({ services, volumes: { data: volume } }));
-  await cluster.waitForReplicas(`${stack}_db`, 1);
-}
-
 test.describe("as the deployer of one stack", () => {
   test.use({ role: "tenant" });
 
@@ -38,7 +29,7 @@ test.describe("as the deployer of one stack", () => {
     await rm(await createTarget(cluster, target), { recursive: true });
     const other = unique("other");
     for (const stack of [other, "sandbox"]) {
-      await deployWithVolume(cluster, stack, { "x-orca-backup": { target } });
+      await cluster.deployOnLastNode(stack, { "x-orca-backup": { target } });
       await expect(cluster.orca("backup", "create", `${stack}_data`)).rejects.toThrow();
     }
 
@@ -51,11 +42,10 @@ test.describe("as the deployer of one stack", () => {
     const target = unique("nas");
     await createTarget(cluster, target);
 
-    // The constraint leaves no node for a standby copy.
     const other = unique("other");
     const volume = { "x-orca-backup": { target, before: "exit 3" }, "x-orca-standby": { interval: "1m" } };
     for (const stack of ["sandbox", other]) {
-      await deployWithVolume(cluster, stack, volume);
+      await cluster.deployOnLastNode(stack, volume);
       await expect(cluster.orca("backup", "create", `${stack}_data`)).rejects.toThrow();
     }
 

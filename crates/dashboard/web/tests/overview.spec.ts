@@ -38,6 +38,12 @@ test("shows a new problem and its event, and removes the problem once it is solv
   await expect(problem(page, name)).toHaveCount(0);
 });
 
+test("reports a route whose container never listens on its port", async ({ page, cluster, unique }) => {
+  const name = unique("deaf");
+  await cluster.createService(name, [`--route=host=${name}.test,target=81`, "--update-progress-deadline=3s"]);
+  await expect(problem(page, name)).toContainText("listen on 0.0.0.0:81", { timeout: 30_000 });
+});
+
 test("explains a release that crashed and was rolled back", async ({ page, cluster, unique }) => {
   const stack = unique("crash");
   const file = (script: string) =>

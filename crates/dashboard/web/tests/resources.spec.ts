@@ -1,3 +1,4 @@
+import { join } from "node:path";
 import type { Page } from "@playwright/test";
 import { expect, HOSTILE, IDLE, IMAGE, test, waitUntil } from "./support";
 import { PHONE } from "./support/pages";
@@ -47,16 +48,38 @@ test("volumes show their node, size and users", async ({ page }) => {
   await expect(rows(page, "Local volumes", "blog_content")).toHaveCount(0);
 });
 
-test("a volume shows why it has no standby, also on a phone", async ({ page, cluster, unique, defer }) => {
-  const stack = unique("pinned");
-  const volume = `${stack}_data`;
+test("a stack shows what would survive of its data, and what its backups lack", async ({
+  page,
+  cluster,
+  unique,
+  defer,
+}) => {
+  const stack = unique("saved");
+  await cluster.orca("backup", "target", "create", "--node=host2", stack, join(cluster.dir, stack));
+  defer(() => cluster.orca("backup", "target", "rm", "--force", stack));
+  for (const name of ["data", "uploads"]) defer(() => cluster.remove("volume", `${stack}_${name}`));
+
   const deploy = { placement: { constraints: ["node.hostname==host1"] } };
-  const services = { db: { image: IMAGE, command: IDLE, volumes: ["data:/data"], deploy } };
-  defer(() => cluster.remove("volume", volume));
+  const services = { db: { image: IMAGE, command: IDLE, volumes: ["data:/etc", "uploads:/uploads"], deploy } };
   await cluster.deploy(
     stack,
-    JSON.stringify({ services, volumes: { data: { "x-orca-standby": { interval: "1m" } } } }),
+    JSON.stringify({ services, volumes: { data: { "x-orca-backup": { target: stack } }, uploads: {} } }),
   );
+  await cluster.waitForReplicas(`${stack}_db`, 1);
+  await cluster.orca("backup", "create", `${stack}_data`);
+
+  for (const path of [`/stacks/${stack}`, "/backups"]) {
+    await page.goto(path);
+    await expect(rows(page, "Data", `Volume ${stack}_data`)).toContainText(/(Backup in saved.*){2}Nothing/);
+    await expect(rows(page, "Data", `Volume ${stack}_uploads`)).toContainText(/(Nothing.*){3}/);
+    await expect(page.getByText(`The backups of ${stack}_db lack some of its data`)).toBeVisible();
+  }
+});
+
+test("a volume shows why it has no standby, also on a phone", async ({ page, cluster, unique }) => {
+  const stack = unique("pinned");
+  const volume = `${stack}_data`;
+  await cluster.deployOnLastNode(stack, { "x-orca-standby": { interval: "1m" } });
 
   await page.setViewportSize(PHONE);
   await page.goto("/volumes");

@@ -61,6 +61,24 @@ export class Cluster {
     await this.host(1).orcaWithInput(yaml, "stack", "deploy", "--detach", "-c", "-", stack);
   }
 
+  /** Deploys a service `db` on host 1, whose volume `data` has these settings. No other node is left for a standby. */
+  async deployOnLastNode(stack: string, volume: object): Promise<void> {
+    const label = (flag: string, host: string) => this.orca("node", "update", flag, host);
+    const file = (replicas: number) => {
+      const deploy = { replicas, placement: { constraints: [`node.labels.${stack}==1`] } };
+      const db = { image: IMAGE, command: IDLE, volumes: ["data:/data"], deploy };
+      return JSON.stringify({ services: { db }, volumes: { data: volume } });
+    };
+
+    this.defer(() => this.remove("volume", `${stack}_data`));
+    this.defer(() => label(`--label-rm=${stack}`, "host1"));
+    for (const host of ["host1", "host2"]) await label(`--label-add=${stack}=1`, host);
+    await this.deploy(stack, file(0));
+    await label(`--label-rm=${stack}`, "host2");
+    await this.deploy(stack, file(1));
+    await this.waitForReplicas(`${stack}_db`, 1);
+  }
+
   /** Waits until the service wants and runs exactly `count` tasks. */
   async waitForReplicas(service: string, count: number): Promise<void> {
     await waitUntil(`${service} has ${count} replicas`, async () => {

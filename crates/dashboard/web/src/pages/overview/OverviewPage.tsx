@@ -2,6 +2,7 @@ import { Box, Boxes, Crown, Rocket, Server } from "lucide-preact";
 import { useView } from "../../api";
 import type { Count, Overview, Reserved } from "../../api/generated";
 import {
+  Callout,
   Card,
   EmptyState,
   formatBytes,
@@ -36,6 +37,11 @@ export function OverviewPage() {
                   <Reservation label="CPU" amount={overview.cpu} format={formatCpus} />
                   <Reservation label="Memory" amount={overview.memory} format={formatBytes} />
                 </Card>
+                {overview.withoutBackup > 0 && (
+                  <Callout>
+                    <a href="/backups">{plural(overview.withoutBackup, "volume")} without a backup</a>
+                  </Callout>
+                )}
                 <Events events={overview.events} />
               </div>
               {overview.services.total === 0 ? <FirstSteps swarm={overview.swarm} /> : <Services />}

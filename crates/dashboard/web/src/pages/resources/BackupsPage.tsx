@@ -16,6 +16,7 @@ import {
   View,
 } from "../../components";
 import { NAME } from "./cells";
+import { Protection } from "./Protection";
 
 function BackupStatus({ problems, last }: BackupRow) {
   if (problems.length === 0) return last ? <Status tone="ok">Backed up</Status> : <Status>No backup</Status>;
@@ -56,7 +57,8 @@ const TARGETS: Column<BackupTargetRow>[] = [
 export function BackupsPage() {
   const backups = useView({ view: "backups" });
   return (
-    <Page title="Backups" description="The last good backup of each volume, and where it is stored.">
+    <Page title="Backups" description="What would be left of your data after a loss, and where it is stored.">
+      <Protection />
       <View result={backups} what="backups">
         {({ repositories, targets }) => (
           <>

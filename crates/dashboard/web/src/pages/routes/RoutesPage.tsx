@@ -6,7 +6,6 @@ import { ROUTE_COLUMNS, RouteProblems } from "./RouteTable";
 
 export function RoutesPage() {
   const result = useView({ view: "routes" });
-  const authProblems = useView({ view: "authProblems" }).data ?? [];
   const empty = (
     <EmptyState icon={Globe} title="No routes yet">
       Add <code>x-orca-routes</code> to a service to publish it under a host name, with HTTPS.
@@ -17,7 +16,7 @@ export function RoutesPage() {
       <View result={result} what="routes">
         {({ routes, problems, balancer }) => (
           <>
-            <RouteProblems problems={[...authProblems, ...problems]} />
+            <RouteProblems problems={problems} />
             <Table
               label="Routes"
               rows={routes}

@@ -4,6 +4,7 @@ import { Callout, Card, capitalize, Explanation, HealthBadge, Page, paths, plura
 import { EndMaintenance } from "../actions";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { LogView } from "../logs/LogView";
+import { Protection } from "../resources/Protection";
 import { RoutesCard } from "../routes/RouteTable";
 import { isUnhealthy, urgency } from "../services/cells";
 import { StackServiceTable } from "../services/ServiceTable";
@@ -80,6 +81,7 @@ function Overview({ stack }: { stack: StackDetail }) {
           <Explanation kind="service" id={id} />
         </Card>
       ))}
+      <Protection stack={stack.name} />
       <UsageCharts source={source} />
       {stack.hasRoutes && <TrafficCharts source={source} />}
       {stack.hasRoutes && <RoutesCard stack={stack.name} />}
