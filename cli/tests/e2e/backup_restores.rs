@@ -52,6 +52,7 @@ fn replaced_volume_is_not_restored_in_place_of_its_data() {
     replace();
     assert_eq!(ok(&node, "backup ls --format {{.Status}} data"), "replaced\nok");
     let commands = advice(&node, "backup restore data");
+    assert!(ok(&node, "why data").contains("may be gone"));
     ok(&node, "volume rm data");
     ok(&node, &commands[0]);
     assert!(orders.exists());
@@ -63,7 +64,9 @@ fn replaced_volume_is_not_restored_in_place_of_its_data() {
     fails(&node, "backup accept data", "no backup has found");
 
     replace();
-    ok(&node, "backup accept data");
+    let explained = ok(&node, "why data");
+    ok(&node, explained.split_once("intended, run `orca ").and_then(|(_, rest)| rest.split_once('`')).unwrap().0);
+    assert!(!ok(&node, "why data").contains("may be gone"));
     ok(&node, "backup restore data");
     assert!(!orders.exists());
 }

@@ -163,6 +163,7 @@ fn stack_and_project_of_a_lost_worker_are_restored_on_another_node() {
     for name in ["host2", "shop", "shop_data"] {
         assert!(ok(manager, &format!("why {name}")).contains(advice), "why {name}");
     }
+    assert!(ok(manager, "why wiki").contains("backup in disk ("));
     cluster.wait_for("the service names the backup", || ok(manager, "why shop_db").contains(advice));
     fails(manager, "backup restore shop_data", "--node");
     fails(manager, "backup restore --node host1 shop_data", "--accept-data-loss");
@@ -230,6 +231,7 @@ fn worker_whose_project_has_backups_leaves_only_by_force() {
     let file = dir.path().join("compose.yml");
     fs::write(&file, compose_file(r#"schedule: "@yearly""#)).unwrap();
 
+    fails(manager, &format!("compose -p wiki -f {} up -d", file.display()), "no such backup target: disk");
     ok(manager, &format!("backup target create disk {}/disk", dir.path().display()));
     ok(worker, &format!("compose -p wiki -f {} up -d", file.display()));
 

@@ -29,7 +29,10 @@ use crate::routes::{check_conflicts, locate_rejection};
 use crate::session::{Session, check_not_a_stack};
 use crate::startup::Startup;
 use crate::volumes::VolumeChanges;
-use crate::{down, dry_run, external, inherited_mounts, local_node, name_conflict, settings, shared, stale_images};
+use crate::{
+    backup_targets, down, dry_run, external, inherited_mounts, local_node, name_conflict, settings, shared,
+    stale_images,
+};
 
 /// Options for [`create`].
 #[derive(Debug, Default)]
@@ -253,6 +256,7 @@ async fn bind_to_node(
     // If the name is that of a stack, fail before anything else.
     let deployed = session.watch(&stack.name).await?.next().await?;
     check_not_a_stack(&deployed, &stack.name)?;
+    backup_targets::check(session, project, stack, &deployed).await?;
     name_conflict::check(session, project, loaded.is_remote()).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(unused_networks);

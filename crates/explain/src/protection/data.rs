@@ -78,7 +78,7 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Returns whether Orca could back the data up, and nobody has asked for that or declined it.
+    /// Returns whether Orca could back the data up, and no user has requested or declined that.
     pub fn lacks_schedule(&self) -> bool {
         !self.has_schedule && !self.is_exempt && !matches!(self.storage, Storage::SharedVolume(_))
     }

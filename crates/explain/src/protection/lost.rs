@@ -8,7 +8,7 @@ use crate::names::list;
 use crate::state::ClusterState;
 use crate::text::ago;
 
-/// The most volumes that get a sentence of their own, which keeps an alert within its size.
+/// The most volumes that get a separate sentence, which keeps an alert within its size.
 const VOLUMES_MAX: usize = 4;
 
 /// Returns the advice for the volume `name` on the lost `node`, after the ages of its copies.

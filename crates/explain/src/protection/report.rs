@@ -1,4 +1,4 @@
-//! Tells a user what would survive of some data, and what is wrong. Pure.
+//! Describes what would survive of some data, and what is wrong. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{BackupTarget, NodeId, Timestamp};
+use model::{BackupTarget, NodeId, NodeState, Timestamp};
 
 use super::backups::is_empty;
 use super::data::{Data, Storage};
@@ -19,7 +19,7 @@ pub enum Loss {
 impl Loss {
     pub const ALL: [Self; 3] = [Self::Disk, Self::Node, Self::AllNodes];
 
-    /// Returns whether `target` outlasts this loss for data on `node`. Orca cannot tell what is mounted at a directory,
+    /// Returns whether `target` outlasts this loss for data on `node`. Orca does not know what a directory is on,
     /// so it counts as a part of its node.
     pub(super) fn spares(self, target: &BackupTarget, node: NodeId) -> bool {
         match self {
@@ -47,18 +47,22 @@ pub enum Survivor {
 }
 
 impl Survivor {
+    /// Returns the newest copy that outlasts `loss`. One on a node that is down may be lost already.
     pub(super) fn find(snapshot: &Snapshot, data: &Data<'_>, loss: Loss) -> Self {
         if matches!(data.storage, Storage::SharedVolume(_)) {
             return Self::SharedStorage;
         }
 
+        let is_down = |id: NodeId| snapshot.node(id).is_none_or(|node| node.state == NodeState::Down);
+        let is_left = |target: &&BackupTarget| loss.spares(target, data.node) && !target.node.is_some_and(is_down);
+
         let backups = data.repositories.iter().filter_map(|repository| {
-            let target = snapshot.backup_targets.get(&repository.target).filter(|it| loss.spares(it, data.node))?;
+            let target = snapshot.backup_targets.get(&repository.target).filter(is_left)?;
             let last = repository.last_good().filter(|backup| !is_empty(repository, backup))?;
             Some(Self::Backup { target: target.name.clone(), at: last.at })
         });
         let standby = data.standby.filter(|_| loss != Loss::AllNodes).and_then(|standby| {
-            let copy = standby.newest()?;
+            let copy = standby.newest().filter(|copy| !is_down(copy.holder))?;
             Some(Self::Standby { node: snapshot.node(copy.holder)?.name(), at: copy.report.as_of })
         });
         backups.chain(standby).max_by_key(Self::time).unwrap_or(Self::Nothing)

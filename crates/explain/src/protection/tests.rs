@@ -286,6 +286,9 @@ fn standby_survives_its_node_and_names_the_runbook_for_the_only_manager() {
     let cells = report.rows[0].survivors.each_ref().map(|it| it.describe(snapshot.now));
     assert_eq!(cells, ["standby on n2 (12s old)", "standby on n2 (12s old)", "nothing"]);
     assert!(report.notes.concat().contains("two-servers.md"), "{:?}", report.notes);
+
+    snapshot.state.put_node(Node { state: NodeState::Down, ..node(2, "n2") });
+    assert_eq!(Report::new(&snapshot, Selection::Volume("v1")).rows[0].survivors[1].name(), "nothing");
 }
 
 #[test]
@@ -334,7 +337,7 @@ fn ended_schedule_is_reported_while_the_volume_is_mounted() {
     assert!(gaps(&snapshot).concat().starts_with("The scheduled backups of volume v1 (n1) have ended."));
 
     snapshot.state.put_repository(BackupRepository { services: BTreeSet::new(), ..ended.clone() });
-    assert!(gaps(&snapshot).is_empty(), "a manual backup is no schedule");
+    assert!(gaps(&snapshot).is_empty(), "a manual backup does not count as a schedule");
 
     snapshot.state.put_repository(ended);
     snapshot.state.remove_service(ServiceId::from_random(1));
