@@ -18,7 +18,7 @@ const STACK: &str = "
 services:
   db:
     image: busybox
-    command: [sh, -c, 'trap exit TERM; sleep 600 & wait']
+    command: [sh, -c, 'trap \"sleep 1; exit\" TERM; sleep 600 & wait']
     network_mode: none
     volumes: ['data:/data']
     deploy: {restart_policy: {delay: 0s}, update_config: {monitor: 1ms}}
@@ -50,6 +50,8 @@ impl Servers {
         let survivor = 3 - lost;
         let manager = cluster.host(1);
         ok(manager, "swarm update --dispatcher-heartbeat 2s");
+        // A server keeps the cluster's rules when it leaves.
+        ok(manager, "firewall deny 198.51.100.7");
         ok(manager, &format!("node update --availability pause host{survivor}"));
         ok(manager, &format!("stack deploy -c {}/compose.yml shop", dir.path().display()));
         ok(manager, &format!("node update --availability active host{survivor}"));

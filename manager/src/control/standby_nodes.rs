@@ -24,7 +24,8 @@ fn check_spec(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
     let has_standby =
         |it: &ServiceSpec, name: &str| it.volume_policies.get(name).is_some_and(|it| it.standby.is_some());
     let is_new = |name: &&String| has_standby(spec, name) && !same_nodes.is_some_and(|it| has_standby(it, name));
-    let Some(name) = spec.volume_policies.keys().find(is_new) else { return Ok(()) };
+    let mut names = spec.volume_policies.keys().filter(is_new);
+    let Some(name) = names.find(|name| !may_have_survived(state, name)) else { return Ok(()) };
 
     // A node that is down or drained counts, because it may return.
     let members = Vec::from_iter(state.nodes.values().filter(|node| !state.has_left(node)));
@@ -47,6 +48,16 @@ fn check_spec(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
     ));
     RejectedSetting { kind: "volume", name, attributes: model::STANDBY_ATTRIBUTE, value: "" }.attach(&mut status);
     Err(status)
+}
+
+/// Returns whether the only node has the volume from before this cluster, as the survivor of two servers does. Its
+/// files must deploy unchanged.
+fn may_have_survived(state: &State, template: &str) -> bool {
+    let is_match =
+        |name: &str| template.split_once("{{").map_or(name == template, |(start, _)| name.starts_with(start));
+    let has_volume =
+        |node: &Node| node.description.volumes.iter().any(|name| is_match(name) && state.volumes.is_spare(name, node));
+    state.nodes.len() == 1 && state.nodes.values().any(has_volume)
 }
 
 #[cfg(test)]
