@@ -116,16 +116,17 @@ test("a shell says in plain words that its daemon has stopped", { tag: "@disrupt
   await host.startDaemon();
 });
 
-test("closing the tab ends the shell and its jobs", async ({ page, cluster, unique }) => {
+test("closing the tab ends the shell and its jobs, unless they ignore SIGHUP", async ({ page, cluster, unique }) => {
   const container = await runContainer(cluster, unique("jobs"));
   await container.sh(String.raw`printf '#!/bin/sh\nexec sh -s 7770' >/bin/bash; chmod +x /bin/bash`);
   const processes = async () => (await container.sh("ps -o args")).match(/ 777\d/g)?.length ?? 0;
   await page.goto(`${container.path}/shell`);
   await startShell(page, "bash");
-  await enter(page, "sleep 7771 & sleep 7772");
-  await expect.poll(processes).toBe(3);
+  await enter(page, "(trap '' HUP; exec sleep 7773) & sleep 7771 & sleep 7772");
+  await expect.poll(processes).toBe(4);
   await page.close();
-  await expect.poll(processes).toBe(0);
+  await expect.poll(processes).toBe(1);
+  expect(await container.sh("ps -o args")).toContain("sleep 7773");
 });
 
 test("an image without a shell can run another command as another user", async ({ page, cluster, unique }) => {
