@@ -43,6 +43,7 @@ pub fn must_open_port(service: &ServiceEndpoint, spec_version: u64) -> bool {
 }
 
 /// Describes the wait for a container to listen on `ports`, which `conjunction` joins, and where it `listens` instead.
+/// The managers and `explain` read these words.
 pub fn listen_message(ports: &BTreeSet<u16>, conjunction: &str, listens: &BTreeSet<SocketAddr>) -> String {
     let addresses = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(|port| format!("0.0.0.0:{port}")));
     let target = if addresses.is_empty() { "its target port".into() } else { addresses.join(conjunction) };
@@ -80,9 +81,10 @@ impl StateMachine {
         generation == self.generation && matches!(self.state, ContainerState::Running { .. })
     }
 
-    /// Returns why the current run gets no traffic, once the node has looked into that.
+    /// Returns why the current run gets no traffic, once the node has looked into that. A server whose health check has
+    /// not passed may still be opening its ports.
     pub fn listen_diagnosis(&self) -> Option<&str> {
-        self.listen_wait.as_ref()?.diagnosis.as_deref()
+        self.listen_wait.as_ref()?.diagnosis.as_deref().filter(|_| self.health() != Health::Starting)
     }
 
     /// Returns the health to report to the managers. It is also `Starting` while the task does not listen yet.

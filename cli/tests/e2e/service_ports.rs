@@ -65,7 +65,7 @@ fn deployment_waits_until_the_task_listens() {
 }
 
 /// Deploys a stack whose healthy server listens on port 8000. Returns the exit code, and the errors as one line.
-fn deploy(host: &Host, port: &str, deadline: &str) -> (Option<i32>, String) {
+fn deploy(host: &Host, port: &str) -> (Option<i32>, String) {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = format!(
         "services:
@@ -75,7 +75,7 @@ fn deploy(host: &Host, port: &str, deadline: &str) -> (Option<i32>, String) {
     stop_grace_period: 0s
     healthcheck: {{test: 'true', interval: 1s}}
     ports: ['{port}']
-    deploy: {{update_config: {{order: start-first, monitor: 0s, x-orca-progress-deadline: {deadline}}}}}
+    deploy: {{placement: {{constraints: [node.hostname==host1]}}}}
 "
     );
     std::fs::write(file.path(), text).unwrap();
@@ -87,23 +87,26 @@ fn deploy(host: &Host, port: &str, deadline: &str) -> (Option<i32>, String) {
 
 #[test]
 fn release_fails_unless_its_published_port_answers() {
-    let cluster = start(1);
+    let mut cluster = start(2);
     with_busybox(&cluster);
+    cluster.form(1, 1);
     let host = cluster.host(1);
-    assert_eq!(deploy(host, "8080:8000", "5m").0, Some(0));
+    assert_eq!(deploy(host, "8080:8000").0, Some(0));
 
-    let _server = host.in_netns(|| TcpListener::bind("0.0.0.0:9090").unwrap());
-    for (port, deadline, cause) in [
-        ("8080:80", "20s", "listen on 0.0.0.0:80; it listens on 0.0.0.0:8000"),
-        ("9090:8000", "5m", "port 9090/tcp on 0.0.0.0 is already in use"),
+    let _here = host.in_netns(|| TcpListener::bind("0.0.0.0:9090").unwrap());
+    let _there = cluster.host(2).in_netns(|| TcpListener::bind("0.0.0.0:9091").unwrap());
+    for (port, cause) in [
+        ("8080:80", "listen on 0.0.0.0:80; it listens on 0.0.0.0:8000"),
+        ("9090:8000", "port 9090/tcp on 0.0.0.0 is already in use"),
+        ("9091:8000", "node host2 cannot publish its port: port 9091/tcp"),
     ] {
-        let (code, errors) = deploy(host, port, deadline);
+        let (code, errors) = deploy(host, port);
         assert_eq!(code, Some(123), "{errors}");
         assert!(errors.contains(cause), "{errors}");
         cluster.wait_for("the first release serves", || serves(host, "10.77.0.1:8080"));
     }
 
-    assert_eq!(deploy(host, "8081:8000", "5m").0, Some(0));
+    assert_eq!(deploy(host, "8081:8000").0, Some(0));
     cluster.wait_for("the new port serves", || serves(host, "10.77.0.1:8081"));
 }
 

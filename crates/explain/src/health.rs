@@ -19,6 +19,8 @@ const SLOW_START: Duration = Duration::from_secs(120);
 
 /// How a node says that a route's port has no listener.
 pub(crate) const NOT_LISTENING: &str = "waiting for the container to listen on";
+/// What follows if the container has opened other ports.
+const LISTENS_ELSEWHERE: &str = "; it listens on ";
 
 /// How an object is doing, from the least to the most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,6 +76,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
         TaskState::Running if is_past_deadline(snapshot, task) => (Health::Failing, "not ready"),
         // A health check says how long its start may take, but a route that waits for its port does not.
         TaskState::Running if is_slow && status.message.contains(NOT_LISTENING) => (Health::Degraded, "not listening"),
+        TaskState::Running if status.message.contains(LISTENS_ELSEWHERE) => (Health::Degraded, "not listening"),
         TaskState::Running => (Health::Starting, "starting"),
         _ if is_slow => return as_reported(Health::Degraded),
         _ => return as_reported(Health::Starting),

@@ -18,6 +18,7 @@ mod open_slots;
 mod ordered;
 pub mod orphaned;
 pub mod progress;
+mod published_ports;
 mod reaper;
 mod rebalance;
 mod recreate;

@@ -6,7 +6,7 @@ use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::slots::{self, Slot};
 use super::task::{is_running_migration, may_run, progressed_at};
-use super::{Plan, latest, update};
+use super::{Plan, latest, published_ports, update};
 use crate::scheduler;
 use crate::state::State;
 
@@ -44,6 +44,11 @@ pub fn check(
     let waits = is_unproven || !stalled.is_empty() || !awaited.is_empty();
     if !waits || update::is_forced(service) || awaited.iter().any(is_updated) {
         return;
+    }
+
+    let mut new = stalled.iter().filter_map(|slot| slot.current).filter(|_| service.has_new_target());
+    if let Some(task) = new.find(|task| published_ports::is_misdirected(task, now, plan)) {
+        return plan.commands.push(update::fail(state, service, status, ErrorText::public(not_serving_reason(task))));
     }
 
     let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());

@@ -9,7 +9,7 @@ use model::{
 use super::dependencies::{self, DependencyStatus};
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
-use super::{Plan, first_revision, storage_check, update};
+use super::{Plan, first_revision, published_ports, storage_check, update};
 use crate::deployer::{self, Refusal, Scope};
 use crate::state::running::{restart_count, restarts_forever};
 use crate::state::{Command, IdSource, State, Verdict, is_same_revision};
@@ -182,6 +182,8 @@ fn outcome(
             DependencyStatus::Met if !service.has_new_target() => Outcome::Succeeded,
             DependencyStatus::Met | DependencyStatus::Waiting(_) => Outcome::Pending,
         }
+    } else if let Some(reason) = published_ports::conflict(state, service) {
+        Outcome::Failed(reason)
     } else if service.has_unfinished_rollout() {
         Outcome::Pending
     } else if service.is_new {
