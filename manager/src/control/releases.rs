@@ -23,7 +23,13 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lists the stack's releases, each with its changes from the previous release.
 pub fn list(state: &State, stack: &str) -> ListReleasesResponse {
     let releases = || state.releases.get(stack).into_iter().flatten();
-    let before = std::iter::once(None).chain(releases().map(Some));
+    // A release that was undone as a whole is not what the next one has changed.
+    let in_effect = releases().scan(None, |last, release| {
+        let is_undone = release.status == ReleaseStatus::RolledBack && release.kept.is_empty();
+        *last = if is_undone { *last } else { Some(release) };
+        Some(*last)
+    });
+    let before = std::iter::once(None).chain(in_effect);
     let describe = |(release, before): (&Arc<Release>, Option<&Arc<Release>>)| ReleaseSummary {
         services: changes(before.map_or(&[][..], |before| &before.services[..]), &release.services),
         ..summary(release)
@@ -268,6 +274,21 @@ mod tests {
         assert!(error.message().contains("was already rolled back to release 2"), "{error}");
         deploy(&mut world, "eight", true);
         assert_eq!(default_target(&world.state, STACK).unwrap(), Some(7), "the rollback has succeeded");
+    }
+
+    #[test]
+    fn file_that_returns_to_the_running_release_changes_nothing_and_settles_the_failure() {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, "one", true);
+        deploy(&mut world, "two", false);
+        world.finish();
+        assert!(world.service("web").update.as_ref().unwrap().state.is_rollback());
+
+        deploy(&mut world, "one", true);
+        assert_eq!(world.service("web").update, None);
+
+        let changed = Vec::from_iter(list(&world.state, STACK).releases.iter().map(|it| it.services.len()));
+        assert_eq!(changed, [1, 1, 0]);
     }
 
     #[test]

@@ -305,6 +305,9 @@ impl Draft<'_> {
                 self.put_task(Task { spec_version: after.spec_version, ..task });
             }
             self.put_service(Service { volumes_since, removing: false, retiring: false, create_only, ..after });
+        } else if before.update.as_ref().is_some_and(|update| update.state == model::UpdateState::RollbackCompleted) {
+            // The file declares what the rollback has restored, so the failure is settled.
+            self.put_service(Service { update: None, ..before });
         }
         Ok((recreate && !keeps_all).then_some(id))
     }
