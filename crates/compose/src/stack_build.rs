@@ -258,7 +258,11 @@ fn native_manager(nodes: &[Node], connected: &str, platform: &Platform) -> Optio
 
 /// The images that one deployment has built so far.
 #[derive(Default)]
-pub struct BuiltImages(Vec<(Target, DistributeResponse)>);
+pub struct BuiltImages {
+    images: Vec<(Target, DistributeResponse)>,
+    /// Why the user may not store the others.
+    denials: Vec<String>,
+}
 
 impl BuiltImages {
     /// Turns the request of a Compose build into the one that builds `target` for `platform`.
@@ -268,7 +272,7 @@ impl BuiltImages {
         // Otherwise an upgrade of the client could cause a new release.
         start.labels.remove(compose_label::VERSION);
 
-        let earlier = self.0.iter().flat_map(|(earlier, image)| {
+        let earlier = self.images.iter().flat_map(|(earlier, image)| {
             earlier.names.references().map(move |name| (name.to_string(), image.digest.clone()))
         });
         start.release = Some(BuildRelease {
@@ -279,13 +283,23 @@ impl BuiltImages {
     }
 
     /// Stores the results of the builds of `target` on all managers. Returns whether that image is already deployed.
+    /// A denial is left to [`Self::check_permitted`].
     pub async fn add(&mut self, session: &Session, target: Target, digests: Vec<String>) -> Result<bool> {
         let name = &target.config.image;
         let request = DistributeRequest { name: name.clone(), digests, tag: false };
-        let image = distribute(session.connection(), request).await.map_err(|status| {
-            let reason = api::client::status_message(&status);
-            Error::Registry(format!("cannot store the image {name} on the managers: {reason}"))
-        })?;
+        let image = match distribute(session.connection(), request).await {
+            Ok(image) => image,
+            Err(status) => {
+                let reason = api::client::status_message(&status);
+                let text = format!("cannot store the image {name} on the managers: {reason}");
+                if status.code() != tonic::Code::PermissionDenied {
+                    return Err(Error::Registry(text));
+                }
+
+                self.denials.push(text);
+                return Ok(false);
+            }
+        };
 
         for warning in &image.warnings {
             session.reporter().warn(&format!("{warning}; that manager will fetch the image when it can"));
@@ -298,13 +312,18 @@ impl BuiltImages {
         }
 
         let is_deployed = target.deployed.contains(&image.digest);
-        self.0.push((target, image));
+        self.images.push((target, image));
         Ok(is_deployed)
+    }
+
+    /// Fails if the user may not store some of the images, and names all of them, so that an admin is asked only once.
+    pub fn check_permitted(&self) -> Result<()> {
+        if self.denials.is_empty() { Ok(()) } else { Err(Error::Registry(self.denials.join("\n"))) }
     }
 
     /// Pins the built images that `spec` runs or mounts.
     pub fn pin(&self, spec: &mut ServiceSpec) {
-        for (target, built) in &self.0 {
+        for (target, built) in &self.images {
             let name = &target.config.image;
             let pinned = format!("{name}@{}", built.digest);
             target.names.set_mounts(spec, &pinned);
@@ -322,7 +341,7 @@ impl BuiltImages {
     /// Fails if a tag still names an older image, which a later deployment could get. The other tags have moved.
     pub async fn tag(&self, session: &Session) -> Result<()> {
         let mut failures = Vec::new();
-        for (target, image) in &self.0 {
+        for (target, image) in &self.images {
             for name in std::iter::once(&target.config.image).chain(&target.config.tags) {
                 let request = DistributeRequest { name: name.clone(), digests: vec![image.digest.clone()], tag: true };
                 if let Err(status) = distribute(session.connection(), request).await {

@@ -183,6 +183,8 @@ pub async fn build_stack(
         let is_deployed = built.add(&reporter::session(client), target, digests).await?;
         report.done(&name, if is_deployed { Outcome::Unchanged } else { Outcome::Built });
     }
+
+    built.check_permitted()?;
     Ok(built)
 }
 

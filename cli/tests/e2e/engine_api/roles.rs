@@ -270,16 +270,19 @@ fn refusal_names_the_line_and_the_grant_that_allows_it() {
 fn build_that_may_not_move_its_tag_makes_no_release() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
-    let file = node.file("built.yaml", "services: {web: {build: ., command: sleep 9999, stop_grace_period: 0s}}");
+    let file =
+        node.file("built.yaml", "services: {api: &a {build: ., command: sleep 9999, stop_grace_period: 0s}, web: *a}");
     node.file("Dockerfile", "FROM busybox\nCOPY built.yaml /\n");
+    node.ok(&words("tag busybox shop_api"));
     node.ok(&words("tag busybox shop_web"));
 
     let args = ["stack", "deploy", "--build", "--detach", "-c", file.to_str().unwrap(), "shop"];
     let deploy = || as_user(node.host_command(orca_binary()), &ci, &args);
-    assert_fails(deploy(), "admin");
+    let error = run(deploy()).unwrap_err();
+    assert_eq!(error.matches("an admin wrote the tag").count(), 2, "{error}");
     assert_eq!(node.ok(&words("service ls -q")), "");
 
-    node.ok(&words("rmi shop_web"));
+    node.ok(&words("rmi shop_api shop_web"));
     run(deploy()).unwrap();
 }
 
