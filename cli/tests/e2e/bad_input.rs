@@ -278,3 +278,14 @@ fn every_command_rejects_an_absurd_replica_count_with_the_same_error() {
         assert!(error.contains("4294967295 replicas are too many"), "{args}: {error}");
     }
 }
+
+#[test]
+fn script_with_windows_line_endings_is_named_as_the_cause() {
+    let node = Node::start().with_busybox();
+    let script = node.file("run.sh", "#!/bin/sh\r\necho started\r\n");
+    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+
+    let error = node.fails(1, &["run", "--rm", "-v", &format!("{}:/run.sh", script.display()), "busybox", "/run.sh"]);
+    assert!(error.starts_with("exec /run.sh: no such file or directory\n"), "{error}");
+    assert!(error.contains("Windows line endings"), "{error}");
+}

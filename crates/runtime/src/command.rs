@@ -53,7 +53,12 @@ impl Command {
     /// As with runc, a command that the kernel rejects counts as started: the reason goes to its standard error, and it
     /// exits with 1.
     pub fn execute(&self) -> ! {
-        let line = format!("exec {}: {}\n", self.path.to_string_lossy(), self.replace_process());
+        let mut line = format!("exec {}: {}\n", self.path.to_string_lossy(), self.replace_process());
+
+        let script = File::open(OsString::from_vec(self.path.to_bytes().into())).ok();
+        if script.and_then(|file| script_interpreter(&file)).is_some_and(|name| name.ends_with(b"\r")) {
+            line += "The script has Windows line endings (CRLF). Save it with LF, and build the image again.\n";
+        }
         let _ = rustix::io::write(std::io::stderr(), line.as_bytes());
         fork::exit(1)
     }
