@@ -194,11 +194,11 @@ impl BackupRepository {
         public
     }
 
-    /// Returns the record as watchers get it, with only the last good backup, the last damaged one, and the last one
-    /// from before a replacement.
+    /// Returns the record as watchers get it, with only the last backup that a restore may choose, the last damaged
+    /// one, and the last one from before a replacement.
     pub fn summary(&self) -> Self {
         let last_damaged = self.backups.iter().rfind(|backup| backup.is_damaged);
-        let kept = [self.last_good(), last_damaged, self.last_before_replacement()];
+        let kept = [self.candidates().next_back(), last_damaged, self.last_before_replacement()];
         self.public(|backup| kept.iter().flatten().any(|it| it.id == backup.id))
     }
 

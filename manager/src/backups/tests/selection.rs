@@ -112,6 +112,10 @@ fn earlier_backups_of_an_emptied_volume_stay_until_two_weeks_after_it_is_accepte
     }
     assert_eq!(first(&world).summary().last_before_replacement().unwrap().id, full);
 
+    let mut saved = first(&world).clone();
+    saved.backups.last_mut().unwrap().kind = model::BackupKind::BeforeRestore;
+    assert_ne!(saved.summary().last_good(), saved.last_good(), "data that a restore has replaced protects nothing");
+
     change_records(&mut world, replacement::settle);
     for day in 1..=14 {
         let newest = back_up(&mut world, DAY, 0);
