@@ -36,6 +36,7 @@ impl Recipe {
             self.sql(&node, &format!("CREATE TABLE {account} (balance int); INSERT INTO {account} VALUES (0);"));
         }
         self.sql(&node, self.fill);
+        self.sql(&node, "CREATE DATABASE other; CREATE ROLE clerk; GRANT SELECT ON filler TO clerk;");
 
         let transfers = format!("while [ ! -e /tmp/stop ]; do echo '{TRANSFER}'; usleep 2000; done | {}", self.client);
         let mut writer = node.orca_command(&["exec", "shop-db-1", "sh", "-c", &transfers]);
@@ -59,6 +60,7 @@ impl Recipe {
         self.up(&node, &compose);
         ok(&node, &restore);
         self.check_rows(&node);
+        self.sql(&node, "DROP DATABASE other; REVOKE SELECT ON filler FROM clerk; DROP ROLE clerk;");
     }
 
     /// Returns the beginning of the project's commands.
