@@ -31,7 +31,12 @@ pub fn list(state: &State, stack: &str) -> ListReleasesResponse {
     });
     let before = std::iter::once(None).chain(in_effect);
     let describe = |(release, before): (&Arc<Release>, Option<&Arc<Release>>)| ReleaseSummary {
-        services: changes(before.map_or(&[][..], |before| &before.services[..]), &release.services),
+        services: match before {
+            Some(before) => changes(&before.services, &release.services),
+            None if release.number == 1 => changes(&[], &release.services),
+            // What it has changed is no longer stored.
+            None => Vec::new(),
+        },
         ..summary(release)
     };
     ListReleasesResponse {
@@ -278,17 +283,30 @@ mod tests {
 
     #[test]
     fn file_that_returns_to_the_running_release_changes_nothing_and_settles_the_failure() {
+        let release = |image: &str| {
+            let mut web = rolling("web", |config| config.failure_action = model::FailureAction::Auto);
+            web.container.image = image.into();
+            stack([web])
+        };
         let mut world = TestCluster::new(1);
-        deploy(&mut world, "one", true);
-        deploy(&mut world, "two", false);
+        world.up(release("one")).unwrap();
+        world.finish();
+
+        world.up(release("two")).unwrap();
+        world.reconcile();
+        let task = world.live("web").into_iter().find(|task| task.spec.container.image == "two").unwrap();
+        world.report(&task, TaskState::Rejected, |_| ());
         world.finish();
         assert!(world.service("web").update.as_ref().unwrap().state.is_rollback());
 
-        deploy(&mut world, "one", true);
+        world.up(release("one")).unwrap();
         assert_eq!(world.service("web").update, None);
 
         let changed = Vec::from_iter(list(&world.state, STACK).releases.iter().map(|it| it.services.len()));
         assert_eq!(changed, [1, 1, 0]);
+
+        world.state.releases.get_mut(STACK).unwrap().pop_front();
+        assert_eq!(list(&world.state, STACK).releases[0].services, [], "its predecessor is no longer kept");
     }
 
     #[test]
