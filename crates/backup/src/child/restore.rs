@@ -234,8 +234,8 @@ fn contains(outer: &[u8], inner: &[u8]) -> bool {
 
 /// Looks up `path` in the directory `tree`. A symlink on the way is not followed.
 fn check_exists(reader: &mut Reader<'_>, mut tree: Option<Id>, path: &str) -> Result<(), Error> {
-    let missing =
-        || Error::invalid(format!("the backup has no path {path}; give it from the volume's root, without symlinks"));
+    let advice = "give it from the volume's root and without symlinks, and check that `exclude` does not match it";
+    let missing = || Error::invalid(format!("the backup has no path {path}; {advice}"));
     for name in path.split('/') {
         let mut listing = Listing::new(reader, tree.ok_or_else(missing)?)?;
         let node = listing.seek(reader, name.as_bytes())?.ok_or_else(missing)?;
