@@ -124,7 +124,7 @@ impl AssignmentLoop {
         self.contents.send_replace(startable);
     }
 
-    /// Tells the image store which images are needed, and returns whether they changed.
+    /// Passes the needed images to the image store, and returns whether they changed.
     fn set_needed_images(&self, update: &ManagerUpdates) -> bool {
         let needed = &update.assignments.images;
         let is_new_session = update.primary.message.session != self.submitted.borrow().primary.session;

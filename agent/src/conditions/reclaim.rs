@@ -60,7 +60,7 @@ async fn collect(node: &Arc<Node>, waiting: &mut Unclaimed) -> Result<()> {
     delete(node, unused, "Unused").await
 }
 
-/// Since when each image has waited for a release to claim it. An image that is stored again starts anew.
+/// Since when each image has waited for a release to claim it. Storing it again resets the wait.
 #[derive(Default)]
 struct Unclaimed(BTreeMap<(Digest, i64), Instant>);
 

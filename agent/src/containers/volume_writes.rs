@@ -1,4 +1,4 @@
-//! Tells a reader of a volume that something has begun to change its files, without holding that back.
+//! Notifies a reader of a volume that something has begun to change its files, without holding that back.
 //!
 //! Each change is announced before its first write, so whatever was read until then is consistent.
 

@@ -1,4 +1,4 @@
-//! Marks the volumes that outlive a cluster's managers, so that a rebuild can tell them from others of the same name.
+//! Marks the volumes that outlive a cluster's managers, so that a rebuild recognizes them among those of that name.
 //!
 //! `<NAME>/left-<CLUSTER>` is a symlink to the node's former ID and the time of the data.
 

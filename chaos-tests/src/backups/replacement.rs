@@ -1,4 +1,4 @@
-//! A simulation of a volume that is emptied, and that nobody looks at for a month. Its invariants:
+//! A simulation of a volume that is emptied, and then ignored for a month. Its invariants:
 //!
 //! - the last backup with the data stays in the target
 //! - no backup of the empty volume is ever the clear choice of a restore or a rebuild

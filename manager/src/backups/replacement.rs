@@ -1,6 +1,6 @@
 //! Notices that a volume was replaced or emptied, and settles that. Pure.
 //!
-//! Until a restore or an admin settles it, the earlier backups do not expire, and nothing chooses a backup by itself.
+//! Until a restore or an admin settles it, the earlier backups do not expire, and no backup is chosen automatically.
 
 use std::collections::BTreeSet;
 

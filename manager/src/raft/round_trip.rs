@@ -28,7 +28,7 @@ impl RoundTrip {
         u32::try_from(self.0.as_millis()).unwrap_or(u32::MAX)
     }
 
-    /// Adds a sample. The estimate falls at once, and rises slowly.
+    /// Adds a sample. The estimate falls immediately, and rises slowly.
     pub fn record(&mut self, sample: Duration) {
         self.0 = sample.min(self.0 + RISE_MAX);
     }

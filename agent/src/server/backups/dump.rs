@@ -17,7 +17,7 @@ use super::{Run, restore, save};
 use crate::Error;
 use crate::capture::{Purpose, VolumeHooks};
 
-/// The number of parts that wait between a command and the backup helper, so that both can work at once.
+/// The number of parts that wait between a command and the backup helper, so that both work in parallel.
 const QUEUED_PARTS: usize = 8;
 
 /// A volume whose policy has a `dump` command.

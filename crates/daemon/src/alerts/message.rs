@@ -131,7 +131,7 @@ impl Message {
 }
 
 /// Escapes Slack's three control characters, and breaks mentions and Markdown links. An `@` inside a word, as in an
-/// image's digest or `root@host`, mentions nobody, and stays as it is so that commands can be pasted.
+/// image's digest or `root@host`, mentions no user, and stays as it is so that commands can be pasted.
 ///
 /// Source: <https://docs.slack.dev/messaging/formatting-message-text/>
 fn escape_for_chat(text: &str) -> String {

@@ -40,7 +40,7 @@ struct Tree {
     started: BTreeMap<i32, u64>,
 }
 
-/// Stops the exec `leader` and its descendants at once, and ends them in the background.
+/// Stops the exec `leader` and its descendants immediately, and ends them in the background.
 pub(super) fn end(leader: i32, ending: Ending, members: &Members) {
     let Some(process) = Process::read(leader) else { return };
     let mut tree = Tree { leader, ending, started: [(leader, process.started)].into() };
@@ -133,7 +133,7 @@ impl Tree {
         self.live().for_each(|process| process.kill());
     }
 
-    /// Lets the jobs of a terminal end by themselves, for example so that an editor can save its changes.
+    /// Lets the jobs of a terminal exit normally, for example so that an editor can save its changes.
     fn hang_up(&self, table: &[Process], stopwatch: &mut Stopwatch<'_>) {
         let mut jobs = self.leaves(table);
         jobs.retain(|job| job.pid != self.leader && !self.is_adopted(job));

@@ -98,7 +98,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Tells the repositories of `copy` that the copy which takes its place has other data.
+    /// Records in the repositories of `copy` that the copy which takes its place has other data.
     pub(super) fn abandon_backed_up(&mut self, copy: &ClusterVolume) -> Result<(), ApplyError> {
         let own = self.state.backups.all().filter(|it| is_backup_of(it, copy) && it.upkeep.volume_id.is_some());
         for mut repository in Vec::from_iter(own.cloned()) {

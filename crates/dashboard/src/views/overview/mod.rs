@@ -29,7 +29,7 @@ pub struct Overview {
     /// The most urgent first.
     problems: Vec<Problem>,
     omitted_problems: usize,
-    /// The number of volumes and host paths that have no backup, which is no problem by itself.
+    /// The number of volumes and host paths that have no backup, which alone is not a problem.
     without_backup: usize,
     nodes: Count,
     managers: Count,
