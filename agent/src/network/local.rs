@@ -379,7 +379,7 @@ impl NetworkController {
             wanted.has_embedded_dns |= active.has_embedded_dns;
             *active = wanted.into();
         }
-        self.apply_now().await.check_container(record.id, &self.published_ports(record))
+        self.apply_now().await.check_container(record.id, &self.needed_ports(record))
     }
 
     /// Returns the container's current interface names, in the order of its attachments.

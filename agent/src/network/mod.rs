@@ -308,6 +308,25 @@ impl NetworkController {
         }
     }
 
+    /// Returns the published ports without which the container must not start. Another revision's port cannot keep a
+    /// stable task from returning.
+    fn needed_ports(&self, record: &ContainerRecord) -> Vec<PortSpec> {
+        let mut ports = self.published_ports(record);
+        let assigned = self.assignments();
+
+        if let Some(task) = record.task.filter(|_| record.is_balanced())
+            && let Some(endpoint) = assigned.endpoints.get(&task.service)
+        {
+            let declared = crate::revisions::ports(endpoint, task.spec_version);
+            ports.retain(|port| {
+                declared
+                    .iter()
+                    .any(|own| own.protocol == port.protocol && own.published.or(port.published) == port.published)
+            });
+        }
+        ports
+    }
+
     /// Gives each port for which the user named no host IP the current default of the container's first network.
     pub fn apply_host_binding(&self, record: &mut ContainerRecord) {
         let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
@@ -416,7 +435,7 @@ impl NetworkController {
         }
 
         let applied = self.apply_now().await;
-        applied.check_container(record.id, &self.published_ports(record))
+        applied.check_container(record.id, &self.needed_ports(record))
     }
 
     /// Registers a running container whose network was set up before the daemon restarted. Call
