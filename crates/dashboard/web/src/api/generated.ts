@@ -148,6 +148,8 @@ users: Array<UserRow>, };
 
 export type Count = { ok: number, total: number, };
 
+export type DataRow = { name: string, node: string, stack: string | null, withoutDisk: Remnant | null, withoutNode: Remnant | null, withoutNodes: Remnant | null, };
+
 /**
  * What happened to an object between two releases.
  */
@@ -469,7 +471,11 @@ swarm: boolean, leader: string | null,
 /**
  * The most urgent first.
  */
-problems: Array<Problem>, omittedProblems: number, nodes: Count, managers: Count, services: Count, tasks: Count, stacks: number,
+problems: Array<Problem>, omittedProblems: number,
+/**
+ * The number of volumes and host paths that have no backup, which alone is not a problem.
+ */
+withoutBackup: number, nodes: Count, managers: Count, services: Count, tasks: Count, stacks: number,
 /**
  * Of the nodes that are ready and not drained.
  */
@@ -550,9 +556,14 @@ key: string, severity: Severity, kind: 'quorum' | 'node' | 'service' | 'maintena
 target: string, title: string, why: Why, };
 
 /**
+ * The table of `orca why STACK`.
+ */
+export type Protection = { rows: Array<DataRow>, gaps: Array<Problem>, notes: Array<string>, };
+
+/**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "failure", service: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, range: MetricsRange, } | { "view": "traffic", source: MetricsSource, range: MetricsRange, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "failure", service: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, range: MetricsRange, } | { "view": "traffic", source: MetricsSource, range: MetricsRange, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "protection", stack?: string | null, } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -567,6 +578,8 @@ export type ReleaseRow = { number: number, at: number | null, actor: string, rol
  * `None` if the previous release is no longer kept.
  */
 changes: Array<ServiceChange> | null, };
+
+export type Remnant = { name: string, at: number | null, };
 
 export type Replica = { task: string, name: string, health: Health, state: string, outdated: boolean, };
 
@@ -953,7 +966,7 @@ service: string | null, };
 /**
  * The data that the server sends for each variant of `Query`.
  */
-export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, failure: Failure | null, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, backups: Backups, alerts: Alerts, audit: Array<EventRow>, nodeAudit: NodeAudit, };
+export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, failure: Failure | null, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, backups: Backups, protection: Protection, alerts: Alerts, audit: Array<EventRow>, nodeAudit: NodeAudit, };
 
 /**
  * The named volumes of all nodes.
