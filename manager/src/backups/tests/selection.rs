@@ -26,7 +26,7 @@ fn chosen(world: &TestCluster, request: &RestoreBackupRequest) -> Vec<(String, B
     restore.volumes.into_iter().map(|(name, repository)| (name, repository.backups[0].id)).collect()
 }
 
-fn carry_out(world: &mut TestCluster, request: &RestoreBackupRequest) {
+fn run_restore(world: &mut TestCluster, request: &RestoreBackupRequest) {
     let restore = restore::prepare(&world.state, None, request).unwrap();
     commit(world, restore.changes());
     let changes = replacement::after_restore(&world.state, &restore, &[]);
@@ -132,7 +132,7 @@ fn replacement_is_not_chosen_before_or_after_the_data_is_restored() {
         assert!(message.contains(&format!("`orca backup restore --backup {:.12} data`", id.to_string())), "{message}");
     }
 
-    carry_out(&mut world, &of_backup(full));
+    run_restore(&mut world, &of_backup(full));
     assert_eq!(chosen(&world, &restore_data())[0].1, full);
 
     let next = back_up(&mut world, HOUR, FULL);
@@ -145,7 +145,7 @@ fn restoring_a_smaller_backup_is_no_replacement() {
     let small = back_up(&mut world, FIRST_DELAY, 100);
     back_up(&mut world, HOUR, FULL);
 
-    carry_out(&mut world, &of_backup(small));
+    run_restore(&mut world, &of_backup(small));
     back_up(&mut world, HOUR, 100);
     assert!(!first(&world).replaced_at.is_set());
 }
@@ -159,7 +159,7 @@ fn other_volume_is_a_replacement_but_a_moved_one_is_not() {
         assert!(!first(&world).replaced_at.is_set(), "{kind}");
 
         back_up_as(&mut world, kind, |_| VolumeId::from_random(u128::MAX / 3));
-        assert_eq!(first(&world).replaced_at, world.now, "{kind}");
+        assert_eq!(first(&world).replaced_at, first(&world).last_good().unwrap().at, "{kind}");
     }
 }
 
