@@ -12,8 +12,8 @@ use super::targets::{self, PASSWORD_CHECK};
 use crate::state::State;
 use crate::state::backups::{BackupChange, StoredTarget};
 
-/// Fails unless `store` has every good backup of a volume that is recorded for `stored`. Returns the changes that forget
-/// the backups of the cluster that it lacks: those are made too often for a copy to keep up, and the next one is due.
+/// Fails unless `store` has every good backup of a volume that is recorded for `stored`. Returns the changes that
+/// forget the backups of the cluster that it lacks: a copy cannot keep up with those, and the next one is due.
 pub async fn check(state: &State, stored: &StoredTarget, store: &SharedStore) -> Result<Vec<BackupChange>, Status> {
     let files = |path: &str| -> SharedStore { Arc::new(Prefix::new(store.clone(), path)) };
     let incomplete = |what: &str| {

@@ -1,4 +1,4 @@
-//! Refuses a standby that no node could hold. Pure.
+//! Refuses a standby that no node could hold.
 
 use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;

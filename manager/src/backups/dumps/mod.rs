@@ -1,8 +1,8 @@
 //! Restores dumps. Only a running database can load one, so a lost volume comes back in two steps: it is created
 //! empty, and the user repeats the restore once its service runs.
 //!
-//! - `plan`: which of the two a restore does. Pure
-//! - `unloaded`: the record of a volume that waits for its dump. Pure
+//! - `plan`: which of the two a restore does
+//! - `unloaded`: the record of a volume that waits for its dump
 
 mod plan;
 pub mod unloaded;

@@ -1,4 +1,4 @@
-//! Decides what the restore of a dump does. Pure.
+//! Decides what the restore of a dump does.
 
 use api::backup::RestoreBackupRequest;
 use model::{BackupContent, BackupMethod, BackupOwner, BackupRepository};

@@ -1,5 +1,5 @@
 //! The record of a volume that is empty or partly loaded, because its dump has yet to be restored. Such a volume is
-//! reported and gets no backups, so that the dump stays the newest one. Pure.
+//! reported and gets no backups, so that the dump stays the newest one.
 
 use std::collections::BTreeMap;
 

@@ -207,8 +207,8 @@ fn pinned_on(saved: &State, node: &Node) -> BTreeSet<String> {
     services.flat_map(|service| pinned_volumes(service, node)).collect()
 }
 
-/// Chooses the backup of `copy`, unless the operator must. A directory other than `target` comes last, because it was on
-/// a lost node.
+/// Chooses the backup of `copy`, unless the operator must. A directory other than `target` comes last, because it was
+/// on a lost node.
 fn newest_backup(
     saved: &State,
     copy: &ClusterVolume,
