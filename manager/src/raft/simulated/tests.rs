@@ -592,7 +592,13 @@ fn same_seed_gives_same_simulation_result() {
 #[test]
 fn simulation_detects_ack_before_fsync() {
     ACK_BEFORE_FSYNC.set(true);
-    assert!((0..80).any(|seed| run(seed).is_err()));
+
+    let is_detected = |seed| match std::panic::catch_unwind(|| run(seed)) {
+        Ok(result) => result.is_err(),
+        // openraft may be the first to notice that a leader has replaced a committed entry.
+        Err(panic) => panic.downcast_ref::<&str>().is_some_and(|text| text.contains("<= self.committed()")),
+    };
+    assert!((0..80).any(is_detected));
 }
 
 /// Checks that the simulation can detect a rule that runs while the log is applied.
