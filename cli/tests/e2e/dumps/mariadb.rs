@@ -10,6 +10,7 @@ const SERVICE: &str = r#"
         mariadb-install-db --force --datadir=/var/lib/mysql --skip-test-db --auth-root-authentication-method=socket
         echo "CREATE DATABASE $$MARIADB_DATABASE;" >/tmp/init.sql
         echo "GRANT ALL ON *.* TO root@'%' IDENTIFIED BY '$$(cat $$MARIADB_ROOT_PASSWORD_FILE)';" >>/tmp/init.sql
+        echo "GRANT USAGE ON *.* TO root@'%' WITH GRANT OPTION;" >>/tmp/init.sql
         exec mariadbd --user=root --datadir=/var/lib/mysql --skip-name-resolve --init-file=/tmp/init.sql
 "#;
 
