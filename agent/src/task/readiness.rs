@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use model::{EndpointMode, Health, Protocol, ServiceEndpoint};
+use model::{EndpointMode, Health, Protocol, ServiceEndpoint, TaskStatus};
 
 use super::{ContainerState, StateMachine};
 use crate::clock::Now;
@@ -43,7 +43,6 @@ pub fn must_open_port(service: &ServiceEndpoint, spec_version: u64) -> bool {
 }
 
 /// Describes the wait for a container to listen on `ports`, which `conjunction` joins, and where it `listens` instead.
-/// The managers and `explain` read these words.
 pub fn listen_message(ports: &BTreeSet<u16>, conjunction: &str, listens: &BTreeSet<SocketAddr>) -> String {
     let addresses = Vec::from_iter(ports.iter().take(NAMED_PORTS_MAX).map(|port| format!("0.0.0.0:{port}")));
     let target = if addresses.is_empty() { "its target port".into() } else { addresses.join(conjunction) };
@@ -53,7 +52,7 @@ pub fn listen_message(ports: &BTreeSet<u16>, conjunction: &str, listens: &BTreeS
     }
 
     let found = Vec::from_iter(listens.iter().take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
-    format!("{message}; it listens on {}", found.join(", "))
+    format!("{message}{}{}", TaskStatus::LISTENS_ELSEWHERE, found.join(", "))
 }
 
 impl StateMachine {

@@ -19,8 +19,6 @@ const SLOW_START: Duration = Duration::from_secs(120);
 
 /// How a node says that a route's port has no listener.
 pub(crate) const NOT_LISTENING: &str = "waiting for the container to listen on";
-/// What follows if the container has opened other ports.
-const LISTENS_ELSEWHERE: &str = "; it listens on ";
 
 /// How an object is doing, from the least to the most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,7 +74,7 @@ pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, st
         TaskState::Running if is_past_deadline(snapshot, task) => (Health::Failing, "not ready"),
         // A health check says how long its start may take, but a route that waits for its port does not.
         TaskState::Running if is_slow && status.message.contains(NOT_LISTENING) => (Health::Degraded, "not listening"),
-        TaskState::Running if status.message.contains(LISTENS_ELSEWHERE) => (Health::Degraded, "not listening"),
+        TaskState::Running if status.listens_elsewhere() => (Health::Degraded, "not listening"),
         TaskState::Running => (Health::Starting, "starting"),
         _ if is_slow => return as_reported(Health::Degraded),
         _ => return as_reported(Health::Starting),
@@ -264,4 +262,25 @@ fn is_converging(snapshot: &Snapshot, service: &Service) -> bool {
     let nodes = NodeFacts::new(service, snapshot.nodes());
     let is_settled = |task: &Task| task_health(snapshot, task).0 <= Health::Healthy;
     service.spec.is_swarm() && !has_converged(service, snapshot.tasks_of(service.id), &nodes, is_settled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_fixture::{started_container, task};
+
+    #[test]
+    fn task_that_listens_on_another_port_needs_attention_without_delay() {
+        let health = |message: &str| {
+            let mut task = task(1, 1, None);
+            task.status.state = TaskState::Running;
+            task.status.container =
+                Some(model::ContainerStatus { health: model::Health::Starting, ..started_container() });
+            task.status.message = format!("{NOT_LISTENING} 0.0.0.0:80{message}");
+            task_health(&Snapshot::default(), &task).0
+        };
+
+        assert_eq!(health(""), Health::Starting);
+        assert_eq!(health("; it listens on 0.0.0.0:8000"), Health::Degraded);
+    }
 }

@@ -410,6 +410,14 @@ impl ContainerStatus {
 }
 
 impl TaskStatus {
+    /// The words in a message that precede the addresses which a container has opened instead of the awaited ones.
+    pub const LISTENS_ELSEWHERE: &str = "; it listens on ";
+
+    /// Returns whether the container has passed its health check, if it has one, but listens only on other ports.
+    pub fn listens_elsewhere(&self) -> bool {
+        self.message.contains(Self::LISTENS_ELSEWHERE)
+    }
+
     /// Returns whether the message says more than the name of the state.
     pub fn has_detail(&self) -> bool {
         !self.message.is_empty() && self.message != self.state.to_string()

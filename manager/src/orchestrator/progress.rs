@@ -47,7 +47,7 @@ pub fn check(
     }
 
     let mut new = stalled.iter().filter_map(|slot| slot.current).filter(|_| service.has_new_target());
-    if let Some(task) = new.find(|task| published_ports::is_misdirected(task, now, plan)) {
+    if let Some(task) = new.find(|task| published_ports::listens_on_wrong_port(task, now, plan)) {
         return plan.commands.push(update::fail(state, service, status, ErrorText::public(not_serving_reason(task))));
     }
 

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use model::{ErrorText, NodeState, PortSpec, Service, Task, Timestamp};
+use model::{ErrorText, NodeState, PortSpec, PublishMode, Service, Task, Timestamp};
 
 use super::Plan;
 use crate::state::State;
 
-/// What a node adds to the status of a task that has passed its health check, if any, and listens on other ports.
-const LISTENS_ELSEWHERE: &str = "; it listens on ";
-/// How long such a task has to open a published port too. The old task may have stopped for it.
+/// How long a task that listens on other ports has to open a published one. The old task may have stopped for it.
 const ELSEWHERE_MAX: Duration = Duration::from_secs(15);
 
 /// Returns why a node cannot publish a port that the unfinished revision of `service` adds.
@@ -26,20 +24,19 @@ pub fn conflict(state: &State, service: &Service) -> Option<ErrorText> {
         return None;
     }
 
+    let has_ingress = service.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress);
+    let advice = if has_ingress { ". To publish it only where the service runs, use `mode: host`" } else { "" };
+
     state.nodes.values().filter(|node| node.state == NodeState::Ready).find_map(|node| {
         let reason = node.description.port_conflicts.get(&service.id)?;
-        added.iter().any(|port| reason.contains(port)).then(|| {
-            ErrorText::public(format!(
-                "node {} cannot publish its port: {reason}. With `mode: host`, only the nodes of its tasks do",
-                node.name()
-            ))
-        })
+        let text = || ErrorText::public(format!("node {} cannot publish its port: {reason}{advice}", node.name()));
+        added.iter().any(|port| reason.contains(port)).then(text)
     })
 }
 
 /// Returns whether `task` has kept listening on other ports than those that its revision publishes.
-pub fn is_misdirected(task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
+pub fn listens_on_wrong_port(task: &Task, now: Timestamp, plan: &mut Plan) -> bool {
     task.spec.required_ports.is_empty()
-        && task.status.message.contains(LISTENS_ELSEWHERE)
+        && task.status.listens_elsewhere()
         && plan.has_elapsed(task.meta.updated_at, ELSEWHERE_MAX, now)
 }
