@@ -87,17 +87,7 @@ async fn save_dump(run: &Run, dumped: &Dumped, label: Label) -> Result<VolumeRes
     let job = BackupDump { password: Password(volume.password.clone()), label, data };
     let (saved, ()) = tokio::try_join!(run.job(volume, "Dumping", job), read)?;
 
-    Ok(VolumeResult {
-        name: record.name,
-        snapshot: saved.snapshot,
-        files: saved.files,
-        bytes: saved.bytes,
-        added_bytes: saved.added_bytes,
-        created_at: record.created_at.0.unsigned_abs(),
-        labels: record.spec.labels,
-        is_dump: true,
-        ..VolumeResult::default()
-    })
+    Ok(VolumeResult { is_dump: true, ..save::volume_result(record, saved) })
 }
 
 /// Streams the dump of `volume` into its `restore` command.

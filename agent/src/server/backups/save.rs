@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use api::backup::{BackupOrder, OrderedVolume, RunResult, VolumeResult};
 use backup::Password;
-use backup::job::{Backup, Label, Origin};
+use backup::job::{Backup, Label, Origin, Saved};
 use model::{BackupMethod, BackupPolicy, Timestamp, VolumeClaims, VolumeId};
 use tonic::Status;
 
 use super::Run;
 use crate::capture::{Capture, Purpose, Request, VolumeHooks};
+use crate::mounts::VolumeRecord;
 use crate::offload::blocking;
 use crate::{Error, clock};
 
@@ -115,8 +116,15 @@ async fn upload(
         label,
     };
 
-    let saved = run.job(volume, "Uploading", job).await?;
-    let result = VolumeResult {
+    let mut saved = run.job(volume, "Uploading", job).await?;
+    let warning = saved.warning.take();
+    let headroom = (origin == Origin::Copy).then(|| capture.headroom.into());
+    Ok((VolumeResult { headroom, ..volume_result(record, saved) }, warning))
+}
+
+/// Describes the new snapshot of a volume.
+pub(super) fn volume_result(record: VolumeRecord, saved: Saved) -> VolumeResult {
+    VolumeResult {
         name: record.name,
         snapshot: saved.snapshot,
         files: saved.files,
@@ -124,10 +132,8 @@ async fn upload(
         added_bytes: saved.added_bytes,
         created_at: record.created_at.0.unsigned_abs(),
         labels: record.spec.labels,
-        headroom: (origin == Origin::Copy).then(|| capture.headroom.into()),
         ..VolumeResult::default()
-    };
-    Ok((result, saved.warning))
+    }
 }
 
 #[cfg(test)]
