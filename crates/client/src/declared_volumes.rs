@@ -29,8 +29,8 @@ pub async fn check<E: From<Status>>(
 
             let declared = match client.images.clone().get_declared_volumes(request).await {
                 Ok(reply) => reply.into_inner().paths.into_iter().collect(),
-                // The daemon is older than the client, or the managers will refuse the image with a better message.
-                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => continue,
+                // The managers will refuse the image with a better message.
+                Err(status) if status.code() == Code::PermissionDenied => continue,
                 Err(status) => return Err(status.into()),
             };
             let refusal = |reason| Status::invalid_argument(format!("service {}: {reason}", service.name));

@@ -89,7 +89,7 @@ async fn disk_rows(client: &mut Client, args: &UsageArgs) -> Result<Vec<Json>> {
     }
 
     let GetDiskUsageResponse { uses, free } = match client.node.get_disk_usage(GetDiskUsageRequest {}).await {
-        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => return Ok(Vec::new()),
+        Err(status) if status.code() == Code::PermissionDenied => return Ok(Vec::new()),
         response => response?.into_inner(),
     };
     let row = |name: &str, bytes: u64, remedy: &str| json!({ "Use": name, "Size": human::total_size(bytes), "Bytes": bytes, "Remedy": remedy });
