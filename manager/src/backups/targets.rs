@@ -276,7 +276,7 @@ pub async fn update(
     request.password.as_deref().map(password::check_form).transpose()?;
     let runner = &*session.runner;
 
-    // A running operation would go on with the former location or password.
+    // A running operation would continue with the former location or password.
     let is_exclusive = request.url.is_some() || request.password.is_some();
     let claimed = if is_exclusive { Some(claim_all(session, &request.name).await?) } else { None };
 

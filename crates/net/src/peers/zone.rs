@@ -23,7 +23,7 @@ pub const LOCAL_MAC: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
 /// The source address of every proxy between nodes: the IPv4 dummy address (RFC 7600), which no host owns. Conntrack
 /// zones distinguish the nodes.
 pub const TRANSIT_SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
-/// The source address between nodes of a client that has no IPv4 address of its own, such as netd on a host with only
+/// The source address between nodes of a client without an IPv4 address, such as netd on a host with only
 /// IPv6. It is from the block for IETF protocol assignments (RFC 6890), which is never routed.
 pub const ANONYMOUS_SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 16));
 /// Zone numbers that are never assigned. A zone's next hop is 169.254.X.Y, built from its number, and these would give

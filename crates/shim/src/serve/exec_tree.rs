@@ -1,8 +1,8 @@
 //! Ends an exec and its descendants without the container's other processes noticing.
 //!
-//! The child of a killed process passes to the container's PID 1. That may never reap it, or take its death for a crash
-//! of its own child, as PostgreSQL does. So all processes are stopped first. Then they end from the leaves up, and each
-//! parent is made to reap its children.
+//! The child of a killed process passes to the container's PID 1. That may never reap it, or mistake its death for a
+//! crash, as PostgreSQL does. So all processes are stopped first. Then they end from the leaves up, and each parent
+//! is made to reap its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
