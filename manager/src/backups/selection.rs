@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::backup::{RestoreBackupRequest, Selector};
 use model::access::Scope;
+use model::shell::quote;
 use model::{Backup, BackupChoice, BackupOwner, BackupRepository, Timestamp};
 use tonic::Status;
 
@@ -232,18 +233,12 @@ fn options(request: &RestoreBackupRequest) -> String {
     let Selector { target, copy, .. } = request.selector.clone().unwrap_or_default();
     let single = [("target", &target), ("copy", &copy), ("name", &request.name), ("node", &request.node)];
     let flags = single.into_iter().chain(request.paths.iter().map(|path| ("path", path)));
-    let flags = flags.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={} ", word(value)));
+    let flags = flags.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={} ", quote(value)));
     flags.chain(request.accept_data_loss.then(|| "--accept-data-loss ".to_owned())).collect()
 }
 
 fn words(texts: BTreeSet<&str>) -> String {
-    Vec::from_iter(texts.into_iter().map(word)).join(" ")
-}
-
-/// Quotes `text` for a shell, if that is necessary.
-fn word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    Vec::from_iter(texts.into_iter().map(quote)).join(" ")
 }
 
 fn damaged(what: &str) -> Status {

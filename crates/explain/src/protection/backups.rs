@@ -190,7 +190,7 @@ fn replacement(repository: &BackupRepository, now: Timestamp) -> Option<Finding<
             ago(earlier.at, now),
             human::total_size(earlier.bytes),
         ),
-        format!("To get that data back, run `orca backup restore --backup {:.12} {volume}`.", earlier.id.to_string()),
+        format!("To get that data back, run `orca backup restore --backup {} {volume}`.", earlier.short_id()),
         format!("If the change was intended, run `orca backup accept --target {target} --copy {owner} {volume}`."),
     ];
 

@@ -71,8 +71,8 @@ async fn save_current(session: &Session, load: &Load, current: Item) -> Result<S
 
     match operations::try_back_up(session, &[current], &[id]).await {
         Ok(_) => {
-            let saved = session.repository(id)?.last_good().map(|backup| backup.id.to_string());
-            Ok(format!("The previous data of volume {volume} is in the backup {:.12}.", saved.unwrap_or_default()))
+            let saved = session.repository(id)?.last_good().map(model::Backup::short_id);
+            Ok(format!("The previous data of volume {volume} is in the backup {}.", saved.unwrap_or_default()))
         }
         Err(status) if load.accepts_data_loss => {
             Ok(format!("The previous data of volume {volume} was not saved: {}", status.message()))
