@@ -31,7 +31,7 @@ pub fn with_groups(root: Command) -> Command {
     }
 
     template.push_str(&format!("\n{header}Options:{header:#}\n"));
-    template.push_str("{options}\n\nRun 'orca COMMAND --help' for more information on a command.");
+    template.push_str("{options}\n\nEach command has its own help: orca COMMAND --help");
     root.help_template(template)
 }
 

@@ -16,10 +16,10 @@ pub struct InspectArgs {
     /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Display total file sizes if the type is container
+    /// Include the disk usage of containers
     #[arg(short, long)]
     size: bool,
-    /// Only inspect objects of the given type: container, image, network, volume, service, task, node, secret, config
+    /// Look only for this kind of object: container, image, network, volume, service, task, node, secret, config
     #[arg(long = "type", value_name = "KIND")]
     kind: Option<String>,
     /// Names or IDs

@@ -70,8 +70,8 @@ struct GlobalArgs {
     /// DOCKER_HOST)
     #[arg(short = 'H', long, value_name = "ADDRESS")]
     host: Option<String>,
-    /// Name of the context to use to connect to the daemon (default: ORCA_CONTEXT, DOCKER_CONTEXT or the context set
-    /// with `orca context use`)
+    /// Context that selects the daemon (default: ORCA_CONTEXT, DOCKER_CONTEXT or the context set with `orca context
+    /// use`)
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
     /// Location of contexts, credentials and Docker's config.json (default: ORCA_CONFIG or ~/.orca for contexts,
@@ -82,7 +82,7 @@ struct GlobalArgs {
     log: LogArgs,
     #[command(flatten)]
     tls: crate::context::TlsOptions,
-    /// Print version information and quit
+    /// Print the version
     #[arg(short, long, action = clap::ArgAction::Version)]
     version: Option<bool>,
 }
@@ -95,7 +95,7 @@ enum Command {
     Down(Down),
     /// Manage Compose applications
     Compose(Box<compose::ComposeArgs>),
-    /// Create and run a new container from an image
+    /// Run a command in a new container
     #[command(disable_help_flag = true)]
     #[command(override_usage = RUN_USAGE)]
     Run(Box<container::run::RunArgs>),
@@ -105,54 +105,54 @@ enum Command {
     Create(Box<container::request::CreateArgs>),
     /// List containers
     Ps(container::ps::PsArgs),
-    /// Fetch the logs of a container or service
+    /// Show the logs of a container or service
     Logs(container::logs::LogsArgs),
-    /// Execute a command in a running container
+    /// Run another command inside a container
     Exec(container::exec::ExecArgs),
-    /// Attach local standard input, output, and error streams to a running container
+    /// Connect the terminal to a container's main process
     Attach(container::attach::AttachArgs),
-    /// Start one or more stopped containers
+    /// Start containers
     Start(container::start::StartArgs),
-    /// Stop one or more running containers
+    /// Stop containers
     Stop(container::stop::StopArgs),
-    /// Restart one or more containers
+    /// Stop containers and start them again
     Restart(container::stop::StopArgs),
-    /// Kill one or more running containers
+    /// Kill containers, or send them another signal
     Kill(container::kill::KillArgs),
-    /// Pause all processes within one or more containers
+    /// Freeze the processes of containers
     Pause(container::batch::ContainerNames),
-    /// Unpause all processes within one or more containers
+    /// Resume paused containers
     Unpause(container::batch::ContainerNames),
-    /// Update configuration of one or more containers
+    /// Change the resource limits or restart policy of containers
     Update(container::update::UpdateArgs),
     /// Rename a container
     Rename(container::rename::RenameArgs),
-    /// List port mappings or a specific mapping for the container
+    /// List a container's published ports
     Port(container::port::PortArgs),
     /// Forward local ports to a service, task or container on any node
     PortForward(port_forward::Args),
-    /// Display a live stream of container resource usage statistics
+    /// Watch the CPU, memory and I/O use of containers
     Stats(container::stats::StatsArgs),
-    /// Display the running processes of a container
+    /// List a container's processes
     Top(container::top::TopArgs),
-    /// Remove one or more containers
+    /// Remove containers
     Rm(container::remove::RemoveArgs),
-    /// Block until one or more containers stop, then print their exit codes
+    /// Wait for containers to exit, and print each exit code
     Wait(container::batch::ContainerNames),
-    /// Return low-level information on Orca objects
+    /// Show the details of any object
     Inspect(inspect::InspectArgs),
-    /// Copy files/folders between a container and the local filesystem
+    /// Copy files to or from a container
     Cp(container::copy::CopyArgs),
-    /// Inspect changes to files or directories on a container's filesystem
+    /// List the files that a container has added, changed or deleted
     Diff(container::diff::DiffArgs),
-    /// Export a container's filesystem as a tar archive
+    /// Write a container's files to a tar archive
     Export(container::export::ExportArgs),
-    /// Create a new image from a container's changes
+    /// Save a container as an image
     Commit(container::commit::CommitArgs),
     /// Manage containers
     #[command(subcommand)]
     Container(ContainerCommand),
-    /// Build an image from a Dockerfile
+    /// Build a Dockerfile into an image
     Build(Box<build::BuildArgs>),
     /// Manage builds
     #[command(subcommand)]
@@ -162,7 +162,7 @@ enum Command {
     Buildx(buildx::BuildxCommand),
     /// List images
     Images(image::ListArgs),
-    /// Import the contents from a tarball to create a filesystem image
+    /// Create an image from a tar archive of files
     Import(image::ImportArgs),
     /// Load images from a tar archive or standard input
     Load(image::LoadArgs),
@@ -172,22 +172,22 @@ enum Command {
     Push(image::PushArgs),
     /// Search a registry for images
     Search(registry::SearchArgs),
-    /// Log in to a registry
+    /// Save credentials for a registry
     Login(registry::LoginArgs),
-    /// Log out from a registry
+    /// Remove the saved credentials for a registry
     Logout(registry::LogoutArgs),
-    /// Save one or more images to a tar archive
+    /// Write images to a tar archive
     Save(image::SaveArgs),
     /// Create a tag that refers to an existing image
     Tag(image::TagArgs),
-    /// Show the history of an image
+    /// List the steps that built an image
     History(image::HistoryArgs),
-    /// Remove one or more images
+    /// Remove images
     Rmi(image::RemoveArgs),
     /// Manage images
     #[command(subcommand)]
     Image(ImageCommand),
-    /// Manage image manifests and manifest lists
+    /// Inspect manifests and assemble multi-platform images
     #[command(subcommand)]
     Manifest(manifest::ManifestCommand),
     /// Run a self-hosted image registry
@@ -200,7 +200,7 @@ enum Command {
     /// Manage backups of volumes
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Get real-time events from the node
+    /// Follow the node's events
     Events(system::events::EventsArgs),
     /// Manage networks
     #[command(subcommand, alias = "net")]
@@ -266,7 +266,7 @@ enum Command {
     /// Manage contexts (named daemon connections)
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Display system-wide information
+    /// Show a summary of the daemon and its host
     Info(system::InfoArgs),
     /// Show the client and daemon versions
     Version(system::VersionArgs),

@@ -34,13 +34,13 @@ pub struct TlsOptions {
     /// Use mutual TLS for tcp:// and verify the daemon (default: ORCA_TLS_VERIFY)
     #[arg(long)]
     tlsverify: bool,
-    /// Trust certificates signed only by this CA (default: ca.pem in ORCA_CERT_PATH or ~/.docker)
+    /// CA that must have signed the daemon's certificate (default: ca.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlscacert: Option<PathBuf>,
-    /// Path to TLS certificate file (default: cert.pem in ORCA_CERT_PATH or ~/.docker)
+    /// File with the client's certificate (default: cert.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlscert: Option<PathBuf>,
-    /// Path to TLS key file (default: key.pem in ORCA_CERT_PATH or ~/.docker)
+    /// File with the client's private key (default: key.pem in ORCA_CERT_PATH or ~/.docker)
     #[arg(long, value_name = "FILE")]
     tlskey: Option<PathBuf>,
 }

@@ -49,7 +49,7 @@ pub struct LogArgs {
     /// Enable debug logging to standard error
     #[arg(short = 'D', long)]
     debug: bool,
-    /// Set the logging level: debug, info, warn, error or fatal
+    /// Least severe messages to log: debug, info, warn, error or fatal
     #[arg(short, long, value_name = "LEVEL", value_parser = level)]
     log_level: Option<LevelFilter>,
 }

@@ -8,10 +8,10 @@ use super::ValueError;
 /// The networks of a new container. Addresses and aliases apply to the first one.
 #[derive(Debug, Default, clap::Args)]
 pub struct NetworkArgs {
-    /// Connect the container to a network: NAME, none, host, or name=NAME,ip=ADDRESS,alias=NAME,…
+    /// Network to join: NAME, none, host, or name=NAME,ip=ADDRESS,alias=NAME,…
     #[arg(long, alias = "net", value_name = "NETWORK")]
     pub network: Vec<String>,
-    /// Add a network-scoped alias for the container
+    /// Another DNS name for the container on its network
     #[arg(long, alias = "net-alias", value_name = "NAME")]
     network_alias: Vec<String>,
     /// IPv4 address of the container on the network
@@ -20,7 +20,7 @@ pub struct NetworkArgs {
     /// IPv6 address of the container on the network
     #[arg(long)]
     ip6: Option<String>,
-    /// Container IPv4/IPv6 link-local addresses
+    /// Link-local address for the container's interface, IPv4 or IPv6
     #[arg(long, value_name = "ADDRESS")]
     link_local_ip: Vec<String>,
     /// Container MAC address

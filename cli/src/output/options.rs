@@ -19,13 +19,13 @@ static OPTIONS: OnceLock<OutputOptions> = OnceLock::new();
 /// Flags that control the output of `compose` commands.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OutputArgs {
-    /// Control when to print ANSI control characters: never, always or auto
+    /// When to use colours and cursor movement: never, always or auto
     #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true)]
     ansi: Option<Ansi>,
-    /// Do not print ANSI control characters (deprecated: use --ansi never)
+    /// Print plain text (deprecated: use --ansi never)
     #[arg(long, hide = true, conflicts_with = "ansi")]
     no_ansi: bool,
-    /// Set type of progress output: auto, tty, plain, json or quiet
+    /// How to show progress: auto, tty, plain, json or quiet
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true, global = true)]
     progress: Option<ProgressMode>,
     /// Maximum number of images to pull in parallel, -1 for unlimited

@@ -25,13 +25,13 @@ pub enum PullPolicy {
 /// The pull-related flags of `run` and `create`.
 #[derive(Debug, Clone, Args)]
 pub struct PullFlags {
-    /// Pull image before creating the container: always, missing, never
+    /// When to pull the image: always, missing, never
     #[arg(long = "pull", value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     policy: PullPolicy,
-    /// Set platform if the image is multi-platform, such as linux/arm64
+    /// Platform to choose from a multi-platform image, such as linux/arm64
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
     platform: Option<String>,
-    /// Suppress the pull output
+    /// Hide the progress of pulls
     #[arg(short, long)]
     quiet: bool,
 }

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// The `--insecure` flag, shared by the commands that contact a registry.
 #[derive(Debug, Args)]
 pub struct InsecureArgs {
-    /// Allow communication with an insecure registry (plain HTTP or an unverified certificate)
+    /// Accept a registry with plain HTTP or an unverified certificate
     #[arg(long)]
     insecure: bool,
 }

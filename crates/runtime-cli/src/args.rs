@@ -198,7 +198,7 @@ pub struct RunArgs {
     /// Do not wait for the container
     #[arg(short, long)]
     pub detach: bool,
-    /// Do not delete the container after it exits
+    /// Keep the container's state after it exits
     #[arg(long)]
     pub keep: bool,
     /// Has no effect, because this runtime is never a subreaper

@@ -33,7 +33,7 @@ pub enum Command {
     Rebuild(Box<rebuild::RebuildArgs>),
     /// Read all data of backups, and check that they can be restored
     Verify(operations::VerifyArgs),
-    /// Remove one or more backups
+    /// Remove backups
     #[command(alias = "remove")]
     Rm(operations::RemoveArgs),
 }

@@ -38,35 +38,35 @@ pub struct BuildArgs {
     /// Set a build-time variable; KEY alone takes its value from the environment
     #[arg(long, value_name = "KEY[=VALUE]")]
     build_arg: Vec<String>,
-    /// Set metadata for the image
+    /// Add a label to the image
     #[arg(long, value_name = "KEY[=VALUE]")]
     label: Vec<String>,
     /// Add an annotation to a pushed or exported image; LEVEL is manifest (default), index, manifest-descriptor or
     /// index-descriptor
     #[arg(long, value_name = "[LEVEL:]KEY=VALUE")]
     annotation: Vec<String>,
-    /// Set the target build stage (default: the last stage)
+    /// Stage to build (default: the last one)
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
-    /// Do not use the cache when building the image
+    /// Run every step again, ignoring the cache
     #[arg(long)]
     no_cache: bool,
-    /// Do not use the cache for the specified stages
+    /// Run the steps of these stages again, ignoring the cache
     #[arg(long, value_name = "STAGE", value_delimiter = ',')]
     no_cache_filter: Vec<String>,
-    /// Always attempt to pull all referenced images
+    /// Check the registry for newer versions of the images that the build uses
     #[arg(long)]
     pull: bool,
-    /// Suppress the build output and print the image ID on success
+    /// Print only the ID of the built image
     #[arg(short, long)]
     quiet: bool,
-    /// Set the type of progress output: auto, plain, tty, quiet or rawjson
+    /// How to show progress: auto, plain, tty, quiet or rawjson
     #[arg(long, default_value = "auto", value_name = "TYPE", env = "BUILDKIT_PROGRESS", value_parser = ProgressMode::parse)]
     progress: ProgressMode,
-    /// Write the image ID to a file
+    /// Save the image's ID in this file
     #[arg(long, value_name = "FILE")]
     iidfile: Option<String>,
-    /// Write build result metadata to a file as JSON
+    /// Save a JSON description of the result in this file
     #[arg(long, value_name = "FILE")]
     metadata_file: Option<String>,
     /// Set the target platforms, such as linux/amd64,linux/arm64; with several, the node stores only the image for its
@@ -90,7 +90,7 @@ pub struct BuildArgs {
     /// NAME=oci-layout://DIRECTORY[:TAG|@DIGEST]
     #[arg(long, value_name = "NAME=SOURCE")]
     build_context: Vec<String>,
-    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
+    /// Let RUN --mount=type=ssh use an SSH agent or keys: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
     /// External cache source: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
@@ -100,7 +100,7 @@ pub struct BuildArgs {
     /// stages; type=inline is always enabled
     #[arg(long, value_name = "CACHE")]
     cache_to: Vec<String>,
-    /// Allow an extra privileged entitlement: device, network.host or security.insecure
+    /// Grant the build an entitlement: device, network.host or security.insecure
     #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', hide_possible_values = true)]
     #[arg(value_parser = ["device", "network.host", "security.insecure", ""])]
     allow: Vec<String>,
@@ -110,10 +110,10 @@ pub struct BuildArgs {
     /// Build the Dockerfile, or only check it
     #[arg(long, value_name = "METHOD", value_parser = ["build", "check"])]
     call: Option<String>,
-    /// Set the networking mode for RUN instructions: default, none or host
+    /// Network that RUN instructions use: default, none or host
     #[arg(long, value_name = "NETWORK", hide_possible_values = true, value_parser = ["default", "none", "host", ""])]
     network: Option<String>,
-    /// Add a custom host-to-IP mapping for RUN instructions
+    /// Add an entry to /etc/hosts for RUN instructions
     #[arg(long, value_name = "HOST:ADDRESS", value_delimiter = ',', value_parser = flags::extra_host)]
     add_host: Vec<HostEntry>,
     /// Size of /dev/shm for RUN instructions
@@ -122,7 +122,7 @@ pub struct BuildArgs {
     /// Ulimit for RUN instructions: NAME=SOFT[:HARD]
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     ulimit: Vec<(String, Ulimit)>,
-    /// Set the parent cgroup for RUN instructions
+    /// Run the RUN instructions below this cgroup
     #[arg(long, value_name = "PARENT")]
     cgroup_parent: Option<String>,
     /// Memory limit for RUN instructions
@@ -131,19 +131,19 @@ pub struct BuildArgs {
     /// Limit on memory plus swap, or -1 for unlimited swap
     #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap)]
     memory_swap: Option<i64>,
-    /// CPU shares (relative weight) for RUN instructions
+    /// Relative share of CPU time for RUN instructions
     #[arg(short, long, value_name = "WEIGHT")]
     cpu_shares: Option<u64>,
-    /// Limit the CPU CFS (Completely Fair Scheduler) period
+    /// Length of the period for --cpu-quota, in microseconds
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_period: Option<u64>,
-    /// Limit the CPU CFS (Completely Fair Scheduler) quota
+    /// CPU time allowed per period, in microseconds
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_quota: Option<i64>,
-    /// CPUs in which to allow execution, such as 0-2,4
+    /// Use only these CPUs, such as 0-2,4
     #[arg(long, value_name = "CPUS")]
     cpuset_cpus: Option<String>,
-    /// Memory nodes in which to allow execution, such as 0-1
+    /// Use only these NUMA memory nodes, such as 0-1
     #[arg(long, value_name = "NODES")]
     cpuset_mems: Option<String>,
 

@@ -10,7 +10,7 @@ use crate::error::Result;
 /// Subcommands of `orca builder`.
 #[derive(Debug, Subcommand)]
 pub enum BuilderCommand {
-    /// Build an image from a Dockerfile
+    /// Build a Dockerfile into an image
     Build(Box<BuildArgs>),
     /// Remove build cache
     Prune(prune::PruneArgs),

@@ -13,13 +13,13 @@ use crate::output::{format, human, terminal};
 /// Arguments of `orca builder prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
     /// Provide filter values: until=TIME, id=ID, description=TEXT or type[!]=TYPE
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Amount of disk space to keep for the most recently used cache
+    /// Keep this much of the most recently used cache
     #[arg(long, visible_alias = "reserved-space", value_name = "BYTES", value_parser = flags::bytes)]
     keep_storage: Option<u64>,
     /// Remove cache only until it is this small

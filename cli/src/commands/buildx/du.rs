@@ -19,7 +19,7 @@ pub struct UsageArgs {
     /// Provide filter values: until=TIME, id=ID, description=TEXT or type[!]=TYPE
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Format the output: table, pretty, json or a Go template
+    /// Output format: table, pretty, json or a Go template
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
     /// Show the details of each cache record

@@ -13,7 +13,7 @@ use crate::output::table::Table;
 /// Arguments of `orca buildx ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Format the output: table, json or a Go template
+    /// Output format: table, json or a Go template
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }

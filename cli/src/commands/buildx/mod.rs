@@ -20,7 +20,7 @@ pub enum BuildxCommand {
     /// Build the targets of a bake file, with Docker's buildx plugin
     #[command(alias = "f")]
     Bake(bake::BakeArgs),
-    /// Build an image from a Dockerfile
+    /// Build a Dockerfile into an image
     #[command(alias = "b")]
     Build(Box<BuildArgs>),
     /// Create a builder, which is another name for the daemon

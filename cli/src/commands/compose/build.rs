@@ -36,22 +36,22 @@ pub struct BuildArgs {
     /// Memory limit for RUN instructions
     #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
     memory: Option<u64>,
-    /// Do not use the cache when building images
+    /// Run every build step again, ignoring the cache
     #[arg(long)]
     no_cache: bool,
-    /// Always attempt to pull newer versions of base images
+    /// Check the registry for newer base images
     #[arg(long)]
     pull: bool,
     /// Push service images after building them
     #[arg(long)]
     push: bool,
-    /// Suppress the build output
+    /// Hide build output
     #[arg(short, long)]
     quiet: bool,
-    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
+    /// Let RUN --mount=type=ssh use an SSH agent or keys: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
-    /// Also build dependencies (transitively)
+    /// Also build direct and indirect dependencies
     #[arg(long)]
     with_dependencies: bool,
     /// Services to build (default: all)

@@ -15,7 +15,7 @@ use crate::output::dry_run;
 pub struct CommitArgs {
     #[command(flatten)]
     options: CommitOptions,
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
     /// Service name

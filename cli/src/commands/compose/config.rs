@@ -17,31 +17,31 @@ use crate::registry;
 /// Arguments of `orca compose config`.
 #[derive(Debug, Args)]
 pub struct ConfigArgs {
-    /// Format the output: yaml or json, or table with --variables
+    /// Output format: yaml or json, or table with --variables
     #[arg(long, value_parser = ["yaml", "json", "table"])]
     format: Option<String>,
-    /// Only validate the configuration, don't print anything
+    /// Check the configuration without printing it
     #[arg(short, long)]
     quiet: bool,
-    /// Print the service names, one per line
+    /// List only the names of the services
     #[arg(long)]
     services: bool,
-    /// Print the volume names, one per line
+    /// List only the names of the volumes
     #[arg(long)]
     volumes: bool,
-    /// Print the network names, one per line
+    /// List only the names of the networks
     #[arg(long)]
     networks: bool,
-    /// Print the model names, one per line
+    /// List only the names of the models
     #[arg(long)]
     models: bool,
-    /// Print the image names, one per line
+    /// List only the names of the images
     #[arg(long)]
     images: bool,
-    /// Print the profile names, one per line
+    /// List only the names of the profiles
     #[arg(long)]
     profiles: bool,
-    /// Print the environment used for interpolation
+    /// List the variables that interpolation can use, with their values
     #[arg(long)]
     environment: bool,
     /// Print the variables used in the Compose files and their default values
@@ -53,22 +53,22 @@ pub struct ConfigArgs {
     /// Print the configuration hash of a service, or * for all services
     #[arg(long, value_name = "SERVICE")]
     hash: Option<String>,
-    /// Don't interpolate environment variables
+    /// Leave variables as they are
     #[arg(long)]
     no_interpolate: bool,
     /// Don't add defaults, generated names and implied dependencies
     #[arg(long)]
     no_normalize: bool,
-    /// Don't resolve file paths
+    /// Leave relative paths as they are
     #[arg(long)]
     no_path_resolution: bool,
-    /// Don't resolve service env files
+    /// Keep env_file instead of merging it into environment
     #[arg(long)]
     no_env_resolution: bool,
     /// Don't check that the resources referenced by services exist
     #[arg(long)]
     no_consistency: bool,
-    /// Pin image tags to digests
+    /// Look up each image's digest and add it to the name
     #[arg(long)]
     resolve_image_digests: bool,
     /// Print an override file that pins images to digests

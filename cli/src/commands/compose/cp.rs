@@ -19,10 +19,10 @@ pub struct CopyArgs {
     /// Include containers created by `compose run`
     #[arg(long)]
     all: bool,
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// SERVICE:PATH, a local path, or - to read a tar archive from standard input
+    /// SERVICE:PATH, a local path, or - for a tar archive on standard input
     source: String,
     /// SERVICE:PATH, a local path, or - to write a tar archive to standard output
     target: String,

@@ -20,11 +20,11 @@ use crate::output::{reporter, terminal};
 /// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Args)]
 pub struct CreateFlags {
-    /// Pull images before creating containers: always, missing, never, build, or policy (use each service's
+    /// When to pull images: always, missing, never, build, or policy (use each service's
     /// pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
-    /// Pull without printing progress information
+    /// Hide the progress of pulls
     #[arg(long)]
     quiet_pull: bool,
     /// Build images before creating containers, even if they exist
@@ -33,25 +33,25 @@ pub struct CreateFlags {
     /// Do not build an image, even if it is missing
     #[arg(long)]
     no_build: bool,
-    /// Suppress the build output
+    /// Hide build output
     #[arg(long)]
     quiet_build: bool,
     /// Scale a service to the given number of containers
     #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     scale: Vec<(String, u32)>,
-    /// Recreate containers even if their configuration and image haven't changed
+    /// Replace containers even if nothing has changed
     #[arg(long, conflicts_with = "no_recreate")]
     force_recreate: bool,
-    /// Don't recreate existing containers, even if their configuration has changed
+    /// Keep existing containers, even outdated ones
     #[arg(long)]
     no_recreate: bool,
-    /// Remove containers for services not defined in the Compose file
+    /// Remove the containers of services that the Compose file no longer has
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = compat::go_bool)]
     pub remove_orphans: Option<bool>,
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     allow_public: bool,
-    /// Assume yes to all prompts: use remote Compose files, and recreate volumes whose definition has changed (their
+    /// Answer yes to all: use remote Compose files, and recreate volumes whose definition has changed (their
     /// data is lost)
     #[arg(short, long, alias = "y")]
     pub yes: bool,

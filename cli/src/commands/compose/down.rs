@@ -19,10 +19,10 @@ pub struct DownArgs {
     /// Also remove named and anonymous volumes (their data is lost)
     #[arg(short, long, alias = "volume")]
     volumes: bool,
-    /// Also remove services not defined in the Compose file, and containers created by `compose run`
+    /// Also remove services that the Compose file no longer has, and containers created by `compose run`
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Remove images used by services: "local" for images that were built for the project, or "all"
+    /// Also remove the services' images: "local" for images that were built for the project, or "all"
     #[arg(long, value_name = "TYPE", value_enum, hide_possible_values = true)]
     rmi: Option<RemoveImages>,
     /// Seconds to wait after the stop signal before sending SIGKILL

@@ -14,13 +14,13 @@ use crate::output::format;
 /// Arguments of `orca compose events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Output events as a stream of JSON objects
+    /// Print each event as a JSON object
     #[arg(long)]
     json: bool,
-    /// Show all events created since this time
+    /// Start with the events from this time
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Stream events until this time
+    /// Stop at this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Services to show events for (default: all)

@@ -15,19 +15,19 @@ use crate::output::{dry_run, terminal};
 /// Arguments of `orca compose exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// Run the command in the background
+    /// Start the command and return without waiting
     #[arg(short, long)]
     detach: bool,
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// Disable pseudo-TTY allocation
+    /// Run without a terminal
     #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
     no_tty: bool,
     /// Keep standard input open (enabled by default)
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: bool,
-    /// Allocate a pseudo-TTY (enabled by default when run from a terminal)
+    /// Give the command a terminal (enabled by default when run from a terminal)
     #[arg(short, long)]
     tty: bool,
     #[command(flatten)]

@@ -15,10 +15,10 @@ use crate::output::dry_run;
 /// Arguments of `orca compose export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     index: u32,
-    /// Write to a file instead of standard output
+    /// File to write (default: standard output)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Service name

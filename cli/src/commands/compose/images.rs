@@ -19,10 +19,10 @@ use crate::output::table::Table;
 /// Arguments of `orca compose images`.
 #[derive(Debug, Args)]
 pub struct ImagesArgs {
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Format the output: table or json
+    /// Output format: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
     /// Services to list (default: all)

@@ -13,10 +13,10 @@ use crate::output::progress;
 /// Arguments of `orca compose kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// Signal to send to the containers
+    /// Name or number of the signal
     #[arg(short, long, default_value = "SIGKILL")]
     signal: String,
-    /// Also kill the containers of services not defined in the Compose file
+    /// Also kill the containers of services that the Compose file no longer has
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
     /// Services to kill (default: all)

@@ -26,10 +26,10 @@ pub struct LogsArgs {
     /// Don't print the container name before each line
     #[arg(long)]
     no_log_prefix: bool,
-    /// Produce monochrome output
+    /// Use no colours
     #[arg(long)]
     no_color: bool,
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, value_name = "NUMBER")]
     index: Option<u32>,
     /// Services to show logs for (default: all)

@@ -24,10 +24,10 @@ pub struct LsArgs {
     /// Filter output by project name: name=PATTERN
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only display project names
+    /// Print only project names
     #[arg(short, long)]
     quiet: bool,
-    /// Format the output: table or json
+    /// Output format: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
 }

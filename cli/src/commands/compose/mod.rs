@@ -93,13 +93,13 @@ enum Command {
     Up(Box<UpArgs>),
     /// Create containers for services without starting them
     Create(Box<create::CreateArgs>),
-    /// Stop and remove containers and networks
+    /// Stop the project, and remove its containers and networks
     Down(WithYes<DownArgs>),
     /// List containers
     Ps(ps::PsArgs),
-    /// List images used by the created containers
+    /// List the images of the project's containers
     Images(images::ImagesArgs),
-    /// Build or rebuild services
+    /// Build the services' images
     Build(Box<WithYes<build::BuildArgs>>),
     /// Pull service images
     Pull(WithYes<pull::PullArgs>),
@@ -107,15 +107,15 @@ enum Command {
     Push(WithYes<push::PushArgs>),
     /// Publish the application's Compose files to a registry, for use with -f oci://REPOSITORY[:TAG]
     Publish(publish::PublishArgs),
-    /// View output from containers
+    /// Show the logs of services
     Logs(logs::LogsArgs),
-    /// Execute a command in a running container
+    /// Run another command inside a container
     Exec(exec::ExecArgs),
-    /// Copy files/folders between a service container and the local filesystem
+    /// Copy files to or from a service's container
     Cp(cp::CopyArgs),
-    /// Export a service container's filesystem as a tar archive
+    /// Write the files of a service's container to a tar archive
     Export(export::ExportArgs),
-    /// Create a new image from a service container's changes
+    /// Save a service's container as an image
     Commit(commit::CommitArgs),
     /// Stop services without removing their containers
     Stop(WithYes<stop::StopArgs>),
@@ -125,23 +125,23 @@ enum Command {
     Restart(restart::RestartArgs),
     /// Pause services
     Pause(select::ServiceNames),
-    /// Unpause services
+    /// Resume paused services
     Unpause(select::ServiceNames),
-    /// Force stop service containers, or send them a signal
+    /// Kill the services' containers, or send them another signal
     Kill(kill::KillArgs),
-    /// Display the running processes
+    /// List the processes of the services' containers
     Top(select::ServiceNames),
-    /// Display a live stream of container resource usage statistics
+    /// Watch the CPU, memory and I/O use of containers
     Stats(stats::StatsArgs),
     /// Print the public port for a port binding
     Port(port::PortArgs),
-    /// Receive real-time events from containers
+    /// Follow the events of the project's containers
     Events(events::EventsArgs),
-    /// Attach local standard input, output, and error streams to a service's running container
+    /// Connect the terminal to the main process of a service's container
     Attach(attach::AttachArgs),
-    /// Block until service containers stop
+    /// Wait for the services' containers to exit
     Wait(wait::WaitArgs),
-    /// Run a one-off command on a service
+    /// Run a command in a new container of a service
     Run(Box<WithYes<run::RunArgs>>),
     /// Remove stopped service containers
     Rm(rm::RemoveArgs),
@@ -151,7 +151,7 @@ enum Command {
     Volumes(volumes::VolumesArgs),
     /// List Compose projects
     Ls(ls::LsArgs),
-    /// Parse, resolve and render the Compose file in canonical format
+    /// Print the Compose files merged, with variables and defaults filled in
     Config(WithYes<config::ConfigArgs>),
     /// Start the application and update its containers when local files change
     Watch(WithYes<watch::WatchArgs>),

@@ -26,7 +26,7 @@ pub struct ProjectArgs {
     /// Project name
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
-    /// Specify a profile to enable
+    /// Enable the services of this profile
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
     /// Specify an environment file to use instead of .env
@@ -38,7 +38,7 @@ pub struct ProjectArgs {
     /// Show what would be done without making changes
     #[arg(long, global = true)]
     dry_run: bool,
-    /// Include all resources, even those not used by services
+    /// Keep the networks, volumes, secrets and configs that no service uses
     #[arg(long)]
     all_resources: bool,
     /// Generate names as Compose V1 did, such as project_service_1

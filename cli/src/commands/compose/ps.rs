@@ -30,19 +30,19 @@ pub struct PsArgs {
     /// Filter containers by status
     #[arg(long, value_name = "STATE")]
     status: Vec<String>,
-    /// Include containers of services not defined in the Compose file (enabled by default)
+    /// Also list the containers of services that the Compose file no longer has (enabled by default)
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     orphans: bool,
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
     /// Only display service names
     #[arg(long)]
     services: bool,
-    /// Don't truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
-    /// Format the output: table, json, a Go template, or "table TEMPLATE" to include headers
+    /// Output format: table, json, a Go template, or "table TEMPLATE" to include headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
     /// Services to list (default: all)

@@ -25,13 +25,13 @@ pub struct PublishArgs {
     /// OCI artifact specification version: 1.1, or 1.0 for older registries (default: detected automatically)
     #[arg(long, value_name = "VERSION", value_parser = ["1.0", "1.1"])]
     oci_version: Option<String>,
-    /// Pin image tags to digests
+    /// Look up each image's digest and add it to the name
     #[arg(long)]
     resolve_image_digests: bool,
     /// Include environment variables and env files in the published artifact
     #[arg(long)]
     with_env: bool,
-    /// Assume "yes" as the answer to all prompts
+    /// Answer yes to every question
     #[arg(short, long)]
     yes: bool,
     /// Repository to publish to, as REPOSITORY[:TAG]

@@ -26,19 +26,19 @@ const QUEUE_CAPACITY: usize = 64;
 /// Arguments of `orca compose pull`.
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// Ignore images that can be built
+    /// Skip services that have a build section
     #[arg(long)]
     ignore_buildable: bool,
     /// Pull what is available, and only warn about images that fail
     #[arg(long)]
     ignore_pull_failures: bool,
-    /// Also pull services declared as dependencies
+    /// Also pull the images of dependencies
     #[arg(long)]
     include_deps: bool,
     /// Apply a pull policy: missing (only images that the node doesn't have) or always
     #[arg(long, value_name = "POLICY", value_parser = ["missing", "always"])]
     policy: Option<String>,
-    /// Pull without printing progress information
+    /// Hide the progress of pulls
     #[arg(short, long)]
     quiet: bool,
     /// Services to pull (default: all)

@@ -17,10 +17,10 @@ pub struct PushArgs {
     /// Push what is available, and only warn about images that fail
     #[arg(long)]
     ignore_push_failures: bool,
-    /// Also push images of services declared as dependencies
+    /// Also push the images of dependencies
     #[arg(long)]
     include_deps: bool,
-    /// Push without printing progress information
+    /// Hide the progress of pushes
     #[arg(short, long)]
     quiet: bool,
     /// Services to push (default: all)

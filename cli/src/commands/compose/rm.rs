@@ -16,13 +16,13 @@ use crate::output::{dry_run, format, progress, reporter, terminal};
 /// Arguments of `orca compose rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Don't ask to confirm removal
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
-    /// Stop the containers, if required, before removing
+    /// Stop running containers first
     #[arg(short, long)]
     stop: bool,
-    /// Remove any anonymous volumes attached to the containers
+    /// Also remove the containers' anonymous volumes
     #[arg(short, long)]
     volumes: bool,
     /// Services to remove (default: all)

@@ -25,13 +25,13 @@ use crate::{compat, stdio};
 /// Arguments of `orca compose run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run the container in the background and print its ID
+    /// Print the container's ID and return without waiting
     #[arg(short, long)]
     detach: bool,
-    /// Automatically remove the container when it exits
+    /// Remove the container after it exits
     #[arg(long)]
     rm: bool,
-    /// Assign a name to the container
+    /// Name of the container
     #[arg(long)]
     name: Option<String>,
     /// Override the entrypoint (split into words as in a shell); an empty value clears it
@@ -40,16 +40,16 @@ pub struct RunArgs {
     /// Set environment variables
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     env: Vec<String>,
-    /// Set environment variables from a file
+    /// File of environment variables to set
     #[arg(long, value_name = "FILE")]
     env_from_file: Vec<PathBuf>,
     /// Run as the specified user and group
     #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
-    /// Working directory inside the container
+    /// Directory in which the command starts
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Add or override a label
+    /// Set a label on the container
     #[arg(short, long, alias = "labels", value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     label: Vec<String>,
     /// Mount a volume or a host path
@@ -67,7 +67,7 @@ pub struct RunArgs {
     /// Build images before starting the container, even if they exist
     #[arg(long)]
     build: bool,
-    /// Suppress the build output
+    /// Hide build output
     #[arg(long)]
     quiet_build: bool,
     /// Don't start the services that this service depends on
@@ -79,22 +79,22 @@ pub struct RunArgs {
     /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Disable pseudo-TTY allocation
+    /// Run without a terminal
     #[arg(short = 'T', long = "no-tty", alias = "no-TTY", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = compat::go_bool)]
     no_tty: Option<bool>,
-    /// Allocate a pseudo-TTY (enabled by default when run from a terminal)
+    /// Give the command a terminal (enabled by default when run from a terminal)
     #[arg(short, long, conflicts_with = "no_tty")]
     tty: bool,
     /// Keep standard input open (enabled by default)
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: bool,
-    /// Pull images before running: always, missing, never, or policy (use each service's pull_policy)
+    /// When to pull images: always, missing, never, or policy (use each service's pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
-    /// Pull without printing progress information
+    /// Hide the progress of pulls
     #[arg(long)]
     quiet_pull: bool,
-    /// Remove containers for services not defined in the Compose file
+    /// Remove the containers of services that the Compose file no longer has
     #[arg(long)]
     remove_orphans: bool,
     /// Suppress pull and build progress

@@ -20,7 +20,7 @@ pub struct ServiceNames {
 /// Selects one container of a service.
 #[derive(Debug, Args)]
 pub struct ContainerSelector {
-    /// Index of the container if the service has multiple replicas
+    /// Number of the replica, for a service that has several
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
     pub index: u32,
 }

@@ -13,7 +13,7 @@ use crate::output::reporter;
 /// Arguments of `orca compose start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
-    /// Wait for services to be running and healthy
+    /// Return only when the services are running and healthy
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait, in seconds

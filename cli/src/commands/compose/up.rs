@@ -23,10 +23,10 @@ use crate::output::reporter;
 /// Arguments of `orca up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// Detached mode: run containers in the background
+    /// Start the containers and return, without following their logs
     #[arg(short, long)]
     detach: bool,
-    /// Wait for services to be running and healthy; implies --detach
+    /// Return only when the services are running and healthy; implies --detach
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait, in seconds
@@ -40,19 +40,19 @@ pub struct UpArgs {
     /// Recreate the dependencies of the named services, even if they haven't changed
     #[arg(long, conflicts_with = "no_recreate")]
     always_recreate_deps: bool,
-    /// Recreate anonymous volumes instead of reusing those of the previous containers; the old volumes are kept
+    /// Give recreated containers new anonymous volumes; the old volumes are kept
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
     renew_anon_volumes: bool,
-    /// Don't start the services after creating them
+    /// Only create the containers
     #[arg(long)]
     no_start: bool,
-    /// Stop all containers if any container exits
+    /// Stop the project as soon as one container exits
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
     abort_on_container_exit: bool,
-    /// Stop all containers if any container exits with a non-zero code
+    /// Stop the project as soon as one container exits with a non-zero code
     #[arg(long, conflicts_with_all = ["detach", "wait", "abort_on_container_exit"])]
     abort_on_container_failure: bool,
-    /// Return the exit code of the selected service's container; implies --abort-on-container-exit unless
+    /// Exit with the code of this service's container; implies --abort-on-container-exit unless
     /// --abort-on-container-failure is given
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait"])]
     exit_code_from: Option<String>,
@@ -60,13 +60,13 @@ pub struct UpArgs {
     /// Ctrl-C
     #[arg(short, long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Restrict attaching to the specified services, even if their `attach` is false
+    /// Follow the logs of only these services, even if their `attach` is false
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait", "attach_dependencies"])]
     attach: Vec<String>,
-    /// Also attach to the log output of dependencies
+    /// Also follow the logs of dependencies
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
     attach_dependencies: bool,
-    /// Do not attach (stream logs) to the specified services
+    /// Leave out the logs of these services
     #[arg(long, value_name = "SERVICE")]
     no_attach: Vec<String>,
     /// Watch local files and update the containers as configured in `develop.watch`
@@ -78,7 +78,7 @@ pub struct UpArgs {
     /// Don't print the container name before each log line
     #[arg(long)]
     no_log_prefix: bool,
-    /// Produce monochrome output
+    /// Use no colours
     #[arg(long)]
     no_color: bool,
     /// Show timestamps

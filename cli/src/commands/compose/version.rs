@@ -11,7 +11,7 @@ pub struct VersionArgs {
     /// Show only the version number
     #[arg(long)]
     short: bool,
-    /// Format the output: pretty or json
+    /// Output format: pretty or json
     #[arg(short, long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
 }

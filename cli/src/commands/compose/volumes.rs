@@ -13,10 +13,10 @@ use crate::output::format::{self, Format};
 /// Arguments of `orca compose volumes`.
 #[derive(Debug, Args)]
 pub struct VolumesArgs {
-    /// Only display volume names
+    /// Print only volume names
     #[arg(short, long)]
     quiet: bool,
-    /// Format the output: table or json
+    /// Output format: table or json
     #[arg(long, default_value = "table", value_parser = format::parse)]
     format: Format,
     /// Services whose volumes to list (default: all)

@@ -23,10 +23,10 @@ use crate::output::screen::{self, Stream};
 /// Arguments of `orca compose watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// Do not build and start services before watching
+    /// Only watch, without building and starting the services first
     #[arg(long)]
     no_up: bool,
-    /// Prune dangling images on rebuild (use --prune=false to keep them)
+    /// Remove dangling images after a rebuild (use --prune=false to keep them)
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::compat::go_bool, hide_default_value = true, hide_possible_values = true)]
     prune: bool,
     /// Hide build output

@@ -31,8 +31,7 @@ pub struct AttachArgs {
 /// The `--detach-keys` flag.
 #[derive(Debug, Clone, Args)]
 pub struct DetachKeysArgs {
-    /// Override the key sequence for detaching from a container (default: detachKeys in ~/.docker/config.json, or
-    /// ctrl-p,ctrl-q)
+    /// Keys that detach from the container (default: detachKeys in ~/.docker/config.json, or ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS")]
     pub detach_keys: Option<String>,
 }
@@ -40,7 +39,7 @@ pub struct DetachKeysArgs {
 /// The `--sig-proxy` flag.
 #[derive(Debug, Clone, Args)]
 pub struct SigProxyArgs {
-    /// Proxy received signals to the process
+    /// Forward the signals that this command receives to the container
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub sig_proxy: bool,
 }

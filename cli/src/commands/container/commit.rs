@@ -24,13 +24,13 @@ pub struct CommitOptions {
     /// Author, such as "Ann Other <ann@example.org>"
     #[arg(short, long)]
     author: Option<String>,
-    /// Apply a Dockerfile instruction to the created image
+    /// Change the image's configuration with a Dockerfile instruction
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Commit message
     #[arg(short, long)]
     message: Option<String>,
-    /// Pause the container during the commit
+    /// Pause the container while its files are read
     #[arg(short, long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pause: bool,
 }

@@ -15,20 +15,20 @@ use crate::stdio::{self, AttachEnd};
 /// Arguments of `orca exec`.
 #[derive(Debug, Args)]
 pub struct ExecArgs {
-    /// Detached mode: run the command in the background
+    /// Start the command and return without waiting
     #[arg(short, long)]
     detach: bool,
     /// Keep standard input open and forward it to the command
     #[arg(short, long)]
     interactive: bool,
-    /// Allocate a pseudo-TTY
+    /// Give the command a terminal
     #[arg(short, long)]
     tty: bool,
     #[command(flatten)]
     keys: DetachKeysArgs,
     #[command(flatten)]
     process: ProcessArgs,
-    /// Read environment variables from a file
+    /// File of environment variables to set
     #[arg(long, value_name = "FILE")]
     env_file: Vec<std::path::PathBuf>,
     /// Name or ID of a container, or the name of a service for its first healthy replica
@@ -47,7 +47,7 @@ pub struct ProcessArgs {
     /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     pub user: Option<String>,
-    /// Working directory inside the container
+    /// Directory in which the command starts
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
     /// Give the command all capabilities

@@ -14,7 +14,7 @@ use crate::output::archive;
 /// Arguments of `orca export`.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Write to a file instead of standard output
+    /// File to write (default: standard output)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Container name or ID

@@ -9,7 +9,7 @@ use crate::error::Result;
 /// Arguments of `orca kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// Signal to send to the container
+    /// Name or number of the signal
     #[arg(short, long, default_value = "SIGKILL")]
     signal: String,
     /// Container names or IDs

@@ -15,34 +15,34 @@ pub struct LimitArgs {
     /// Memory soft limit
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     memory_reservation: Option<u64>,
-    /// Swap limit equal to memory plus swap (-1 for unlimited swap)
+    /// Limit on memory and swap together (-1 for unlimited swap)
     #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap, allow_hyphen_values = true)]
     memory_swap: Option<i64>,
     /// Number of CPUs
     #[arg(long, value_name = "NUMBER", value_parser = flags::nano_cpus)]
     cpus: Option<u64>,
-    /// CPU shares (relative weight)
+    /// Share of CPU time relative to other containers
     #[arg(short, long, value_name = "WEIGHT")]
     cpu_shares: Option<u64>,
-    /// Limit CPU CFS (Completely Fair Scheduler) period
+    /// Length of the period for --cpu-quota, in microseconds
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_period: Option<u64>,
-    /// Limit CPU CFS (Completely Fair Scheduler) quota
+    /// CPU time allowed per period, in microseconds
     #[arg(long, value_name = "MICROSECONDS", allow_hyphen_values = true)]
     cpu_quota: Option<i64>,
-    /// Limit CPU real-time period in microseconds
+    /// Length of the period for --cpu-rt-runtime, in microseconds
     #[arg(long, value_name = "MICROSECONDS")]
     cpu_rt_period: Option<u64>,
-    /// Limit CPU real-time runtime in microseconds
+    /// Real-time CPU time allowed per period, in microseconds
     #[arg(long, value_name = "MICROSECONDS", allow_hyphen_values = true)]
     cpu_rt_runtime: Option<i64>,
-    /// CPUs in which to allow execution, such as 0-2,4
+    /// Use only these CPUs, such as 0-2,4
     #[arg(long, value_name = "CPUS")]
     cpuset_cpus: Option<String>,
-    /// Memory nodes in which to allow execution, such as 0-1
+    /// Use only these NUMA memory nodes, such as 0-1
     #[arg(long, value_name = "NODES")]
     cpuset_mems: Option<String>,
-    /// Block IO (relative weight), between 10 and 1000
+    /// Share of disk I/O relative to other containers, from 10 to 1000
     #[arg(long, value_name = "WEIGHT")]
     blkio_weight: Option<u16>,
     /// Limit the number of processes and threads (-1 for unlimited)

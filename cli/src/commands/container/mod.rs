@@ -40,7 +40,7 @@ use crate::error::Result;
 /// Manage containers
 #[derive(Debug, Subcommand)]
 pub enum ContainerCommand {
-    /// Create and run a new container from an image
+    /// Run a command in a new container
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca container run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
     Run(Box<run::RunArgs>),
@@ -51,50 +51,50 @@ pub enum ContainerCommand {
     /// List containers
     #[command(alias = "ps", alias = "list")]
     Ls(ps::PsArgs),
-    /// Fetch the logs of a container or service
+    /// Show the logs of a container or service
     Logs(logs::LogsArgs),
-    /// Execute a command in a running container
+    /// Run another command inside a container
     Exec(exec::ExecArgs),
-    /// Attach local standard input, output, and error streams to a running container
+    /// Connect the terminal to a container's main process
     Attach(attach::AttachArgs),
     /// Remove all stopped containers
     Prune(prune::PruneArgs),
-    /// Start one or more stopped containers
+    /// Start containers
     Start(start::StartArgs),
-    /// Stop one or more running containers
+    /// Stop containers
     Stop(stop::StopArgs),
-    /// Restart one or more containers
+    /// Stop containers and start them again
     Restart(stop::StopArgs),
-    /// Kill one or more running containers, or send them a signal
+    /// Kill containers, or send them another signal
     Kill(kill::KillArgs),
-    /// Pause all processes within one or more containers
+    /// Freeze the processes of containers
     Pause(batch::ContainerNames),
-    /// Unpause all processes within one or more containers
+    /// Resume paused containers
     Unpause(batch::ContainerNames),
-    /// Update the resource limits or restart policy of one or more containers
+    /// Change the resource limits or restart policy of containers
     Update(update::UpdateArgs),
     /// Rename a container
     Rename(rename::RenameArgs),
-    /// List port mappings or a specific mapping for the container
+    /// List a container's published ports
     Port(port::PortArgs),
-    /// Display a live stream of container resource usage statistics
+    /// Watch the CPU, memory and I/O use of containers
     Stats(stats::StatsArgs),
-    /// Display the running processes of a container
+    /// List a container's processes
     Top(top::TopArgs),
-    /// Remove one or more containers
+    /// Remove containers
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
-    /// Block until one or more containers stop, then print their exit codes
+    /// Wait for containers to exit, and print each exit code
     Wait(batch::ContainerNames),
-    /// Display detailed information on one or more containers
+    /// Show the details of containers
     Inspect(inspect::InspectArgs),
-    /// Copy files/folders between a container and the local filesystem
+    /// Copy files to or from a container
     Cp(copy::CopyArgs),
-    /// Inspect changes to files or directories on a container's filesystem
+    /// List the files that a container has added, changed or deleted
     Diff(diff::DiffArgs),
-    /// Export a container's filesystem as a tar archive
+    /// Write a container's files to a tar archive
     Export(export::ExportArgs),
-    /// Create a new image from a container's changes
+    /// Save a container as an image
     Commit(commit::CommitArgs),
 }
 

@@ -11,7 +11,7 @@ use crate::{clock, docker_config};
 /// Arguments of `orca container prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
     /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]

@@ -19,28 +19,28 @@ use crate::output::{human, ports};
 /// Arguments of `orca ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Show all containers (default shows just running)
+    /// Include containers that are not running
     #[arg(short, long)]
     all: bool,
-    /// Filter output based on conditions provided, such as status=exited or label=KEY
+    /// List only matching containers, such as status=exited or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Show the n last created containers (includes all states)
+    /// List only this many of the newest containers, running or not
     #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = -1, allow_negative_numbers = true)]
     last: i64,
-    /// Show the latest created container (includes all states)
+    /// List only the newest container, running or not
     #[arg(short, long)]
     latest: bool,
-    /// Don't truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
-    /// Only display container IDs
+    /// Print only container IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Display total file sizes
+    /// Include each container's disk usage
     #[arg(short, long)]
     size: bool,
 }

@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 /// Arguments of `orca rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Force the removal of a running container (uses SIGKILL)
+    /// Kill a running container first
     #[arg(short, long)]
     force: bool,
     /// Remove the specified link, given as CONTAINER/ALIAS
     #[arg(short, long)]
     link: bool,
-    /// Remove anonymous volumes associated with the container
+    /// Also remove the container's anonymous volumes
     #[arg(short, long)]
     volumes: bool,
     /// Container names or IDs

@@ -22,23 +22,23 @@ use crate::opts::{invalid, mounts};
 /// The flags that describe a new container.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Assign a name to the container
+    /// Name of the container
     #[arg(long)]
     pub name: Option<String>,
-    /// Automatically remove the container and its anonymous volumes when it exits
+    /// Remove the container and its anonymous volumes after it exits
     #[arg(long)]
     pub rm: bool,
-    /// Allocate a pseudo-TTY
+    /// Give the command a terminal
     #[arg(short, long)]
     pub tty: bool,
-    /// Keep standard input open even if not attached
+    /// Give the container a standard input that stays open
     #[arg(short, long)]
     pub interactive: bool,
     /// Set an environment variable; KEY alone takes its value from the local environment, or unsets the variable if it
     /// has none
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     pub env: Vec<String>,
-    /// Read environment variables from a file
+    /// File of environment variables to set
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
     /// Mount a volume or a host path: [SOURCE:]TARGET[:ro]
@@ -50,7 +50,7 @@ pub struct CreateArgs {
     /// Attach a volume, bind, image or tmpfs mount to the container: type=…,source=…,target=…
     #[arg(long, value_name = "FIELDS")]
     pub mount: Vec<String>,
-    /// Mount volumes from the specified container
+    /// Mount the same volumes as this container
     #[arg(long, value_name = "CONTAINER[:ro]")]
     pub volumes_from: Vec<String>,
     /// Volume driver for the volumes of --volume
@@ -59,18 +59,18 @@ pub struct CreateArgs {
     /// Mount the API socket at /var/run/docker.sock, which gives the container root access to the host
     #[arg(long)]
     pub use_api_socket: bool,
-    /// Publish a container's port to the host: [IP:][PUBLISHED:]TARGET[/udp]
+    /// Forward a port of the host to the container: [IP:][PUBLISHED:]TARGET[/udp]
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
-    /// Expose a port or a range of ports, to be published only with -P: PORT[-PORT][/udp]
+    /// Declare ports, which only -P publishes: PORT[-PORT][/udp]
     #[arg(long, value_name = "PORT")]
     pub expose: Vec<String>,
-    /// Publish all exposed ports to free host ports
+    /// Give every exposed port a free port on the host
     #[arg(short = 'P', long)]
     pub publish_all: bool,
     #[command(flatten)]
     pub networks: NetworkArgs,
-    /// Add a link to another container (sets a host name alias, but no environment variables)
+    /// Reach another container under a host name alias (sets no environment variables)
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     pub link: Vec<String>,
     #[command(flatten)]
@@ -78,13 +78,13 @@ pub struct CreateArgs {
     /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     pub user: Option<String>,
-    /// Add additional groups to join
+    /// Add the process to a supplementary group
     #[arg(long, value_name = "GROUP")]
     pub group_add: Vec<String>,
-    /// Working directory inside the container
+    /// Directory in which the command starts
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
-    /// Override the default ENTRYPOINT of the image; an empty value clears it
+    /// Run this instead of the image's ENTRYPOINT; an empty value clears it
     #[arg(long, value_name = "PROGRAM")]
     pub entrypoint: Option<String>,
     /// Container host name
@@ -102,7 +102,7 @@ pub struct CreateArgs {
     /// Add an OCI annotation to the container
     #[arg(long, value_name = "KEY=VALUE")]
     pub annotation: Vec<String>,
-    /// Mount the container's root filesystem as read-only
+    /// Make the root filesystem read-only
     #[arg(long)]
     pub read_only: bool,
     /// Give the container all capabilities and devices, and disable confinement
@@ -114,22 +114,22 @@ pub struct CreateArgs {
     /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_drop: Vec<String>,
-    /// Restart policy to apply when the container exits: no, always, unless-stopped or on-failure[:max]
+    /// When to restart the container after it exits: no, always, unless-stopped or on-failure[:max]
     #[arg(long, value_name = "POLICY", value_parser = flags::restart)]
     pub restart: Option<RestartPolicy>,
-    /// Signal to stop the container
+    /// Signal that asks the container to stop
     #[arg(long, value_name = "SIGNAL")]
     pub stop_signal: Option<String>,
     /// Seconds to wait after the stop signal before sending SIGKILL; -1 waits indefinitely
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     pub stop_timeout: Option<i64>,
-    /// Add a custom host-to-IP mapping
+    /// Add an entry to /etc/hosts
     #[arg(long, value_name = "HOST:ADDRESS")]
     pub add_host: Vec<String>,
-    /// Set custom DNS servers
+    /// DNS server to use
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<model::NameServer>,
-    /// Set custom DNS search domains
+    /// Search domain for DNS lookups
     #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub dns_search: Vec<String>,
     /// Set DNS options
@@ -144,31 +144,31 @@ pub struct CreateArgs {
     /// Size of /dev/shm
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     pub shm_size: Option<u64>,
-    /// Add a host device to the container: PATH[:PATH][:rwm], or a CDI device such as vendor.com/class=name
+    /// Give the container a device of the host: PATH[:PATH][:rwm], or a CDI device such as vendor.com/class=name
     #[arg(long, value_name = "DEVICE", value_parser = flags::device_flag)]
     pub device: Vec<flags::DeviceFlag>,
-    /// GPU devices to add to the container: all, a number, or "device=ID,…"
+    /// GPUs that the container may use: all, a number, or "device=ID,…"
     #[arg(long, value_name = "GPUS", value_parser = flags::gpus)]
     pub gpus: Vec<DeviceRequest>,
     /// Adjust the container's OOM killer score
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,
-    /// Logging driver for the container: json-file, local, journald, syslog, fluentd, gelf or none
+    /// Where the container's logs go: json-file, local, journald, syslog, fluentd, gelf or none
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
     /// Log driver options
     #[arg(long, value_name = "KEY=VALUE")]
     pub log_opt: Vec<String>,
-    /// Shell command to run to check health
+    /// Shell command that tests the container's health
     #[arg(long, value_name = "COMMAND")]
     pub health_cmd: Option<String>,
     /// Time between health checks
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_interval: Option<Duration>,
-    /// Maximum time to allow one health check to run
+    /// Time after which a health check counts as failed
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_timeout: Option<Duration>,
-    /// Consecutive failures needed to report unhealthy
+    /// Number of failed checks in a row that make the container unhealthy
     #[arg(long, value_name = "NUMBER")]
     pub health_retries: Option<u32>,
     /// Start period during which failed health checks do not count
@@ -180,7 +180,7 @@ pub struct CreateArgs {
     /// Disable any health check, including the image's HEALTHCHECK
     #[arg(long, conflicts_with_all = ["health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period"])]
     pub no_healthcheck: bool,
-    /// Run an init inside the container that forwards signals and reaps processes
+    /// Start the command under an init process, which passes on signals and reaps zombies
     #[arg(long)]
     pub init: bool,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::stdio;
 /// Arguments of `orca run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run container in background and print container ID
+    /// Print the container's ID and return without waiting
     #[arg(short, long)]
     detach: bool,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub struct StreamArgs {
     /// Attach only to these streams: stdin, stdout, stderr
     #[arg(short, long, value_name = "STREAM", value_parser = ["stdin", "stdout", "stderr"], ignore_case = true)]
     pub attach: Vec<String>,
-    /// Write the container ID to the file, which must not exist
+    /// Save the container's ID in this file, which must not exist
     #[arg(long, value_name = "FILE")]
     pub cidfile: Option<String>,
 }

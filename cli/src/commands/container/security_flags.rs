@@ -11,56 +11,56 @@ use crate::opts::{ValueError, flags};
 /// Namespace, security and resource limit options
 #[derive(Debug, Default, Args)]
 pub struct IsolationArgs {
-    /// PID namespace to use: host or container:NAME
+    /// Share a PID namespace: host or container:NAME
     #[arg(long, value_name = "MODE")]
     pid: Option<String>,
-    /// IPC mode to use: none, private, shareable, host, or container:NAME
+    /// IPC namespace: none, private, shareable, host, or container:NAME
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
-    /// UTS namespace to use: host
+    /// Share a UTS namespace: host
     #[arg(long, value_name = "MODE")]
     uts: Option<String>,
-    /// User namespace to use: host, keep-id or keep-id:uid=UID,gid=GID
+    /// User namespace: host, keep-id or keep-id:uid=UID,gid=GID
     #[arg(long, value_name = "MODE")]
     userns: Option<model::UsernsMode>,
-    /// Cgroup namespace to use: host or private
+    /// Whose cgroup namespace the container has: host or private
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<String>,
     /// Prepare the container for systemd: true (if the command is systemd; the default), false or always
     #[arg(long, value_name = "MODE")]
     systemd: Option<String>,
-    /// Optional parent cgroup for the container
+    /// Create the container's cgroup below this one
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
     /// Security options: apparmor=PROFILE, label=…, no-new-privileges, seccomp=FILE|builtin|unconfined,
     /// systempaths=unconfined, writable-cgroups=true
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Add a rule to the cgroup allowed devices list: TYPE MAJOR:MINOR ACCESS
+    /// Allow access to devices by number: TYPE MAJOR:MINOR ACCESS
     #[arg(long, value_name = "RULE")]
     device_cgroup_rule: Vec<String>,
-    /// Runtime to use for this container
+    /// Name of the OCI runtime
     #[arg(long, value_name = "NAME")]
     runtime: Option<String>,
-    /// Tune container memory swappiness (0 to 100)
+    /// How readily the kernel swaps out the container's memory (0 to 100)
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
     memory_swappiness: Option<i64>,
     /// Disable the OOM killer
     #[arg(long)]
     oom_kill_disable: bool,
-    /// Block IO weight (relative device weight): PATH:WEIGHT
+    /// Share of one device's I/O relative to other containers: PATH:WEIGHT
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     blkio_weight_device: Vec<ThrottleDevice>,
-    /// Limit read rate (bytes per second) from a device: PATH:BYTES
+    /// Bytes per second that may be read from a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
     device_read_bps: Vec<ThrottleDevice>,
-    /// Limit write rate (bytes per second) to a device: PATH:BYTES
+    /// Bytes per second that may be written to a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
     device_write_bps: Vec<ThrottleDevice>,
-    /// Limit read rate (IO per second) from a device: PATH:NUMBER
+    /// Reads per second allowed on a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     device_read_iops: Vec<ThrottleDevice>,
-    /// Limit write rate (IO per second) to a device: PATH:NUMBER
+    /// Writes per second allowed on a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
     device_write_iops: Vec<ThrottleDevice>,
 }

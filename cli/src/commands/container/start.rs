@@ -13,10 +13,10 @@ use crate::error::{Error, Result};
 /// Arguments of `orca start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
-    /// Attach STDOUT/STDERR and forward signals
+    /// Show the container's output, and pass signals on to it
     #[arg(short, long)]
     attach: bool,
-    /// Attach container's STDIN
+    /// Pass standard input to the container
     #[arg(short, long)]
     interactive: bool,
     #[command(flatten)]

@@ -26,13 +26,13 @@ pub struct StatsArgs {
 /// Display options for resource usage statistics
 #[derive(Debug, Args)]
 pub struct DisplayArgs {
-    /// Show all containers (default shows just running)
+    /// Include containers that are not running
     #[arg(short, long)]
     pub all: bool,
-    /// Disable streaming stats and only pull the first result
+    /// Print one sample and exit
     #[arg(long)]
     pub no_stream: bool,
-    /// Do not truncate output
+    /// Show values in full
     #[arg(long)]
     pub no_trunc: bool,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

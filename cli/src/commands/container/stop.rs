@@ -10,10 +10,10 @@ use crate::error::Result;
 /// Arguments of `orca stop` and `orca restart`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
-    /// Seconds to wait before killing the container (-1 to wait indefinitely)
+    /// Seconds that the container has to stop before it is killed (-1 to wait indefinitely)
     #[arg(short, long, alias = "time", value_name = "SECONDS", allow_negative_numbers = true)]
     pub timeout: Option<i64>,
-    /// Signal to send to the container
+    /// Name or number of the signal
     #[arg(short, long)]
     pub signal: Option<String>,
     /// Container names or IDs

@@ -16,7 +16,7 @@ use crate::opts::flags;
 pub struct UpdateArgs {
     #[command(flatten)]
     limits: LimitArgs,
-    /// Restart policy to apply when a container exits: no, always, unless-stopped, on-failure[:max]
+    /// When to restart the container after it exits: no, always, unless-stopped, on-failure[:max]
     #[arg(long, value_name = "POLICY", value_parser = flags::restart)]
     restart: Option<RestartPolicy>,
     /// Container names or IDs

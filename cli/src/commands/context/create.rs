@@ -17,7 +17,7 @@ pub struct CreateArgs {
     /// host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE
     #[arg(long, value_name = "KEY=VALUE,...")]
     docker: Vec<String>,
-    /// Create the context from a named context
+    /// Copy the settings of this context
     #[arg(long, value_name = "CONTEXT")]
     from: Option<String>,
     /// Context name

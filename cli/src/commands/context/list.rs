@@ -13,7 +13,7 @@ use crate::output::format::{self, Format, Listing, natural_key};
 /// Arguments of `orca context ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only show context names
+    /// Print only context names
     #[arg(short, long)]
     quiet: bool,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

@@ -30,19 +30,19 @@ use use_context::{UseArgs, use_context};
 pub enum ContextCommand {
     /// Create a context
     Create(CreateArgs),
-    /// Export a context to a tar archive
+    /// Write a context to a tar archive
     Export(ExportArgs),
     /// Import a context from a tar archive
     Import(ImportArgs),
-    /// Display detailed information on one or more contexts
+    /// Show the details of contexts
     Inspect(InspectArgs),
     /// List contexts
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Remove one or more contexts
+    /// Remove contexts
     #[command(alias = "remove")]
     Rm(RemoveArgs),
-    /// Print the name of the current context
+    /// Show which context is in use
     Show,
     /// Update a context
     Update(UpdateArgs),

@@ -10,7 +10,7 @@ use crate::output::format;
 /// Arguments of `orca context rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Force the removal of a context in use
+    /// Remove the context even if it is in use
     #[arg(short, long)]
     force: bool,
     /// Context names

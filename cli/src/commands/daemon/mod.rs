@@ -55,7 +55,7 @@ pub struct DaemonArgs {
     /// Directory for the daemon's sockets (rootless: ~/.local/share/orca/run)
     #[arg(long, global = true, default_value = DEFAULT_RUN_DIR, value_name = "DIR")]
     run_dir: PathBuf,
-    /// Set the logging level: error, warn, info, debug, trace, or a list such as info,openraft=debug
+    /// Least severe messages to log: error, warn, info, debug, trace, or a list such as info,openraft=debug
     #[arg(long, default_value = DEFAULT_LOG_FILTER, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
     /// Enable debug logging, whatever the value of --log

@@ -26,10 +26,10 @@ pub struct TcpArgs {
     /// Accept clients with a certificate from this CA as admins (default: /etc/orca/tls/ca.pem)
     #[arg(long, value_name = "FILE")]
     tlscacert: Option<PathBuf>,
-    /// Path to the daemon's TLS certificate file (default: /etc/orca/tls/cert.pem)
+    /// File with the daemon's certificate (default: /etc/orca/tls/cert.pem)
     #[arg(long, value_name = "FILE")]
     tlscert: Option<PathBuf>,
-    /// Path to the daemon's TLS key file (default: /etc/orca/tls/key.pem)
+    /// File with the daemon's private key (default: /etc/orca/tls/key.pem)
     #[arg(long, value_name = "FILE")]
     tlskey: Option<PathBuf>,
 }

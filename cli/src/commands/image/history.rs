@@ -21,13 +21,13 @@ const EARLIEST_REAL_TIME: Timestamp = Timestamp(946_684_800 * 1_000_000_000);
 /// Arguments of `orca history`.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// Only show image IDs
+    /// Print only image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Don't truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
-    /// Print sizes and dates in human readable format (--human=false for bytes and timestamps)
+    /// Show sizes with units and dates as ages (--human=false for bytes and timestamps)
     #[arg(short = 'H', long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     human: bool,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

@@ -13,10 +13,10 @@ use crate::output::format;
 /// Arguments of `orca import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// Apply a Dockerfile instruction to the created image
+    /// Change the image's configuration with a Dockerfile instruction
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
-    /// Set the commit message for the imported image
+    /// Comment for the image's history
     #[arg(short, long)]
     message: Option<String>,
     /// Platform of the image, such as linux/arm64

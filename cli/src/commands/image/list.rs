@@ -23,13 +23,13 @@ pub struct ListArgs {
     /// Show digests
     #[arg(long)]
     digests: bool,
-    /// Filter output based on conditions provided, such as dangling=true or reference=PATTERN
+    /// List only matching images, such as dangling=true or reference=PATTERN
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only show image IDs
+    /// Print only image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Don't truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

@@ -14,10 +14,10 @@ use crate::output::format;
 /// Arguments of `orca load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// Read from a tar archive file, instead of STDIN
+    /// Tar archive to read (default: standard input)
     #[arg(short, long)]
     input: Option<PathBuf>,
-    /// Load only this platform of a multi-platform image
+    /// Platform to load from a multi-platform image
     #[arg(long)]
     platform: Option<String>,
 }

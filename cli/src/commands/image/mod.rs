@@ -37,31 +37,31 @@ pub use tag::{TagArgs, tag};
 /// Manage images
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
-    /// Build an image from a Dockerfile
+    /// Build a Dockerfile into an image
     Build(Box<build::BuildArgs>),
-    /// Import the contents from a tarball to create a filesystem image
+    /// Create an image from a tar archive of files
     Import(import::ImportArgs),
-    /// Load images from a tar archive or STDIN
+    /// Load the images of an archive that `save` wrote
     Load(load::LoadArgs),
     /// List images
     #[command(alias = "list")]
     Ls(list::ListArgs),
-    /// Display detailed information on one or more images
+    /// Show the details of images
     Inspect(inspect::InspectArgs),
-    /// Download an image from a registry
+    /// Pull an image from a registry
     Pull(pull::PullArgs),
-    /// Upload an image to a registry
+    /// Push an image to a registry
     Push(push::PushArgs),
     /// Copy an image with all its platforms between registries, nodes, directories and archives
     #[command(after_help = copy::COPY_EXAMPLES)]
     Copy(copy::CopyArgs),
-    /// Save one or more images to a tar archive (streamed to STDOUT by default)
+    /// Write images to a tar archive, by default on standard output
     Save(save::SaveArgs),
     /// Create a tag that refers to an existing image
     Tag(tag::TagArgs),
-    /// Show the history of an image
+    /// List the steps that built an image
     History(history::HistoryArgs),
-    /// Remove one or more images
+    /// Remove images
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
     /// Remove unused images

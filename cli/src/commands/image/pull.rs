@@ -12,10 +12,10 @@ use crate::registry::{ProgressBars, credentials, parse};
 /// Arguments of `orca pull`.
 #[derive(Debug, Args)]
 pub struct PullArgs {
-    /// Download all tagged images in the repository
+    /// Pull every tag of the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// Set platform if the image is multi-platform
+    /// Platform to choose from a multi-platform image
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
     platform: Option<String>,
     /// Suppress verbose output and only print the image name

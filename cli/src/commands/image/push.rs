@@ -11,7 +11,7 @@ use crate::registry::{ProgressBars, credentials, parse};
 /// Arguments of `orca push`.
 #[derive(Debug, Args)]
 pub struct PushArgs {
-    /// Push all tags of an image to the repository
+    /// Push every local tag of the repository
     #[arg(short, long)]
     all_tags: bool,
     /// Push the image only if it matches this platform

@@ -13,7 +13,7 @@ use crate::output::{archive, terminal};
 /// Arguments of `orca save`.
 #[derive(Debug, Args)]
 pub struct SaveArgs {
-    /// Write to a file, instead of STDOUT
+    /// File to write (default: standard output)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Require the images to match this platform

@@ -57,7 +57,7 @@ struct ReleaseArgs {
     /// Proceed even if a service would start without the data that it has written
     #[arg(long)]
     allow_storage_change: bool,
-    /// Remove the services that are no longer in the manifests; volumes always stay
+    /// Remove the services that the manifests no longer have; volumes always stay
     #[arg(long)]
     prune: bool,
     /// What to do with the stored values of changed Secrets: keep, replace (default: fail if Helm rendered them)
@@ -69,7 +69,7 @@ struct ReleaseArgs {
     /// Take the Secrets that are not in the manifests from this stack; can be repeated
     #[arg(long, value_name = "STACK")]
     secrets_from: Vec<String>,
-    /// Query the registry to resolve image digests: always, changed, never
+    /// When to look up image digests in the registry: always, changed, never
     #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
     resolve_image: ResolveImage,
     /// Store your registry credentials with the services, so that their nodes can pull the images

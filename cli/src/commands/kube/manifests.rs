@@ -11,7 +11,7 @@ use crate::output::reporter::StderrReporter;
 /// The flags of every `orca kube` command.
 #[derive(Debug, clap::Args)]
 pub struct ManifestArgs {
-    /// File or directory with manifests, or "-" to read from stdin; can be repeated
+    /// File or directory with manifests, or "-" for standard input; can be repeated
     #[arg(short, long, alias = "filename", value_name = "PATH", required = true)]
     file: Vec<PathBuf>,
     /// Namespace of the objects that name none (default: default)

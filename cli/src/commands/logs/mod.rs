@@ -12,16 +12,16 @@ use crate::error::Result;
 /// Options that select log lines
 #[derive(Debug, Clone, Args)]
 pub struct LogsFlags {
-    /// Follow log output
+    /// Keep printing new lines
     #[arg(short, long)]
     pub follow: bool,
-    /// Number of lines to show from the end of the logs, or all
+    /// Start with this many of the last lines, or all
     #[arg(short = 'n', long, default_value = "all", allow_negative_numbers = true)]
     pub tail: String,
-    /// Show logs since a timestamp (e.g. 2013-01-02T13:23:37Z) or relative time (e.g. 42m)
+    /// Show only lines after this time, such as 2026-01-02T15:04:05Z or 10m (ago)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Show logs before a timestamp (e.g. 2013-01-02T13:23:37Z) or relative time (e.g. 42m)
+    /// Show only lines before this time, such as 2026-01-02T15:04:05Z or 10m (ago)
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
     /// Show timestamps

@@ -23,7 +23,7 @@ use crate::output::{options, reporter};
 pub struct TaskLogsFlags {
     #[command(flatten)]
     lines: LogsFlags,
-    /// Show extra details provided to logs: labels, environment variables and tag
+    /// Also show each line's attributes: labels, environment variables and tag
     #[arg(long)]
     details: bool,
     /// Only show this sidecar or init step, or the main container if NAME is the service's key
@@ -61,13 +61,13 @@ pub enum History {
 /// Flags that configure the prefix of each log line.
 #[derive(Debug, Default, clap::Args)]
 struct PrefixFlags {
-    /// Do not map IDs to names in output
+    /// Show IDs instead of names
     #[arg(long)]
     no_resolve: bool,
-    /// Do not include task IDs in output
+    /// Leave out the task IDs
     #[arg(long)]
     no_task_ids: bool,
-    /// Do not truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
     /// Do not prefix log lines with their task

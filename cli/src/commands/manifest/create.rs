@@ -12,7 +12,7 @@ use crate::registry::remote::{InsecureArgs, parse, parse_with_credentials};
 /// Arguments of `orca manifest create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Amend an existing manifest list
+    /// Add to the list if it already exists
     #[arg(short, long)]
     amend: bool,
     #[command(flatten)]

@@ -29,15 +29,15 @@ use remove::{RemoveArgs, remove};
 /// Subcommands of `orca manifest`.
 #[derive(Debug, Subcommand)]
 pub enum ManifestCommand {
-    /// Create a local manifest list for annotating and pushing to a registry
+    /// Start a local manifest list, to annotate and push later
     Create(CreateArgs),
     /// Add platform information to a manifest in a local manifest list
     Annotate(AnnotateArgs),
-    /// Display an image manifest, or manifest list
+    /// Print a manifest or a manifest list
     Inspect(InspectArgs),
     /// Push a manifest list and its manifests to a repository
     Push(PushArgs),
-    /// Delete one or more manifest lists from local storage
+    /// Remove local manifest lists
     Rm(RemoveArgs),
 }
 

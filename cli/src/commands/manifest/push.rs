@@ -18,7 +18,7 @@ use crate::registry::remote::{InsecureArgs, parse, parse_with_credentials};
 pub struct PushArgs {
     #[command(flatten)]
     trust: InsecureArgs,
-    /// Remove the local manifest list after push
+    /// Remove the local copy after pushing it
     #[arg(short, long)]
     purge: bool,
     /// Name of the manifest list

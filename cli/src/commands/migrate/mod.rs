@@ -32,7 +32,7 @@ pub struct DockerArgs {
     /// Show the plan and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     yes: bool,
     /// Switch back to Docker, without the data that was written to volumes since

@@ -12,22 +12,22 @@ use crate::output::options::warn;
 /// Arguments of `orca network connect`.
 #[derive(Debug, clap::Args)]
 pub struct ConnectArgs {
-    /// Add network-scoped alias for the container
+    /// Another DNS name for the container on this network
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     alias: Vec<String>,
-    /// Add link to another container: CONTAINER[:ALIAS]
+    /// Reach another container under an alias: CONTAINER[:ALIAS]
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     link: Vec<String>,
-    /// IPv4 address (e.g., 172.30.100.104)
+    /// Fixed IPv4 address, such as 10.5.0.20
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<String>,
-    /// IPv6 address (e.g., 2001:db8::33)
+    /// Fixed IPv6 address, such as fd00:5::20
     #[arg(long, value_name = "ADDRESS")]
     ip6: Option<String>,
-    /// Add a link-local address for the container
+    /// Link-local address for the container's interface
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     link_local_ip: Vec<String>,
-    /// Highest gw-priority provides the default gateway; on a tie, the network connected first does
+    /// Priority as the default gateway: the highest wins, and on a tie the network connected first
     #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     gw_priority: i64,
     /// Driver options: com.docker.network.endpoint.ifname=NAME, com.docker.network.endpoint.sysctls=KEY=VALUE

@@ -12,22 +12,22 @@ use crate::output::format;
 /// Arguments of `orca network create`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Driver to manage the network: bridge, macvlan, ipvlan, or overlay for a cluster-wide network
+    /// Kind of network: bridge, macvlan, ipvlan, or overlay for a cluster-wide network
     #[arg(short, long, default_value = "bridge")]
     driver: String,
     /// Subnet in CIDR format, such as 10.7.0.0/24 (default: allocated automatically)
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     subnet: Vec<String>,
-    /// IPv4 or IPv6 gateway for the subnet
+    /// Gateway address of a subnet, IPv4 or IPv6
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// Allocate container IPs from a sub-range
+    /// Part of the subnet from which containers get addresses
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     ip_range: Vec<String>,
     /// Reserve an auxiliary IPv4 or IPv6 address for another device: NAME=ADDRESS
     #[arg(long, value_name = "NAME=ADDRESS")]
     aux_address: Vec<String>,
-    /// Restrict external access to the network
+    /// Allow no traffic to or from outside the network
     #[arg(long)]
     internal: bool,
     /// Allow standalone containers to attach to a swarm network (local networks always allow this)
@@ -36,16 +36,16 @@ pub struct Args {
     /// Enable IPv6 address assignment
     #[arg(long)]
     ipv6: bool,
-    /// Enable or disable IPv4 address assignment (default true)
+    /// Give containers IPv4 addresses (default true)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     ipv4: Option<bool>,
-    /// Set metadata on a network
+    /// Add a label to the network
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Set driver specific options
+    /// Option for the driver
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    /// Set IPAM driver specific options (no effect)
+    /// Option for the IPAM driver (no effect)
     #[arg(long, value_name = "KEY=VALUE")]
     ipam_opt: Vec<String>,
     /// Only store the subnets and options, for networks that name this one in --config-from

@@ -22,10 +22,10 @@ pub struct Args {
     /// Filter output: driver=, id=, name=, label=, scope=, type=custom|builtin, dangling=true|false
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not truncate the output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
-    /// Only display network IDs
+    /// Print only network IDs
     #[arg(short, long)]
     quiet: bool,
     /// Also show the number of containers on this node, the serving tasks on all nodes, the state version, and VIPs

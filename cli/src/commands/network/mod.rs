@@ -27,16 +27,16 @@ pub enum Command {
     Ls(list::Args),
     /// Create a network
     Create(Box<create::Args>),
-    /// Display detailed information on one or more networks
+    /// Show the details of networks
     Inspect(inspect::Args),
-    /// Remove one or more networks
+    /// Remove networks
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
-    /// Remove all networks not used by a container or service
+    /// Remove the networks that no container or service uses
     Prune(prune::PruneArgs),
-    /// Connect a container to a network
+    /// Add a container to a network
     Connect(connect::ConnectArgs),
-    /// Disconnect a container from a network
+    /// Take a container off a network
     Disconnect(disconnect::DisconnectArgs),
     /// Diagnose connectivity between containers and suggest fixes
     Doctor(doctor::Args),

@@ -15,7 +15,7 @@ pub struct PruneArgs {
     /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
 }

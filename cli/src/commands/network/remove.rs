@@ -10,7 +10,7 @@ use crate::output::format;
 /// Arguments of `orca network rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// Do not error if the network does not exist
+    /// Ignore networks that do not exist
     #[arg(short, long)]
     force: bool,
     /// Networks to remove

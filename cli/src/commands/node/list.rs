@@ -20,7 +20,7 @@ pub struct Args {
     /// Filter output: id=, label=, membership=accepted, name=, node.label=, role=worker|manager
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers

@@ -24,22 +24,22 @@ use crate::error::{Error, Result, combine_errors};
 pub enum Command {
     /// Install Orca on servers over SSH, and create a cluster or add them to the current one
     Add(add::Args),
-    /// Demote one or more nodes from manager in the swarm
+    /// Turn managers into workers
     Demote(role::RoleArgs),
     /// Move all tasks off a node, and wait until they run elsewhere
     Drain(drain::Args),
-    /// Display detailed information on one or more nodes
+    /// Show the details of nodes
     Inspect(inspect::Args),
-    /// List nodes in the swarm
+    /// List nodes
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Promote one or more nodes to manager in the swarm
+    /// Turn workers into managers
     Promote(role::RoleArgs),
-    /// List tasks running on one or more nodes, defaults to current node
+    /// List the tasks of nodes (default: this node)
     Ps(ps::Args),
     /// Move a server's tasks and volumes to other nodes, and take it out of the cluster and the context
     Retire(retire::Args),
-    /// Remove one or more nodes from the swarm
+    /// Remove nodes from the cluster
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
     /// Update a node

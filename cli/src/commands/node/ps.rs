@@ -25,13 +25,13 @@ pub struct TaskFlags {
     /// Filter output: desired-state=, id=, label=, name=, node=, service=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
-    /// Do not map IDs to names
+    /// Show IDs instead of names
     #[arg(long)]
     pub no_resolve: bool,
-    /// Do not truncate output
+    /// Show values in full
     #[arg(long)]
     pub no_trunc: bool,
-    /// Only display task IDs
+    /// Print only task IDs
     #[arg(short, long)]
     pub quiet: bool,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers

@@ -27,7 +27,7 @@ pub struct Args {
     /// Confirm that the server is switched off, so that standby copies can replace its volumes
     #[arg(long)]
     node_is_off: bool,
-    /// Do not ask for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     yes: bool,
     /// Hostname or node ID

@@ -11,17 +11,17 @@ use crate::output::operation::Lines;
 /// Arguments of `orca node update`.
 #[derive(Debug, clap::Args)]
 pub struct UpdateArgs {
-    /// Availability of the node: active (accept new tasks), pause (keep existing tasks only), drain (move tasks to
+    /// Node's availability: active (accept new tasks), pause (keep existing tasks only), drain (move tasks to
     /// other nodes)
     #[arg(long, value_name = "WORD")]
     availability: Option<Availability>,
-    /// Add or update a node label
+    /// Set a label on the node
     #[arg(long, value_name = "KEY=VALUE")]
     label_add: Vec<String>,
     /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Role of the node: worker or manager
+    /// New role: worker or manager
     #[arg(long, value_name = "ROLE")]
     role: Option<NodeRole>,
     /// Node ID, hostname, or self

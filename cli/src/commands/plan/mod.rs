@@ -41,7 +41,7 @@ pub struct PlanArgs {
     /// Build the stack's images on the cluster, without moving their tags
     #[arg(long, conflicts_with = "dry_run")]
     build: bool,
-    /// Prune services that are no longer in the Compose file
+    /// Remove the services that the Compose file no longer has
     #[arg(long)]
     prune: bool,
     /// Query the registry to resolve the stack's image digests: always, changed, never

@@ -29,13 +29,13 @@ pub struct SearchArgs {
     /// Format output using 'table', 'json', or a Go template
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
-    /// Max number of search results
+    /// Show at most this many results
     #[arg(long, value_name = "NUMBER", default_value_t = 25, value_parser = clap::value_parser!(u64).range(1..=100))]
     limit: u64,
-    /// Don't truncate output
+    /// Show values in full
     #[arg(long)]
     no_trunc: bool,
-    /// Allow communication with an insecure registry (plain HTTP or an unverified certificate)
+    /// Accept a registry with plain HTTP or an unverified certificate
     #[arg(long)]
     insecure: bool,
     /// Search term: [REGISTRY/]TERM (default registry: Docker Hub)

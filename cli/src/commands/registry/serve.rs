@@ -40,10 +40,10 @@ pub struct ServeArgs {
     /// Address and port to listen on
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:5000")]
     listen: SocketAddr,
-    /// Path to the TLS certificate file, including any intermediate certificates
+    /// File with the server's TLS certificate, including any intermediate certificates
     #[arg(long, value_name = "FILE", requires = "tlskey")]
     tlscert: Option<PathBuf>,
-    /// Path to the TLS key file
+    /// File with the certificate's private key
     #[arg(long, value_name = "FILE", requires = "tlscert")]
     tlskey: Option<PathBuf>,
     /// Require a password or token from the users in this htpasswd file, which must use bcrypt (`htpasswd -B`)

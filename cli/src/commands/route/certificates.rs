@@ -10,7 +10,7 @@ use crate::output::format;
 /// Arguments of `orca route renew`.
 #[derive(Debug, clap::Args)]
 pub struct RenewArgs {
-    /// Exit immediately instead of waiting for the certificate
+    /// Return without waiting for the certificate
     #[arg(short, long)]
     detach: bool,
     /// Host of a route, as shown by `orca route ls`

@@ -15,7 +15,7 @@ use crate::output::{human, options};
 /// Arguments of `orca route ls`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// Filter output based on conditions provided: host=, service=, stack=
+    /// List only matching routes: host=, service=, stack=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

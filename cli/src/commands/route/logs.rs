@@ -20,10 +20,10 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Arguments of `orca route logs`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Follow log output
+    /// Keep printing new lines
     #[arg(short, long)]
     follow: bool,
-    /// Number of lines to show from the end of the logs, or all
+    /// Start with this many of the last lines, or all
     #[arg(short = 'n', long, default_value = "all", allow_negative_numbers = true)]
     tail: String,
     /// Output format

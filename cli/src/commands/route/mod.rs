@@ -20,9 +20,9 @@ pub enum RouteCommand {
     Ca,
     /// Replace the certificate of a host now, even if earlier attempts have failed
     Renew(certificates::RenewArgs),
-    /// Display detailed information on one or more routes
+    /// Show the details of routes
     Inspect(inspect::InspectArgs),
-    /// Fetch the access logs of all nodes
+    /// Show the access logs of all nodes
     Logs(logs::Args),
     /// List routes with their backends and certificates
     #[command(alias = "list")]

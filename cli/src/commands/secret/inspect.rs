@@ -14,7 +14,7 @@ pub struct Args {
     /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Print the information in a human friendly format
+    /// Print readable text instead of JSON
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
     /// Names or IDs

@@ -15,10 +15,10 @@ use crate::output::human;
 /// Arguments of `orca secret ls` and `orca config ls`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Filter output based on conditions provided: id=, label=, name=, names=
+    /// List only matching objects: id=, label=, name=, names=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     quiet: bool,
     /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers

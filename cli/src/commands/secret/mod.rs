@@ -16,12 +16,12 @@ use crate::error::{Result, combine_errors};
 pub enum SecretCommand {
     /// Create a secret from a file, STDIN or an environment variable
     Create(create::Args),
-    /// Display detailed information on one or more secrets, without their data
+    /// Show the details of secrets, without their data
     Inspect(inspect::Args),
     /// List secrets
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Remove one or more secrets that no service uses
+    /// Remove secrets that no service uses
     #[command(alias = "remove")]
     Rm(remove::Args),
 }
@@ -31,12 +31,12 @@ pub enum SecretCommand {
 pub enum ConfigCommand {
     /// Create a config from a file, STDIN or an environment variable
     Create(create::Args),
-    /// Display detailed information on one or more configs
+    /// Show the details of configs
     Inspect(inspect::Args),
     /// List configs
     #[command(alias = "list")]
     Ls(list::Args),
-    /// Remove one or more configs that no service uses
+    /// Remove configs that no service uses
     #[command(alias = "remove")]
     Rm(remove::Args),
 }

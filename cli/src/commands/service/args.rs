@@ -14,31 +14,31 @@ use crate::opts::{flags, service_flags};
 pub struct CommonFlags {
     #[command(flatten)]
     pub wait: wait::WaitFlags,
-    /// Endpoint mode (vip or dnsrr)
+    /// What the service's name resolves to: vip (a virtual IP) or dnsrr (the tasks' addresses)
     #[arg(long, value_name = "MODE", value_parser = endpoint_mode)]
     pub endpoint_mode: Option<String>,
-    /// Overwrite the default ENTRYPOINT of the image
+    /// Run this instead of the image's ENTRYPOINT
     #[arg(long, value_name = "COMMAND", value_parser = service_flags::argv)]
     pub entrypoint: Option<Argv>,
-    /// Shell command to run to check health
+    /// Shell command that tests the container's health
     #[arg(long, value_name = "COMMAND")]
     pub health_cmd: Option<String>,
-    /// Time between running the check
+    /// Interval of the health check
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_interval: Option<Duration>,
-    /// Maximum time to allow one check to run
+    /// Time after which a health check counts as failed
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_timeout: Option<Duration>,
-    /// Consecutive failures needed to report unhealthy
+    /// Number of failed checks in a row that make the container unhealthy
     #[arg(long, value_name = "NUMBER")]
     pub health_retries: Option<u32>,
-    /// Start period for the container to initialize before failed checks are counted
+    /// Time after the start in which failed checks do not count
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_start_period: Option<Duration>,
-    /// Time between running the check during the start period
+    /// Interval of the health check in the start period
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub health_start_interval: Option<Duration>,
-    /// Disable any container-specified HEALTHCHECK
+    /// Turn off the image's health check
     #[arg(long)]
     pub no_healthcheck: bool,
     /// Test that must pass once before the other probes run, such as tcp=80,retries=30 ("none" to remove)
@@ -53,7 +53,7 @@ pub struct CommonFlags {
     /// Container hostname
     #[arg(long)]
     pub hostname: Option<String>,
-    /// Use an init inside each service container to forward signals and reap processes
+    /// Start the command under an init process, which passes on signals and reaps zombies
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub init: Option<bool>,
     /// Limit CPUs per container
@@ -68,7 +68,7 @@ pub struct CommonFlags {
     /// Limit swap per container, in addition to its memory (-1 for unlimited swap)
     #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap, allow_hyphen_values = true)]
     pub memory_swap: Option<i64>,
-    /// Tune memory swappiness (0 to 100, or -1 for the default)
+    /// How readily the kernel swaps out a task's memory (0 to 100, or -1 for the default)
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
     pub memory_swappiness: Option<i64>,
     /// Reserve CPUs per container
@@ -77,13 +77,13 @@ pub struct CommonFlags {
     /// Reserve memory per container
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     pub reserve_memory: Option<u64>,
-    /// Logging driver for service: json-file, local, journald, syslog, fluentd, gelf, none
+    /// Where the tasks' logs go: json-file, local, journald, syslog, fluentd, gelf, none
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
     /// Logging driver options
     #[arg(long, value_name = "KEY=VALUE")]
     pub log_opt: Vec<String>,
-    /// Number of job tasks to run concurrently
+    /// Run at most this many of a job's tasks at a time
     #[arg(long, value_name = "NUMBER")]
     pub max_concurrent: Option<u32>,
     /// Do not resolve the image to a digest; each node uses its local image of that name
@@ -104,25 +104,25 @@ pub struct CommonFlags {
     /// Discard the changes to a container's root file system each time it starts
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub fresh_root: Option<bool>,
-    /// Tune host's OOM preferences (-1000 to 1000)
+    /// Make the OOM killer less or more likely to choose a task (-1000 to 1000)
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,
-    /// Mount the container's root filesystem as read only
+    /// Make the root filesystem read-only
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub read_only: Option<bool>,
     /// Number of tasks
     #[arg(long, value_name = "NUMBER")]
     pub replicas: Option<u32>,
-    /// Maximum number of tasks per node (0 = unlimited)
+    /// Run at most this many tasks on one node (0 = unlimited)
     #[arg(long, value_name = "NUMBER")]
     pub replicas_max_per_node: Option<u32>,
-    /// Restart when condition is met: none, on-failure or any
+    /// When to restart a task: none, on-failure or any
     #[arg(long, value_name = "CONDITION", value_parser = service_flags::condition)]
     pub restart_condition: Option<String>,
     /// Delay between restart attempts
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub restart_delay: Option<Duration>,
-    /// Maximum number of restarts before giving up (0 = unlimited)
+    /// Restart a task at most this many times (0 = unlimited)
     #[arg(long, value_name = "NUMBER")]
     pub restart_max_attempts: Option<u64>,
     /// Reset the restart count once a container has run for this long
@@ -149,13 +149,13 @@ pub struct CommonFlags {
     /// Never run two containers of the service at the same time, even during node or network failures
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub singleton: Option<bool>,
-    /// Time to wait before force killing a container
+    /// Time that a container has to stop before it is killed
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub stop_grace_period: Option<Duration>,
-    /// Signal to stop the container
+    /// Signal that asks the container to stop
     #[arg(long, value_name = "SIGNAL")]
     pub stop_signal: Option<String>,
-    /// Allocate a pseudo-TTY
+    /// Give the command a terminal
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub tty: Option<bool>,
     /// Username or UID, optionally with a group name or GID
@@ -163,7 +163,7 @@ pub struct CommonFlags {
     pub user: Option<String>,
     #[command(flatten)]
     pub volumes: super::volume_flags::VolumePolicyFlags,
-    /// Working directory inside the container
+    /// Directory in which the command starts
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
 }
@@ -180,19 +180,19 @@ pub struct UpdateFlags {
     /// Delay between updates
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_delay: Option<Duration>,
-    /// Action on update failure: pause, continue or rollback
+    /// What to do if an update fails: pause, continue or rollback
     #[arg(long, value_name = "ACTION", value_parser = or_default::<FailureAction>)]
     pub update_failure_action: Option<FailureAction>,
-    /// Failure rate to tolerate during an update, from 0 to 1
+    /// Share of tasks that may fail in an update, from 0 to 1
     #[arg(long, value_name = "RATIO")]
     pub update_max_failure_ratio: Option<f64>,
-    /// Duration after each task update to monitor for failure
+    /// How long to watch each updated task for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_monitor: Option<Duration>,
     /// Update order: start-first or stop-first
     #[arg(long, value_name = "ORDER", value_parser = or_default::<UpdateOrder>)]
     pub update_order: Option<UpdateOrder>,
-    /// Maximum number of tasks updated simultaneously (0 = all tasks)
+    /// Update this many tasks at a time (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
     pub update_parallelism: Option<u32>,
     /// Time without progress after which an update has failed, and a drain stops waiting (default 10m)
@@ -209,19 +209,19 @@ pub struct RollbackFlags {
     /// Delay between task rollbacks
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub rollback_delay: Option<Duration>,
-    /// Action on rollback failure: pause or continue
+    /// What to do if a rollback fails: pause or continue
     #[arg(long, value_name = "ACTION", value_parser = rollback_action)]
     pub rollback_failure_action: Option<FailureAction>,
-    /// Failure rate to tolerate during a rollback, from 0 to 1
+    /// Share of tasks that may fail in a rollback, from 0 to 1
     #[arg(long, value_name = "RATIO")]
     pub rollback_max_failure_ratio: Option<f64>,
-    /// Duration after each task rollback to monitor for failure
+    /// How long to watch each rolled-back task for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub rollback_monitor: Option<Duration>,
     /// Rollback order: start-first or stop-first
     #[arg(long, value_name = "ORDER", value_parser = or_default::<UpdateOrder>)]
     pub rollback_order: Option<UpdateOrder>,
-    /// Maximum number of tasks rolled back simultaneously (0 = all tasks)
+    /// Roll back this many tasks at a time (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
     pub rollback_parallelism: Option<u32>,
     /// Time without progress after which a rollback has failed (default 10m)
@@ -243,7 +243,7 @@ pub struct CreateArgs {
     /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_drop: Vec<String>,
-    /// Specify configurations to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
+    /// Mount a config: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "CONFIG", value_parser = service_flags::config)]
     pub config: Vec<types::ConfigFileReference>,
     /// Placement constraints, such as node.role==worker
@@ -252,38 +252,38 @@ pub struct CreateArgs {
     /// Container labels
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     pub container_label: Vec<String>,
-    /// Set custom DNS servers
+    /// DNS server to use
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<model::NameServer>,
     /// Set DNS options
     #[arg(long, value_name = "OPTION")]
     pub dns_option: Vec<String>,
-    /// Set custom DNS search domains
+    /// Search domain for DNS lookups
     #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub dns_search: Vec<String>,
     /// Set environment variables; a KEY without a value is taken from the current environment
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     pub env: Vec<String>,
-    /// Read in a file of environment variables
+    /// File of environment variables to set
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<std::path::PathBuf>,
     /// Reserve user defined resources on the node: KIND=COUNT
     #[arg(long, value_name = "KIND=COUNT", value_parser = service_flags::generic)]
     pub generic_resource: Vec<(String, u64)>,
-    /// Set one or more supplementary user groups for the container
+    /// Add the process to a supplementary group
     #[arg(long, value_name = "GROUP")]
     pub group: Vec<String>,
-    /// Set one or more custom host-to-IP mappings (host:ip)
+    /// Add an entry to /etc/hosts (host:ip)
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     pub host: Vec<HostEntry>,
     /// Service labels
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     pub label: Vec<String>,
-    /// Service mode: replicated, global, replicated-job or global-job
+    /// How tasks are scheduled: replicated, global, replicated-job or global-job
     #[arg(long, default_value = "replicated")]
     #[arg(default_value_if("schedule", clap::builder::ArgPredicate::IsPresent, "replicated-job"))]
     pub mode: String,
-    /// Attach a filesystem mount to the service, such as type=volume,source=NAME,target=PATH
+    /// Mount a volume or another filesystem, such as type=volume,source=NAME,target=PATH
     #[arg(long, value_name = "MOUNT")]
     pub mount: Vec<String>,
     /// Service name
@@ -295,7 +295,7 @@ pub struct CreateArgs {
     /// Add a placement preference: spread=node.labels.KEY
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
     pub placement_pref: Vec<types::PlacementPreference>,
-    /// Publish a port as a node port: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
+    /// Publish a port on the nodes: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
     /// Route HTTP requests to the service: HOST[/PATH]:PORT, or host=,target=,path=,tls=,…
@@ -304,7 +304,7 @@ pub struct CreateArgs {
     /// Give the service another name on its networks: name=NAME,port=PORT:TARGET,headless=,…
     #[arg(long, value_name = "ENDPOINT")]
     pub endpoint: Vec<model::NamedEndpoint>,
-    /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
+    /// Mount a secret: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     pub secret: Vec<types::SecretReference>,
     /// Set namespaced kernel parameters (sysctls)

@@ -16,7 +16,7 @@ pub struct Args {
     /// Format output using 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Print the information in a human friendly format
+    /// Print readable text instead of JSON
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
     /// Service names or IDs

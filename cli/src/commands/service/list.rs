@@ -19,7 +19,7 @@ pub struct ListFlags {
     /// Filter output: id=, label=, mode=, name=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     pub quiet: bool,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers

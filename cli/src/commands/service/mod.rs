@@ -38,33 +38,33 @@ pub use wait::{WaitFlags, change_failed};
 /// Subcommands of `orca service`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create a new service
+    /// Create a service
     Create(Box<args::CreateArgs>),
-    /// Display detailed information on one or more services
+    /// Show the details of services
     Inspect(inspect::Args),
-    /// Fetch the logs of a service or task
+    /// Print the logs of a service or of one task
     Logs(logs::Args),
     /// List services
     #[command(alias = "list")]
     Ls(list::Args),
     /// Promote the canary of a service, and update all replicas to its version
     Promote(promote::Args),
-    /// List the tasks of one or more services
+    /// List the tasks of services
     Ps(ps::Args),
     /// Move tasks to less loaded nodes
     Rebalance(rebalance::Args),
-    /// Remove one or more services
+    /// Remove services
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
-    /// Revert changes to a service's configuration
+    /// Return a service to its previous configuration
     Rollback(rollback::RollbackArgs),
     /// Run a one-off command with the settings of a service, or run a job now
     Run(Box<run_job::Args>),
-    /// Scale one or multiple replicated services
+    /// Set the number of replicas of services
     Scale(scale::ScaleArgs),
     /// Update a service
     Update(Box<update_spec::UpdateArgs>),
-    /// Wait for the latest update of one or more services, and exit with its result
+    /// Wait for the latest update of services, and exit with its result
     Wait(wait_command::Args),
 }
 

@@ -28,7 +28,7 @@ pub struct OneOffArgs {
     /// Keep standard input open and forward it to the command
     #[arg(short, long, requires = "program")]
     interactive: bool,
-    /// Allocate a pseudo-TTY
+    /// Give the command a terminal
     #[arg(short, long, requires = "program")]
     tty: bool,
     /// Set environment variables
@@ -37,7 +37,7 @@ pub struct OneOffArgs {
     /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]", requires = "program")]
     user: Option<String>,
-    /// Working directory inside the container
+    /// Directory in which the command starts
     #[arg(short, long, value_name = "DIR", requires = "program")]
     workdir: Option<String>,
     /// Override the entrypoint, or clear it with an empty value

@@ -23,7 +23,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Arguments of `orca service run`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Exit immediately instead of waiting for the run to finish
+    /// Return without waiting for the run to finish
     #[arg(short, long)]
     detach: bool,
     /// Name or ID of a service, which must be a job if there is no command

@@ -19,7 +19,7 @@ pub struct UpdateArgs {
     /// Remove the schedule of a job, which then runs once
     #[arg(long, conflicts_with = "schedule")]
     schedule_rm: bool,
-    /// Service command args
+    /// Arguments for the service's command
     #[arg(long, value_name = "COMMAND", value_parser = service_flags::argv, allow_hyphen_values = true)]
     args: Option<Argv>,
     /// Add Linux capabilities
@@ -28,10 +28,10 @@ pub struct UpdateArgs {
     /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Add or update a config file on a service
+    /// Mount a config, or change its mount
     #[arg(long, value_name = "CONFIG", value_parser = service_flags::config)]
     config_add: Vec<types::ConfigFileReference>,
-    /// Remove a configuration file
+    /// Stop mounting a config
     #[arg(long, value_name = "NAME")]
     config_rm: Vec<String>,
     /// Add a placement constraint
@@ -40,16 +40,16 @@ pub struct UpdateArgs {
     /// Remove a placement constraint
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<Constraint>,
-    /// Add or update a container label
+    /// Set a label on the containers
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     container_label_add: Vec<String>,
-    /// Remove a container label by its key
+    /// Remove the containers' label with this key
     #[arg(long, value_name = "KEY")]
     container_label_rm: Vec<String>,
-    /// Add a custom DNS server
+    /// Also use this DNS server
     #[arg(long, value_name = "ADDRESS")]
     dns_add: Vec<model::NameServer>,
-    /// Remove a custom DNS server
+    /// Stop using this DNS server
     #[arg(long, value_name = "ADDRESS")]
     dns_rm: Vec<model::NameServer>,
     /// Add a DNS option
@@ -58,19 +58,19 @@ pub struct UpdateArgs {
     /// Remove a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
-    /// Add a custom DNS search domain
+    /// Also use this DNS search domain
     #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     dns_search_add: Vec<String>,
-    /// Remove a DNS search domain
+    /// Stop using this DNS search domain
     #[arg(long, value_name = "DOMAIN")]
     dns_search_rm: Vec<String>,
-    /// Add or update an environment variable
+    /// Set an environment variable
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     env_add: Vec<String>,
     /// Remove an environment variable
     #[arg(long, value_name = "KEY")]
     env_rm: Vec<String>,
-    /// Force update even if no changes require it
+    /// Replace the tasks even if nothing has changed
     #[arg(long)]
     force: bool,
     /// Add or update a generic resource reservation
@@ -79,34 +79,34 @@ pub struct UpdateArgs {
     /// Remove a generic resource reservation
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
-    /// Add an additional supplementary user group to the container
+    /// Add the process to a supplementary group
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Remove a previously added supplementary user group from the container
+    /// Take the process out of a supplementary group
     #[arg(long, value_name = "GROUP")]
     group_rm: Vec<String>,
-    /// Add a custom host-to-IP mapping (host:ip)
+    /// Add an entry to /etc/hosts (host:ip)
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     host_add: Vec<HostEntry>,
-    /// Remove a custom host-to-IP mapping (host:ip)
+    /// Remove an entry from /etc/hosts (host:ip)
     #[arg(long, value_name = "HOST:ADDRESS")]
     host_rm: Vec<String>,
-    /// Service image tag
+    /// Image to run
     #[arg(long)]
     pub(super) image: Option<String>,
     /// Apply the image and the other container flags to this sidecar or init step
     #[arg(long, value_name = "NAME")]
     pub(super) member: Option<String>,
-    /// Add or update a service label
+    /// Set a label on the service
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     label_add: Vec<String>,
-    /// Remove a service label by its key
+    /// Remove the service's label with this key
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Add or update a mount on a service
+    /// Add a mount, or replace the one with the same target
     #[arg(long, value_name = "MOUNT")]
     mount_add: Vec<String>,
-    /// Remove a mount by its target path
+    /// Remove the mount at this target
     #[arg(long, value_name = "TARGET")]
     mount_rm: Vec<String>,
     /// Add a network
@@ -121,10 +121,10 @@ pub struct UpdateArgs {
     /// Remove a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
     placement_pref_rm: Vec<types::PlacementPreference>,
-    /// Add or update a published port
+    /// Publish a port, or change how it is published
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
-    /// Remove a published port by its target port
+    /// Stop publishing this target port
     #[arg(long, value_name = "TARGET[/PROTOCOL]")]
     publish_rm: Vec<String>,
     /// Roll back to the previous specification
@@ -142,19 +142,19 @@ pub struct UpdateArgs {
     /// Remove the endpoint that has this name
     #[arg(long, value_name = "NAME")]
     endpoint_rm: Vec<String>,
-    /// Add or update a secret on a service
+    /// Mount a secret, or change its mount
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     secret_add: Vec<types::SecretReference>,
     /// Remove a secret
     #[arg(long, value_name = "NAME")]
     secret_rm: Vec<String>,
-    /// Add or update a sysctl option
+    /// Set a kernel parameter
     #[arg(long, value_name = "KEY=VALUE")]
     sysctl_add: Vec<String>,
     /// Remove a sysctl option
     #[arg(long, value_name = "KEY")]
     sysctl_rm: Vec<String>,
-    /// Add or update a ulimit option
+    /// Set a ulimit
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     ulimit_add: Vec<(String, Ulimit)>,
     /// Remove a ulimit option

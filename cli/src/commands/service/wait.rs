@@ -36,13 +36,13 @@ pub(super) const FAILURES: [&str; 3] = ["failed", "rolled_back", "job_failed"];
 /// Flags of commands that wait for convergence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct WaitFlags {
-    /// Exit immediately instead of waiting for the services to converge
+    /// Return without waiting for the services to converge
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     detach: Option<bool>,
-    /// Suppress progress output
+    /// Hide the progress
     #[arg(short, long)]
     quiet: bool,
-    /// Set type of progress output: auto, tty, plain, json or quiet
+    /// How to show progress: auto, tty, plain, json or quiet
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true)]
     progress: Option<ProgressMode>,
     /// Maximum time to wait; the operation continues in the background afterwards

@@ -9,10 +9,10 @@ use crate::output::format;
 /// Arguments of `orca stack config`.
 #[derive(Debug, clap::Args)]
 pub struct ConfigArgs {
-    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
+    /// Compose file, or "-" for standard input; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
-    /// Skip interpolation and output only merged config
+    /// Merge the files, but leave variables as they are
     #[arg(long)]
     skip_interpolation: bool,
 }

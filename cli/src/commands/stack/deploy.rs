@@ -30,7 +30,7 @@ pub struct DeployArgs {
     /// Build the images on the cluster before deploying
     #[arg(long)]
     build: bool,
-    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
+    /// Compose file, or "-" for standard input; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
     #[command(flatten)]
@@ -38,10 +38,10 @@ pub struct DeployArgs {
     /// With --build, run every step again, even if the source is unchanged
     #[arg(long, requires = "build")]
     no_cache: bool,
-    /// Prune services that are no longer referenced
+    /// Remove the services that the Compose file no longer has
     #[arg(long)]
     prune: bool,
-    /// Query the registry to resolve image digests: always, changed, never
+    /// When to look up image digests in the registry: always, changed, never
     #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
     resolve_image: ResolveImage,
     /// Store your registry credentials with the services, so that their nodes can pull the images

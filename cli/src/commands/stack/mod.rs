@@ -28,28 +28,28 @@ pub use images::ImageOptions;
 /// Subcommands of `orca stack`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Output the final config file, after doing merges and interpolations
+    /// Print a stack's Compose files merged, with variables filled in
     Config(config::ConfigArgs),
-    /// Deploy a new stack or update an existing stack
+    /// Create or update a stack from Compose files
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
     /// Show or change what the deployers of a stack may use
     Grant(Box<grant::GrantArgs>),
     /// List the releases of a stack, newest first
     History(history::HistoryArgs),
-    /// Fetch the logs of a stack's services
+    /// Show the logs of a stack's services
     Logs(logs::LogsArgs),
     /// List stacks
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// List the tasks in the stack
+    /// List a stack's tasks
     Ps(PsArgs),
-    /// Remove one or more stacks
+    /// Remove stacks
     #[command(alias = "down", alias = "remove")]
     Rm(RemoveArgs),
     /// Roll back a stack to an earlier release
     Rollback(rollback::RollbackArgs),
-    /// List the services in the stack
+    /// List a stack's services
     Services(ServicesArgs),
 }
 

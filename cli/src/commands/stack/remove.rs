@@ -14,7 +14,7 @@ use crate::output::{format, options, reporter};
 /// Arguments of `orca stack rm`.
 #[derive(Debug, clap::Args)]
 pub struct RemoveArgs {
-    /// Do not wait for stack removal
+    /// Return without waiting for the stack to be gone
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     detach: Option<bool>,
     /// Names of the stacks

@@ -20,13 +20,13 @@ pub struct Args {
     /// Rotate the swarm CA and issue new certificates to all nodes, without downtime
     #[arg(long)]
     rotate: bool,
-    /// Exit immediately instead of waiting for the root rotation to converge
+    /// Return without waiting for the rotation to finish
     #[arg(short, long, requires = "rotate")]
     detach: bool,
-    /// Suppress progress output
+    /// Hide the progress
     #[arg(short, long, requires = "rotate")]
     quiet: bool,
-    /// Validity period for node certificates, such as 2160h
+    /// How long node certificates are valid, such as 2160h
     #[arg(long, value_name = "DURATION", value_parser = model::duration::parse, requires = "rotate")]
     cert_expiry: Option<Duration>,
     /// Rotate to an external CA that holds its own key: protocol=cfssl,url=https://…,cacert=FILE

@@ -19,26 +19,25 @@ use crate::output::format;
 pub struct Args {
     #[command(flatten)]
     addresses: AddressFlags,
-    /// Availability of the node: active, pause or drain
+    /// Whether the node takes tasks: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
-    /// Default address pool for network subnets, in CIDR format
+    /// Address range from which networks get their subnets, as a CIDR
     #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
     default_addr_pool: Vec<IpSubnet>,
-    /// Default address pool subnet mask length
+    /// Prefix length of the subnets taken from --default-addr-pool
     #[arg(long, value_name = "LENGTH", default_value_t = 24)]
     default_addr_pool_mask_length: u8,
-    /// UDP port to use for data path traffic between nodes (1024 - 49151)
+    /// UDP port for container traffic between nodes (1024 - 49151)
     #[arg(long, value_name = "PORT", default_value_t = model::MESH_PORT.into())]
     data_path_port: u32,
-    /// Force create a new cluster from this manager's current state after losing the other managers, optionally at a
-    /// new address
+    /// Start a new cluster from this manager's state after losing the other managers, optionally at a new address
     #[arg(
         long,
         conflicts_with_all = ["availability", "default_addr_pool", "default_addr_pool_mask_length", "Settings", "data_path", "data_path_port"]
     )]
     force_new_cluster: bool,
-    /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
+    /// Lock the managers' data, so that a restarted manager needs the unlock key
     #[arg(long, conflicts_with = "force_new_cluster")]
     autolock: bool,
     /// Use an external CA to issue node certificates: protocol=cfssl,url=https://…,cacert=FILE

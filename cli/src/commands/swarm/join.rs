@@ -13,12 +13,12 @@ use crate::output::format;
 /// Arguments of `orca swarm join`.
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
-    /// Token for entry into the swarm, as printed by `orca swarm join-token` on a manager
+    /// Join token, as printed by `orca swarm join-token` on a manager
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     token: String,
     #[command(flatten)]
     addresses: AddressFlags,
-    /// Availability of the node: active, pause or drain
+    /// Whether the node takes tasks: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
     /// Remove this node's stacks, services, secrets, configs and firewall rules (Compose projects and volumes are kept)

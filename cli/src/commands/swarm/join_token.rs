@@ -10,7 +10,7 @@ use crate::output::format;
 /// Arguments of `orca swarm join-token`.
 #[derive(Debug, clap::Args)]
 pub struct TokenArgs {
-    /// Only display token
+    /// Print only the token
     #[arg(short, long)]
     quiet: bool,
     /// Rotate join token and invalidate the previous one

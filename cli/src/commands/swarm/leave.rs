@@ -9,7 +9,7 @@ use crate::output::format;
 /// Arguments of `orca swarm leave`.
 #[derive(Debug, clap::Args)]
 pub struct LeaveArgs {
-    /// Force this node to leave the swarm, even if it is a manager, has local projects, or cannot reach a manager
+    /// Leave even if this node is a manager, has local projects, or cannot reach a manager
     #[arg(short, long)]
     force: bool,
 }

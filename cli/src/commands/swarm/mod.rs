@@ -24,7 +24,7 @@ use crate::error::Result;
 /// Subcommands of `orca swarm`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Display and rotate the root CA
+    /// Print or replace the cluster's root certificate
     Ca(ca::Args),
     /// Initialize a swarm with this node as its first manager
     Init(init::Args),

@@ -16,7 +16,7 @@ use crate::output::format;
 /// Cluster settings shared by `orca swarm init` and `orca swarm update`.
 #[derive(Debug, Default, clap::Args)]
 pub struct Settings {
-    /// Validity period for node certificates, such as 2160h
+    /// How long node certificates are valid, such as 2160h
     #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
     cert_expiry: Option<Duration>,
     /// Time without a heartbeat after which a node is marked as down, such as 5s
@@ -43,7 +43,7 @@ pub struct Settings {
     /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<bool>,
-    /// Task history retention limit: number of finished tasks to keep per slot
+    /// Number of finished tasks to keep per slot
     #[arg(long, value_name = "NUMBER")]
     task_history_limit: Option<u32>,
 }

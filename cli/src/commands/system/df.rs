@@ -27,7 +27,7 @@ use crate::output::human;
 /// Arguments of `orca system df`.
 #[derive(Debug, Args)]
 pub struct UsageArgs {
-    /// Show detailed information on space usage
+    /// List the disk usage of each object
     #[arg(short, long)]
     verbose: bool,
     /// Format output: table, json, or a Go template

@@ -23,16 +23,16 @@ use crate::output::table::printable;
 /// Arguments of `orca events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    /// Show all events created since this time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
+    /// Start with the events from this time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Stream events until this time
+    /// Stop at this time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Filter events by container, event, image, label, network, node, type or volume, such as event=start
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Format the output: json or a Go template
+    /// Output format: json or a Go template
     #[arg(long, value_parser = format::parse)]
     format: Option<Format>,
 }

@@ -34,11 +34,11 @@ pub enum SystemCommand {
     Check(check::CheckArgs),
     /// Show disk usage of images, containers and volumes
     Df(df::UsageArgs),
-    /// Proxy the stdio stream to the daemon connection (used for ssh:// addresses)
+    /// Connect standard input and output to the daemon (used for ssh:// addresses)
     DialStdio,
-    /// Display system-wide information
+    /// Show a summary of the daemon and its host
     Info(info::InfoArgs),
-    /// Get real time events from the node
+    /// Follow the node's events
     Events(events::EventsArgs),
     /// Remove unused containers, networks and images, and with --volumes also unused volumes
     Prune(prune::PruneArgs),

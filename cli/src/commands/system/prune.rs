@@ -12,16 +12,16 @@ use crate::{clock, docker_config};
 /// Arguments of `orca system prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Remove all unused images, not just dangling ones
+    /// Also remove unused images that have a tag
     #[arg(short, long)]
     all: bool,
-    /// Prune anonymous volumes
+    /// Also remove anonymous volumes
     #[arg(long)]
     volumes: bool,
     /// Provide filter values: until=TIME, label=KEY[=VALUE], label!=KEY[=VALUE]
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
 }

@@ -10,7 +10,7 @@ use crate::output::terminal;
 /// Arguments of `orca system reset`.
 #[derive(Debug, Args)]
 pub struct ResetArgs {
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
 }

@@ -14,7 +14,7 @@ use crate::output::{archive, format, options, progress};
 /// Arguments of `orca volume export`.
 #[derive(Debug, clap::Args)]
 pub struct ExportArgs {
-    /// Write to a file instead of standard output
+    /// File to write (default: standard output)
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Export this snapshot instead of the current files

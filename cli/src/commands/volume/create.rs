@@ -11,13 +11,13 @@ use crate::output::{format, options};
 /// Arguments of `orca volume create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Specify volume driver name
+    /// Driver of the volume
     #[arg(short, long, default_value = "local")]
     driver: String,
-    /// Set metadata for a volume
+    /// Add a label to the volume
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Set driver specific options (for the local driver: type, o, device)
+    /// Option for the driver (for the local driver: type, o, device)
     #[arg(short, long = "opt", value_name = "KEY=VALUE")]
     opt: Vec<String>,
     /// Specify volume name (legacy form of the positional argument)

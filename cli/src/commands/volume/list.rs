@@ -21,7 +21,7 @@ pub struct ListArgs {
     /// Provide filter values, such as dangling=true or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only display volume names
+    /// Print only volume names
     #[arg(short, long)]
     quiet: bool,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers

@@ -28,9 +28,9 @@ pub enum VolumeCommand {
     Ls(list::ListArgs),
     /// Create a volume
     Create(create::CreateArgs),
-    /// Display detailed information on one or more volumes
+    /// Show the details of volumes
     Inspect(inspect::InspectArgs),
-    /// Remove one or more volumes
+    /// Remove volumes
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
     /// Remove unused local volumes

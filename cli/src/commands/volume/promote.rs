@@ -26,7 +26,7 @@ pub struct PromoteArgs {
     /// Node whose copy to replace, if several nodes have one
     #[arg(long, visible_alias = "from")]
     node: Option<String>,
-    /// Exit immediately instead of waiting for the tasks to start
+    /// Return without waiting for the tasks to start
     #[arg(short, long)]
     detach: bool,
     /// Name of the volume

@@ -13,13 +13,13 @@ use crate::output::{format, human, terminal};
 /// Arguments of `orca volume prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Remove all unused volumes, not just anonymous ones
+    /// Also remove unused volumes that have a name
     #[arg(short, long)]
     all: bool,
     /// Provide filter values: label=KEY[=VALUE], label!=KEY[=VALUE], all=true
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Do not prompt for confirmation
+    /// Skip the confirmation
     #[arg(short, long)]
     force: bool,
 }

@@ -20,7 +20,7 @@ pub struct MoveArgs {
     /// Node whose copy to move, if several nodes have one
     #[arg(long, visible_alias = "from")]
     node: Option<String>,
-    /// Exit immediately instead of waiting for the move to finish
+    /// Return without waiting for the move to finish
     #[arg(short, long)]
     detach: bool,
     /// Cancel the move in progress; the volume stays where it is

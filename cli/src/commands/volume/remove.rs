@@ -10,7 +10,7 @@ use crate::output::{format, options};
 /// Arguments of `orca volume rm`.
 #[derive(Debug, Args)]
 pub struct RemoveArgs {
-    /// Do not error if a volume does not exist
+    /// Ignore volumes that do not exist
     #[arg(short, long)]
     force: bool,
     /// Make the cluster forget the volume, so that its services start without it; the files stay on the node

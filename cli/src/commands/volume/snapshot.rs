@@ -44,7 +44,7 @@ pub enum Command {
         /// Name of the snapshot
         name: String,
     },
-    /// Remove one or more snapshots
+    /// Remove snapshots
     #[command(alias = "remove")]
     Rm {
         #[command(flatten)]

@@ -29,10 +29,10 @@ pub use paths::container_path;
 pub struct CopyArgs {
     #[command(flatten)]
     pub options: CopyOptions,
-    /// Suppress progress output (the default if standard output is not a terminal)
+    /// Hide the progress (the default if standard output is not a terminal)
     #[arg(short, long)]
     pub quiet: bool,
-    /// CONTAINER:PATH, a local path, or - to read a tar archive from standard input
+    /// CONTAINER:PATH, a local path, or - for a tar archive on standard input
     pub source: String,
     /// CONTAINER:PATH, a local path, or - to write a tar archive to standard output
     pub target: String,

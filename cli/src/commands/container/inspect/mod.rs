@@ -15,7 +15,7 @@ pub struct InspectArgs {
     /// Format output as json or with a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Display total file sizes
+    /// Include each container's disk usage
     #[arg(short, long)]
     size: bool,
     /// Container names or IDs

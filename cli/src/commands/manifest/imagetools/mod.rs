@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 pub enum ImagetoolsCommand {
     /// Create an image in a registry from other images
     Create(create::CombineArgs),
-    /// Show the details of an image in a registry
+    /// Show an image as its registry stores it
     Inspect(inspect::ShowArgs),
 }
 
