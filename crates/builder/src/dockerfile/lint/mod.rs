@@ -1,4 +1,4 @@
-//! Build checks: lint rules for valid but questionable Dockerfiles, with Docker's rule names and messages
+//! Build checks: lint rules for valid but questionable Dockerfiles, under Docker's rule names
 //! (<https://docs.docker.com/reference/build-checks/>).
 //!
 //! `CopyIgnoredFile` is not implemented. Only the client knows which files are ignored, and a build that copies such a

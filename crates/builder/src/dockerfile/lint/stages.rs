@@ -81,8 +81,7 @@ fn check_repeated(instructions: &[&Instruction], report: &mut Report<'_>) {
         let current: Vec<&&Instruction> = instructions.iter().filter(|current| is_kind(&current.kind)).collect();
         for pair in current.windows(2) {
             let name = lexer::split_keyword(&pair[1].text).0;
-            let reason = "should not be used in the same stage because only the last one will be used";
-            let message = format!("Multiple {name} instructions {reason}");
+            let message = format!("This {name} has no effect, because a later one in the stage replaces it");
             report.add("MultipleInstructionsDisallowed", pair[0].span, message);
         }
     }
@@ -108,23 +107,21 @@ impl StageState {
         match &current.kind {
             Kind::Workdir(text) => self.working_dir(text, escape, span, report),
             Kind::Cmd(Command::Shell(_)) | Kind::Entrypoint(Command::Shell(_)) if self.config.shell.is_none() => {
-                let reason = "to prevent unintended behavior related to OS signals";
-                let message = format!("JSON arguments recommended for {keyword} {reason}");
+                let message = format!("{keyword} runs in a shell, which may not pass signals on: write a JSON array");
                 report.add_tentative(self.unknown_base, "JSONArgsRecommended", span, message);
             }
             Kind::Env(_) | Kind::Label(_) if is_legacy(&expand::split(rest, escape)) => {
-                let message =
-                    format!("\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" format");
+                let message = format!("{keyword} without = is the old syntax: write {keyword} NAME=VALUE");
                 report.add("LegacyKeyValueFormat", span, message);
             }
             Kind::Expose(ports) => ports.iter().filter(|port| !port.contains('$')).for_each(|port| {
                 if has_upper_protocol(port) {
-                    let message = format!("Defined protocol '{port}' in EXPOSE instruction should be lowercase");
+                    let message = format!("Write the protocol of '{port}' in lowercase");
                     report.add("ExposeProtoCasing", span, message);
                 }
                 if port.contains(':') {
-                    let reason = "should not define an IP address or host-port mapping";
-                    report.add("ExposeInvalidFormat", span, format!("EXPOSE instruction {reason}, found '{port}'"));
+                    let message = format!("EXPOSE cannot publish '{port}': give only the container's port");
+                    report.add("ExposeInvalidFormat", span, message);
                 }
             }),
             _ => {}
@@ -137,7 +134,7 @@ impl StageState {
         };
 
         for name in set.into_iter().filter(|name| is_secret(name)) {
-            let message = format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})");
+            let message = format!("{keyword} {name:?} may leak a secret into the image: use RUN --mount=type=secret");
             report.add("SecretsUsedInArgOrEnv", span, message);
         }
 
@@ -145,7 +142,7 @@ impl StageState {
             let names = self.config.env.iter().filter_map(|entry| entry.split('=').next());
             let known: Vec<&str> = names.chain(self.scope.values().map(|(name, _)| name)).collect();
             let hint = nearest(&name, &known).map(|best| format!(" (did you mean ${best}?)")).unwrap_or_default();
-            let message = format!("Usage of undefined variable '${name}'{hint}");
+            let message = format!("No ARG or ENV defines '${name}'{hint}");
             report.add_tentative(self.unknown_base, "UndefinedVar", span, message);
         }
     }
@@ -155,7 +152,7 @@ impl StageState {
         let value = |name: &str| self.scope.value(&self.config, name);
         let path = Expander::new(&value, escape).expand_word(text).unwrap_or_default();
         if !std::mem::replace(&mut self.has_workdir, true) && !path.starts_with('/') {
-            let message = format!("Relative workdir {path:?} can have unexpected results if the base image changes");
+            let message = format!("WORKDIR {path:?} depends on the base image's directory: use an absolute path");
             report.add_tentative(
                 self.unknown_base.filter(|_| text.contains('$')),
                 "WorkdirRelativePath",

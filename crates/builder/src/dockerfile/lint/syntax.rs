@@ -12,7 +12,8 @@ use super::{Finding, LintInput, undefined_variables};
 
 pub(super) fn check(input: LintInput<'_>) -> Vec<Finding> {
     let LintInput { file, options, graph, .. } = input;
-    let gap = |line: &usize| Finding::new("NoEmptyContinuation", Span::line(*line), "Empty continuation line".into());
+    let message = "A blank line interrupts this instruction";
+    let gap = |line: &usize| Finding::new("NoEmptyContinuation", Span::line(*line), message.into());
     let mut found: Vec<Finding> = file.empty_continuations.iter().map(gap).collect();
     found.extend(check_casing(file));
     let defaults = global_scope(file, &Options { args: BTreeMap::new(), ..options.clone() }).ok();
@@ -24,7 +25,7 @@ pub(super) fn check(input: LintInput<'_>) -> Vec<Finding> {
         found.extend(defaults.as_ref().and_then(|defaults| check_default_base(file, defaults, stage)));
         let maintainers =
             stage.instructions.iter().filter(|instruction| matches!(instruction.kind, Kind::Maintainer(_)));
-        let message = "Maintainer instruction is deprecated in favor of using label";
+        let message = "MAINTAINER is obsolete: use LABEL org.opencontainers.image.authors";
         found.extend(
             maintainers.map(|instruction| Finding::new("MaintainerDeprecated", instruction.span, message.into())),
         );
@@ -56,7 +57,7 @@ fn check_casing(file: &Dockerfile) -> Vec<Finding> {
     let has_case = if is_mostly_lower { is_lower } else { is_upper };
     let case = if is_mostly_lower { "lowercase" } else { "uppercase" };
     let others = words.iter().filter(|(_, word)| !has_case(word));
-    let message = |word: &str| format!("Command '{word}' should match the case of the command majority ({case})");
+    let message = |word: &str| format!("Write '{word}' in {case}, like the other instructions");
     others.map(|(span, word)| Finding::new("ConsistentInstructionCasing", *span, message(word))).collect()
 }
 
@@ -70,18 +71,18 @@ fn check_stage_name(file: &Dockerfile, at: usize) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |rule, message| found.push(Finding::new(rule, stage.span, message));
     if !is_lower(name) {
-        add("StageNameCasing", format!("Stage name '{name}' should be lowercase"));
+        add("StageNameCasing", format!("Write the stage name '{name}' in lowercase"));
     }
     if (is_lower(from) && !is_lower(keyword)) || (is_upper(from) && !is_upper(keyword)) {
-        add("FromAsCasing", format!("'{keyword}' and '{from}' keywords' casing do not match"));
+        add("FromAsCasing", format!("'{keyword}' and '{from}' differ in case"));
     }
 
     let name = name.to_ascii_lowercase();
     if matches!(name.as_str(), "context" | "scratch") {
-        add("ReservedStageName", format!("Stage name should not use the same name as reserved stage {name:?}"));
+        add("ReservedStageName", format!("{name:?} has a special meaning: choose another name for the stage"));
     }
     if file.stages[..at].iter().any(|other| other.name.as_ref() == Some(&name)) {
-        add("DuplicateStageName", format!("Duplicate stage name {name:?}, stage names should be unique"));
+        add("DuplicateStageName", format!("An earlier stage is also named {name:?}"));
     }
     found
 }
@@ -97,15 +98,14 @@ fn check_undeclared_args(file: &Dockerfile, global: &Scope, stage: &Stage) -> Ve
     });
     let known: Vec<&str> = global.names().collect();
     unknown.retain(|name| !known.contains(&name.as_str()));
-    let message = |name: &str| format!("FROM argument '{name}' is not declared{}", hint(name, &known));
+    let message = |name: &str| format!("No ARG before the first FROM declares '{name}'{}", hint(name, &known));
     unknown.iter().map(|name| Finding::new("UndefinedArgInFrom", stage.span, message(name))).collect()
 }
 
 fn check_platform(stage: &Stage) -> Option<Finding> {
     let text = stage.platform.as_deref()?;
     if matches!(text, "$TARGETPLATFORM" | "${TARGETPLATFORM}") {
-        let reason = "in FROM is redundant as this is the default behavior";
-        let message = format!("Setting platform to predefined {text} {reason}");
+        let message = format!("--platform={text} is the default: remove it");
         return Some(Finding::new("RedundantTargetPlatform", stage.span, message));
     }
 
@@ -113,7 +113,7 @@ fn check_platform(stage: &Stage) -> Option<Finding> {
     let name = stage.name.as_deref().unwrap_or_default();
     // Assume that a constant platform is intentional if the stage name contains its OS or architecture.
     let is_intentional = name.contains(&platform.os) || name.contains(&platform.architecture);
-    let message = format!("FROM --platform flag should not use constant value {text:?}");
+    let message = format!("This stage is always built for {text:?}, whichever platform is requested");
     (!is_intentional).then(|| Finding::new("FromPlatformFlagConstDisallowed", stage.span, message))
 }
 
@@ -122,6 +122,6 @@ fn check_default_base(file: &Dockerfile, defaults: &Scope, stage: &Stage) -> Opt
     let value = |name: &str| defaults.value(&RunConfig::default(), name);
     let expander = Expander::new(&value, file.directives.escape);
     let name = expander.expand_word(&stage.base).ok().filter(|_| stage.base.contains('$'))?;
-    let message = format!("Default value for ARG {} results in empty or invalid base image name", stage.base);
+    let message = format!("{} is not a valid image name without --build-arg: give its ARG a default", stage.base);
     name.parse::<Reference>().is_err().then(|| Finding::new("InvalidDefaultArgInFrom", stage.span, message))
 }

@@ -25,70 +25,70 @@ fn lint_all(text: &str, bases: &[(usize, RunConfig)]) -> Result<Vec<String>, BTr
 }
 
 #[test]
-fn rules_use_docker_names_and_messages() {
+fn each_rule_reports_its_name_message_and_line() {
     for (text, expected) in [
-        ("FROM scratch AS BadName", "StageNameCasing: Stage name 'BadName' should be lowercase (line 1)"),
+        ("FROM scratch AS BadName", "StageNameCasing: Write the stage name 'BadName' in lowercase (line 1)"),
         (
             "FROM scratch AS scratch",
-            "ReservedStageName: Stage name should not use the same name as reserved stage \"scratch\" (line 1)",
+            "ReservedStageName: \"scratch\" has a special meaning: choose another name for the stage (line 1)",
         ),
-        ("FROM scratch as a", "FromAsCasing: 'as' and 'FROM' keywords' casing do not match (line 1)"),
-        ("FROM scratch\nLABEL a=1 \\\n\n b=2\n", "NoEmptyContinuation: Empty continuation line (line 4)"),
+        ("FROM scratch as a", "FromAsCasing: 'as' and 'FROM' differ in case (line 1)"),
+        (
+            "FROM scratch\nLABEL a=1 \\\n\n b=2\n",
+            "NoEmptyContinuation: A blank line interrupts this instruction (line 4)",
+        ),
         (
             "FROM scratch\ncopy a /\nCOPY b /",
-            "ConsistentInstructionCasing: Command 'copy' should match the case of the command majority (uppercase) (line 2)",
+            "ConsistentInstructionCasing: Write 'copy' in uppercase, like the other instructions (line 2)",
         ),
-        (
-            "FROM scratch AS b\nFROM scratch AS b",
-            "DuplicateStageName: Duplicate stage name \"b\", stage names should be unique (line 2)",
-        ),
+        ("FROM scratch AS b\nFROM scratch AS b", "DuplicateStageName: An earlier stage is also named \"b\" (line 2)"),
         (
             "FROM scratch\nCMD a",
-            "JSONArgsRecommended: JSON arguments recommended for CMD to prevent unintended behavior related to OS signals (line 2)",
+            "JSONArgsRecommended: CMD runs in a shell, which may not pass signals on: write a JSON array (line 2)",
         ),
         (
             "FROM scratch\nMAINTAINER me",
-            "MaintainerDeprecated: Maintainer instruction is deprecated in favor of using label (line 2)",
+            "MaintainerDeprecated: MAINTAINER is obsolete: use LABEL org.opencontainers.image.authors (line 2)",
         ),
         (
             "FROM scratch$BULIDPLATFORM",
-            "UndefinedArgInFrom: FROM argument 'BULIDPLATFORM' is not declared (did you mean BUILDPLATFORM?) (line 1)",
+            "UndefinedArgInFrom: No ARG before the first FROM declares 'BULIDPLATFORM' (did you mean BUILDPLATFORM?) (line 1)",
         ),
         (
             "FROM scratch\nWORKDIR app/\nWORKDIR x",
-            "WorkdirRelativePath: Relative workdir \"app/\" can have unexpected results if the base image changes (line 2)",
+            "WorkdirRelativePath: WORKDIR \"app/\" depends on the base image's directory: use an absolute path (line 2)",
         ),
         (
             "FROM scratch\nENV PATH=$PAHT:/bin",
-            "UndefinedVar: Usage of undefined variable '$PAHT' (did you mean $PATH?) (line 2)",
+            "UndefinedVar: No ARG or ENV defines '$PAHT' (did you mean $PATH?) (line 2)",
         ),
         (
             "FROM scratch\nCMD [\"a\"]\nENV a=b\nCMD [\"b\"]",
-            "MultipleInstructionsDisallowed: Multiple CMD instructions should not be used in the same stage because only the last one will be used (line 2)",
+            "MultipleInstructionsDisallowed: This CMD has no effect, because a later one in the stage replaces it (line 2)",
         ),
         (
             "FROM scratch\nENV a b",
-            "LegacyKeyValueFormat: \"ENV key=value\" should be used instead of legacy \"ENV key value\" format (line 2)",
+            "LegacyKeyValueFormat: ENV without = is the old syntax: write ENV NAME=VALUE (line 2)",
         ),
         (
             "FROM --platform=$TARGETPLATFORM scratch",
-            "RedundantTargetPlatform: Setting platform to predefined $TARGETPLATFORM in FROM is redundant as this is the default behavior (line 1)",
+            "RedundantTargetPlatform: --platform=$TARGETPLATFORM is the default: remove it (line 1)",
         ),
         (
             "FROM --platform=linux/amd64 scratch",
-            "FromPlatformFlagConstDisallowed: FROM --platform flag should not use constant value \"linux/amd64\" (line 1)",
+            "FromPlatformFlagConstDisallowed: This stage is always built for \"linux/amd64\", whichever platform is requested (line 1)",
         ),
         (
             "FROM scratch\nARG GIT_TOKEN PUBLIC_KEY monkey",
-            "SecretsUsedInArgOrEnv: Do not use ARG or ENV instructions for sensitive data (ARG \"GIT_TOKEN\") (line 2)",
+            "SecretsUsedInArgOrEnv: ARG \"GIT_TOKEN\" may leak a secret into the image: use RUN --mount=type=secret (line 2)",
         ),
         (
             "FROM scratch\nEXPOSE 80/tcp 81/TcP",
-            "ExposeProtoCasing: Defined protocol '81/TcP' in EXPOSE instruction should be lowercase (line 2)",
+            "ExposeProtoCasing: Write the protocol of '81/TcP' in lowercase (line 2)",
         ),
         (
             "FROM scratch\nEXPOSE 8080:80",
-            "ExposeInvalidFormat: EXPOSE instruction should not define an IP address or host-port mapping, found '8080:80' (line 2)",
+            "ExposeInvalidFormat: EXPOSE cannot publish '8080:80': give only the container's port (line 2)",
         ),
     ] {
         assert_eq!(lint_all(text, &[]).unwrap(), [expected], "{text}");
@@ -96,7 +96,7 @@ fn rules_use_docker_names_and_messages() {
 
     let image = "ARG V\nFROM busybox:latest$V\nFROM busybox:$V-x\n";
     let invalid =
-        "InvalidDefaultArgInFrom: Default value for ARG busybox:$V-x results in empty or invalid base image name";
+        "InvalidDefaultArgInFrom: busybox:$V-x is not a valid image name without --build-arg: give its ARG a default";
     assert_eq!(lint_all(image, &[]).unwrap(), [format!("{invalid} (line 3)")]);
 }
 
