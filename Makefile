@@ -30,7 +30,7 @@ PROFILE := release
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients test-conformance record-docker test-all sim sim-scale \
 	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
@@ -149,6 +149,10 @@ test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server passt python3-venv uidmap
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
+
+test-conformance: ## Run a suite of Compose cases from outside the repository: make test-conformance CASES=DIRECTORY
+	@[ -d "$(CASES)" ] || { echo "CASES must name a directory of cases: make test-conformance CASES=DIRECTORY" >&2; exit 2; }
+	COMPOSE_CASES="$$(realpath "$(CASES)")" $(CLIPPY) cargo test --locked -q -p compose-spec --test integration -- --nocapture conformance::given_suite
 
 test-kube: quick ## Compare single pods with `podman kube play` (needs root and micromamba)
 	@tools/scripts/need $(TEST_PACKAGES)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use compose_spec::{FileError, Files, LoadOptions, Support, TranslateOptions, load, load_uninterpolated, report};
 
-struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
+pub struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
 impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
@@ -13,11 +13,11 @@ impl Files for MemoryFiles {
     }
 }
 
-fn files(files: &[(&str, &str)]) -> MemoryFiles {
+pub fn files(files: &[(&str, &str)]) -> MemoryFiles {
     MemoryFiles(files.iter().map(|(name, text)| (Path::new("/shop").join(name), text.as_bytes().to_vec())).collect())
 }
 
-fn options(change: impl FnOnce(&mut LoadOptions)) -> LoadOptions {
+pub fn options(change: impl FnOnce(&mut LoadOptions)) -> LoadOptions {
     let mut options = LoadOptions { working_dir: "/shop".into(), ..LoadOptions::default() };
     change(&mut options);
     options

@@ -1,17 +1,27 @@
-//! Runs cases from the Compose Specification's public test suites: files that must load with a given canonical form,
-//! and files that must be rejected.
+//! Runs a conformance suite from outside the repository: `make test-conformance CASES=DIRECTORY`.
 //!
-//! Each `tests/cases/ID/` contains `case.json` (arguments, environment and expected result), `proj/` (the input) and
-//! `expected.json`. All cases must pass except those in [`KNOWN_BAD_CASES`]. To run an additional directory of cases:
-//! `COMPOSE_CASES=DIR cargo test -p compose-spec conformance::`.
+//! The directory has one subdirectory for each case, either directly or under `cases/`:
+//!
+//! | file | content |
+//! |---|---|
+//! | `case.json` | `kind`, the arguments (see [`options`]), `expect` (`ok` or `error`), and Docker Compose's `error` |
+//! | `proj/` | the input |
+//! | `expected.json` | the output of `docker compose config --format json`, for an accepted case |
+//!
+//! `@CASE_DIR@` stands for the project directory, and `@PARENT@` for its parent. Only cases of the kind `compose` run.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use compose_spec::{FileError, Files, LoadOptions, load};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const ROOT: &str = "/conformance/proj";
+
+/// Parts of the errors with which Docker Compose rejects files that the specification allows: `format: raw` in
+/// `env_file`, and a key file in `build.ssh`. A case that expects one of them is skipped.
+const REFERENCE_DEFECTS: [&str; 2] = ["env_file format \"raw\"", "MarshalJSON for type *types.SSHKey"];
 
 /// The files of a case, mounted in memory at [`ROOT`].
 #[derive(Default)]
@@ -76,14 +86,12 @@ fn prune(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.values_mut().for_each(prune);
-            map.retain(|_, value| {
-                !matches!(value, Value::Null) && value != &serde_json::json!({}) && value != &serde_json::json!([])
-            });
+            map.retain(|_, value| !matches!(value, Value::Null) && value != &json!({}) && value != &json!([]));
         }
         Value::Array(items) => items.iter_mut().for_each(prune),
         Value::Number(number) => {
             if let Some(float) = number.as_f64() {
-                *value = serde_json::json!(float);
+                *value = json!(float);
             }
         }
         _ => {}
@@ -97,7 +105,7 @@ fn canonical(mut value: Value) -> Value {
         for network in
             service.get_mut("networks").and_then(Value::as_object_mut).into_iter().flat_map(|map| map.values_mut())
         {
-            if network.is_null() || network == &serde_json::json!({}) {
+            if network.is_null() || network == &json!({}) {
                 *network = Value::String("<none>".into());
             }
         }
@@ -128,72 +136,147 @@ fn diff(path: &str, expected: &Value, got: &Value, out: &mut Vec<String>) {
     }
 }
 
-/// Runs one case. Returns `None` if the directory does not contain a Compose case.
-fn run(directory: &Path) -> Option<Result<(), String>> {
-    let case: Value = serde_json::from_slice(&std::fs::read(directory.join("case.json")).ok()?).ok()?;
-    if case["kind"] != "compose" {
-        return None;
-    }
+fn read_json(path: &Path) -> Result<Value, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = text.replace("@CASE_DIR@", ROOT).replace("@PARENT@", "/conformance");
+    serde_json::from_str(&text).map_err(|error| format!("cannot parse {}: {error}", path.display()))
+}
 
+/// Loads the project of a case, and describes how the result differs from the expected one.
+fn check(directory: &Path, case: &Value) -> Result<(), String> {
     let mut files = MemoryFiles::default();
     files.add(&directory.join("proj"), &directory.join("proj"));
-    let accepted = case["expect"] == "ok";
-    let loaded = load(&options(&case), &files);
-    Some(match (loaded, accepted) {
-        (Err(_), false) => Ok(()),
-        (Err(errors), true) => Err(format!("unexpectedly rejected: {errors}")),
-        (Ok(_), false) => Err(format!("accepted, but expected error: {}", case["error"])),
-        (Ok(loaded), true) => {
-            let expected = std::fs::read_to_string(directory.join("expected.json")).unwrap_or_default();
-            let expected = expected.replace("@CASE_DIR@", ROOT).replace("@PARENT@", "/conformance");
-            let expected: Value = serde_json::from_str(&expected).unwrap_or_default();
-            let mut found = Vec::new();
-            diff("", &canonical(expected), &canonical(loaded.project.config_json()), &mut found);
-            if found.is_empty() { Ok(()) } else { Err(found.join("; ")) }
-        }
-    })
+
+    let loaded = match (load(&options(case), &files), case["expect"] == "ok") {
+        (Ok(loaded), true) => loaded,
+        (Err(_), false) => return Ok(()),
+        (Ok(_), false) => return Err(format!("accepted, but expected the error {}", case["error"])),
+        (Err(errors), true) => return Err(format!("rejected: {errors}")),
+    };
+
+    let expected = read_json(&directory.join("expected.json"))?;
+    let mut differences = Vec::new();
+    diff("", &canonical(expected), &canonical(loaded.project.config_json()), &mut differences);
+    if differences.is_empty() { Ok(()) } else { Err(differences.join("; ")) }
 }
 
-fn run_all(directory: &Path) -> (usize, Vec<String>) {
-    let mut cases: Vec<PathBuf> =
-        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+#[derive(Default)]
+struct Score {
+    matched: usize,
+    total: usize,
+}
+
+/// The result of a suite. Accepted and rejected cases count separately, because a loader that rejects every file would
+/// match all of the latter.
+#[derive(Default)]
+struct Report {
+    accepted: Score,
+    rejected: Score,
+    other_kinds: usize,
+    /// The cases that expect one of the [`REFERENCE_DEFECTS`].
+    defects: Vec<String>,
+    failures: Vec<String>,
+}
+
+impl Report {
+    fn add(&mut self, name: &str, directory: &Path) -> Result<(), String> {
+        let case = read_json(&directory.join("case.json"))?;
+        if case["kind"].as_str().ok_or("case.json has no kind")? != "compose" {
+            self.other_kinds += 1;
+            return Ok(());
+        }
+
+        let error = case["error"].as_str().unwrap_or_default();
+        if REFERENCE_DEFECTS.iter().any(|defect| error.contains(defect)) {
+            self.defects.push(name.to_owned());
+            return Ok(());
+        }
+
+        let score = match case["expect"].as_str() {
+            Some("ok") => &mut self.accepted,
+            Some("error") => &mut self.rejected,
+            _ => return Err("case.json must expect \"ok\" or \"error\"".into()),
+        };
+        score.total += 1;
+        check(directory, &case)?;
+        score.matched += 1;
+        Ok(())
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for failure in &self.failures {
+            writeln!(f, "FAIL {failure}")?;
+        }
+        for name in &self.defects {
+            writeln!(f, "SKIP {name}: Docker Compose rejects what the specification allows")?;
+        }
+
+        writeln!(f, "accepted: {} of {} match", self.accepted.matched, self.accepted.total)?;
+        writeln!(f, "rejected: {} of {} match", self.rejected.matched, self.rejected.total)?;
+        writeln!(f, "skipped: {} named above, {} of other kinds", self.defects.len(), self.other_kinds)
+    }
+}
+
+fn run_suite(suite: &Path) -> Report {
+    let nested = suite.join("cases");
+    let suite = if nested.is_dir() { &nested } else { suite };
+    let entries = std::fs::read_dir(suite).unwrap_or_else(|error| panic!("cannot read {}: {error}", suite.display()));
+    let mut cases: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
     cases.sort();
-    let mut failures = Vec::new();
-    let mut total = 0;
-    for case in cases {
-        match run(&case) {
-            None => {}
-            Some(result) => {
-                total += 1;
-                let name = case.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                failures.extend(result.err().map(|reason| format!("{name}: {reason}")));
-            }
+
+    let mut report = Report::default();
+    for directory in cases {
+        let name = directory.file_name().unwrap().to_string_lossy();
+        if let Err(reason) = report.add(&name, &directory) {
+            report.failures.push(format!("{name}: {reason}"));
         }
     }
-    (total, failures)
+    report
 }
 
-/// Cases whose expected result contradicts the specification, each with the reason.
-const KNOWN_BAD_CASES: [(&str, &str); 2] = [
-    (
-        "compose-e2e-pkg-e2e-testdata-TestRawEnvFile-compose-c93bd1",
-        "env_file has `format: raw` (05-services.md, env_file)",
-    ),
-    (
-        "compose-e2e-pkg-e2e-fixtures-build-test-ssh-compose-d8f1a5",
-        "ssh may specify a key file (build.md, ssh); only compose-go's JSON encoder fails on it",
-    ),
-];
+/// Runs the suite in `COMPOSE_CASES`, which `make test-conformance` sets.
+#[test]
+fn given_suite_matches() {
+    let Some(suite) = std::env::var_os("COMPOSE_CASES").map(PathBuf::from) else { return };
+
+    let report = run_suite(&suite);
+    print!("{report}");
+
+    assert!(report.failures.is_empty(), "{} cases fail", report.failures.len());
+    assert!(report.accepted.total + report.rejected.total > 0, "{} has no Compose cases", suite.display());
+}
 
 #[test]
-fn all_conformance_cases_pass() {
-    let bundled = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
-    let given = std::env::var_os("COMPOSE_CASES").map(PathBuf::from);
-    for directory in [bundled].into_iter().chain(given) {
-        let (total, mut failures) = run_all(&directory);
-        failures.retain(|failure| !KNOWN_BAD_CASES.iter().any(|(name, _)| failure.starts_with(name)));
-        println!("{} of {total} cases in {} pass", total - failures.len(), directory.display());
-        assert!(total > 0, "no cases found in {}", directory.display());
-        assert!(failures.is_empty(), "{} of {total} fail:\n{}", failures.len(), failures.join("\n"));
+fn report_counts_matches_and_names_each_failure() {
+    let suite = tempfile::tempdir().unwrap();
+    let valid = "services: {till: {build: ., network_mode: none}}";
+    let invalid = "services: {till: {}}";
+    let build = json!({"context": "@CASE_DIR@", "dockerfile": "Dockerfile"});
+    let expected = json!({"name": "proj", "services": {"till": {"build": build, "network_mode": "none"}}});
+
+    for (name, text, case) in [
+        ("accepted", valid, json!({"kind": "compose", "expect": "ok"})),
+        ("broken", valid, json!({})),
+        ("defect", valid, json!({"kind": "compose", "expect": "error", "error": REFERENCE_DEFECTS[0]})),
+        ("differs", valid, json!({"kind": "compose", "expect": "ok", "project_name": "other"})),
+        ("lenient", valid, json!({"kind": "compose", "expect": "error"})),
+        ("rejected", invalid, json!({"kind": "compose", "expect": "error"})),
+        ("stack", invalid, json!({"kind": "stack", "expect": "ok"})),
+        ("strict", invalid, json!({"kind": "compose", "expect": "ok"})),
+    ] {
+        let directory = suite.path().join("cases").join(name);
+        std::fs::create_dir_all(directory.join("proj")).unwrap();
+        std::fs::write(directory.join("proj/compose.yaml"), text).unwrap();
+        std::fs::write(directory.join("case.json"), case.to_string()).unwrap();
+        std::fs::write(directory.join("expected.json"), expected.to_string()).unwrap();
     }
+
+    let report = run_suite(suite.path());
+    let failed: Vec<&str> = report.failures.iter().filter_map(|failure| failure.split(':').next()).collect();
+    assert_eq!(failed, ["broken", "differs", "lenient", "strict"], "{report}");
+
+    let totals = "accepted: 1 of 3 match\nrejected: 1 of 2 match\nskipped: 1 named above, 1 of other kinds\n";
+    assert!(report.to_string().ends_with(totals), "{report}");
 }

@@ -4,6 +4,7 @@
 mod attributes;
 mod config;
 mod conformance;
+mod loading;
 mod privileges;
 mod properties;
 mod real;
