@@ -2,25 +2,12 @@
 
 use std::time::Duration;
 
-use model::{AlertChange, SecretData};
+use model::AlertChange;
 
-use super::encoding::{Encoding, List, Map, Message, Nanos, Optional, OrDefault, Required, Same, Text, Time, messages};
+use super::encoding::{List, Map, Message, Nanos, Optional, OrDefault, Required, Revealed, Same, Text, Time, messages};
 use super::{nanos, required};
 use crate::types::alert_change::Change;
 use crate::{Error, types};
-
-/// Secret bytes. Their message must have a redacting `Debug`.
-struct Revealed;
-
-impl Encoding<SecretData, Vec<u8>> for Revealed {
-    fn encode(value: SecretData) -> Vec<u8> {
-        value.reveal().to_vec()
-    }
-
-    fn decode(_: &'static str, wire: Vec<u8>) -> Result<SecretData, Error> {
-        Ok(SecretData::new(wire))
-    }
-}
 
 messages! {
     Alerts as "alerts" { targets: Map<Same, Message>, silences: List<Message>, delay: Nanos, log: OrDefault }

@@ -1,7 +1,7 @@
 //! Conversions for audit log events and stack releases.
 
-use super::encoding::{Encoding, Enum, List, Map, Message, Same, Text, Time, messages};
-use crate::{Error, types};
+use super::encoding::{Enum, List, Map, Message, Same, Text, Texts, Time, messages};
+use crate::types;
 
 messages! {
     AuditEvent as "audit_event" { version, at: Time, actor, kind, action, id, name, attributes, stack }
@@ -18,7 +18,7 @@ messages! {
         secrets: Map<Same, Text>,
         is_partial,
         status: Enum,
-        failure & public_failure,
+        failure & public_failure: Texts,
         failed_at: Time,
         kept,
     }

@@ -1,7 +1,7 @@
 //! Conversions for autoscaling.
 
-use super::encoding::{Encoding, List, Message, Nanos, Optional, Time, messages};
-use crate::{Error, types};
+use super::encoding::{List, Message, Nanos, Optional, Time, messages};
+use crate::types;
 
 messages! {
     Autoscale as "autoscale" { min, max, cpu: Optional<Message>, memory: Optional<Message>, concurrency, idle: Nanos }

@@ -3,7 +3,7 @@
 use model::CanaryEvidence;
 use model::proxy::{CanaryStats, RequestCounts, TrafficSplit};
 
-use super::encoding::{Encoding, Enum, Nanos, Narrow, Optional, OrDefault, Text, Time, messages};
+use super::encoding::{Encoding, Enum, Nanos, Narrow, Optional, OrDefault, Text, Texts, Time, messages};
 use super::{or_default, parse_field};
 use crate::{Error, types};
 
@@ -23,7 +23,7 @@ messages! {
 
     CanaryStatus as "canary" {
         release, phase: Enum, step: Narrow, is_growing, observed_since: Time, evidence: OrDefault,
-        reason & public_reason,
+        reason & public_reason: Texts,
     }
 
     CanaryEvidence as "evidence" { stable: OrDefault, canary: OrDefault }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use model::SecretData;
+use model::proxy::ProxyStatus;
 
 use super::encoding::{
-    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Same, Text, Time, messages,
+    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Revealed, Same, Text, Time,
+    messages,
 };
 use super::secret::Redacted;
 use super::{WireEnum, parse_field, parse_optional, port, to_wire_list};
@@ -140,6 +141,22 @@ messages! {
     }
 
     UserCertificate as "user_certificate" { pem, expires_at: Time }
+
+    RootCa as "root_ca" {
+        ca,
+        ca_key: Revealed,
+        signer,
+        worker_secret: Revealed,
+        manager_secret: Revealed,
+        unlock_key: Revealed,
+        next: Optional<Message>,
+    }
+
+    RootRotation as "root_rotation" { ca, ca_key: Revealed, cross, signer }
+}
+
+messages! {
+    ProxyStatus => types::ProxyStatus as "proxy" { error, warnings: Map<Text, Same>, project_hosts: List<Same> }
 }
 
 /// The data path port. The default port is sent as 0.
@@ -165,29 +182,6 @@ impl Encoding<model::Firewall, Vec<types::FirewallRule>> for Rules {
 
     fn decode(_: &'static str, wire: Vec<types::FirewallRule>) -> Result<model::Firewall, Error> {
         wire.into_iter().map(model::FirewallRule::try_from).collect()
-    }
-}
-
-impl From<model::proxy::ProxyStatus> for types::ProxyStatus {
-    fn from(model::proxy::ProxyStatus { error, warnings, project_hosts }: model::proxy::ProxyStatus) -> Self {
-        Self {
-            error,
-            warnings: warnings.into_iter().map(|(service, text)| (service.to_string(), text)).collect(),
-            project_hosts: project_hosts.into_iter().collect(),
-        }
-    }
-}
-
-impl TryFrom<types::ProxyStatus> for model::proxy::ProxyStatus {
-    type Error = Error;
-
-    fn try_from(types::ProxyStatus { error, warnings, project_hosts }: types::ProxyStatus) -> Result<Self, Error> {
-        let warnings = warnings.into_iter().map(|(service, text)| Ok((parse_field("proxy.warnings", service)?, text)));
-        Ok(Self {
-            error,
-            warnings: warnings.collect::<Result<_, Error>>()?,
-            project_hosts: project_hosts.into_iter().collect(),
-        })
     }
 }
 
@@ -318,38 +312,6 @@ impl control::UpdateClusterRequest {
     }
 }
 
-impl From<model::RootCa> for types::RootCa {
-    fn from(identity: model::RootCa) -> Self {
-        let model::RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next } = identity;
-        let bytes = |data: SecretData| data.reveal().to_vec();
-        let worker_secret = bytes(worker_secret);
-        let manager_secret = bytes(manager_secret);
-        Self {
-            ca,
-            ca_key: bytes(ca_key),
-            worker_secret,
-            manager_secret,
-            unlock_key: bytes(unlock_key),
-            next: next.map(Into::into),
-            signer,
-        }
-    }
-}
-
-impl TryFrom<types::RootCa> for model::RootCa {
-    type Error = Error;
-
-    fn try_from(identity: types::RootCa) -> Result<Self, Error> {
-        let types::RootCa { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = identity;
-        let worker_secret = SecretData::new(worker_secret);
-        let manager_secret = SecretData::new(manager_secret);
-        let ca_key = SecretData::new(ca_key);
-        let unlock_key = SecretData::new(unlock_key);
-        let next = next.map(Into::into);
-        Ok(Self { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next })
-    }
-}
-
 impl fmt::Debug for types::RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = self;
@@ -362,18 +324,6 @@ impl fmt::Debug for types::RootCa {
             .field("next", next)
             .field("signer", signer)
             .finish()
-    }
-}
-
-impl From<model::RootRotation> for types::RootRotation {
-    fn from(model::RootRotation { ca, ca_key, cross, signer }: model::RootRotation) -> Self {
-        Self { ca, ca_key: ca_key.reveal().to_vec(), cross, signer }
-    }
-}
-
-impl From<types::RootRotation> for model::RootRotation {
-    fn from(types::RootRotation { ca, ca_key, cross, signer }: types::RootRotation) -> Self {
-        Self { ca, ca_key: SecretData::new(ca_key), cross, signer }
     }
 }
 

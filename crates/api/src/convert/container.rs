@@ -1,14 +1,14 @@
 //! Conversions for container specs.
 
-use super::encoding::{Encoding, Enum, List, Map, Message, Nanos, Optional, OrDefault, Same, Text, messages};
+use super::encoding::{Encoding, Enum, List, Map, Message, Nanos, Optional, OrDefault, Same, Strings, Text, messages};
 use super::parse_field;
 use crate::{Error, types};
 
 messages! {
     ContainerSpec as "container" {
         image,
-        entrypoint: Optional<Arguments>,
-        command: Optional<Arguments>,
+        entrypoint: Optional<Strings>,
+        command: Optional<Strings>,
         env,
         unset_env,
         working_dir,
@@ -69,19 +69,6 @@ messages! {
     Device as "device" { source, target, permissions }
 
     DeviceRequest as "device_request" { driver, count, device_ids, capabilities, options }
-}
-
-/// Arguments that are wrapped in a message, because an absent list differs from an empty one.
-struct Arguments;
-
-impl Encoding<Vec<String>, types::StringList> for Arguments {
-    fn encode(value: Vec<String>) -> types::StringList {
-        types::StringList { values: value }
-    }
-
-    fn decode(_: &'static str, wire: types::StringList) -> Result<Vec<String>, Error> {
-        Ok(wire.values)
-    }
 }
 
 impl From<model::HostEntry> for types::HostEntry {

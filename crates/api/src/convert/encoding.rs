@@ -3,41 +3,52 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ErrorText, IpSubnet, Timestamp};
+use model::{ErrorText, IpSubnet, SecretData, TaskState, Timestamp};
 
 use super::{WireEnum, nanos, or_default, parse_field, parse_list, required, strings};
-use crate::{Error, types};
+use crate::{Error, log, types};
 
-/// Implements both conversions between a model struct and the message of the same name.
+/// Implements both conversions between a struct and a message. An unlisted field on either side is a compile error.
 ///
-/// In `Vip as "vip" { address: Text }`, the field has the [`Encoding`] `Text`, and errors call it `vip.address`. A
-/// field without an encoding is copied. `kind as update` names the field in the model and on the wire. Fields are
-/// decoded in the listed order. An unlisted field on either side is a compile error. `error & public_error` sends an
-/// [`ErrorText`] in two fields.
+/// | Syntax | Meaning |
+/// |---|---|
+/// | `Vip as "vip" { … }` | Converts `model::Vip` and `types::Vip`. Errors call a field `vip.FIELD`. |
+/// | `Issued => wire::Certificate as "issued" { … }` | Converts any other two types. |
+/// | `name` | Copies the field. |
+/// | `address: Text` | Converts the field with an [`Encoding`]. Fields are decoded in the listed order. |
+/// | `kind as update` | Names the field in the struct, and then in the message. |
+/// | `error & public_error: Texts` | Spreads the tuple that the encoding returns over several fields of the message. |
+/// | `…; format = 1` | Sets a field that only the message has. It is ignored when decoding. |
+#[macro_export]
 macro_rules! messages {
-    ($($name:ident as $label:literal {
-        $($field:ident $(as $wire:ident)? $(& $public:ident)? $(: $encoding:ty)?),+ $(,)?
+    ($($name:ident as $label:literal $fields:tt)+) => {
+        $crate::messages! { $(model::$name => types::$name as $label $fields)+ }
+    };
+    ($($model:path => $message:path as $label:literal {
+        $($field:ident $(as $wire:ident)? $(& $($extra:ident)&+)? $(: $encoding:ty)?),+ $(,)?
+        $(; $($fixed:ident = $value:expr),+ $(,)?)?
     })+) => {$(
-        impl From<model::$name> for types::$name {
-            fn from(value: model::$name) -> Self {
-                let model::$name { $($field),+ } = value;
-                $($(let $field = <$encoding as Encoding<_, _>>::encode($field);)?)+
-                $($(let ($field, $public) = $crate::convert::encoding::Parts::split($field);)?)+
-                Self { $($($wire :)? $field $(, $public)?),+ }
+        impl From<$model> for $message {
+            fn from(value: $model) -> Self {
+                let $model { $($field),+ } = value;
+                $($(let $field = <$encoding as $crate::convert::encoding::Encoding<_, _>>::encode($field);)?)+
+                $($(let ($field, $($extra),+) = $field;)?)+
+                Self { $($($wire :)? $field, $($($extra,)+)?)+ $($($fixed: $value,)+)? }
             }
         }
 
-        impl TryFrom<types::$name> for model::$name {
-            type Error = Error;
+        impl TryFrom<$message> for $model {
+            type Error = $crate::Error;
 
-            fn try_from(message: types::$name) -> Result<Self, Error> {
-                let types::$name { $($($wire :)? $field $(, $public)?),+ } = message;
-                $($(let $field = $crate::convert::encoding::Parts::join($field, $public);)?)+
+            fn try_from(message: $message) -> ::std::result::Result<Self, $crate::Error> {
+                let $message { $($($wire :)? $field, $($($extra,)+)?)+ $($($fixed: _,)+)? } = message;
+                $($(let $field = ($field, $($extra),+);)?)+
                 $($(
                     let path = concat!($label, ".", stringify!($field));
-                    let $field = <$encoding as Encoding<_, _>>::decode(path, $field)?;
+                    let $field = <$encoding as $crate::convert::encoding::Encoding<_, _>>::decode(path, $field)?;
                 )?)+
                 Ok(Self { $($field),+ })
             }
@@ -45,46 +56,41 @@ macro_rules! messages {
     )+};
 }
 
-pub(super) use messages;
+pub use messages;
 
 /// A way to represent the model type `M` as the wire type `W`.
-pub(super) trait Encoding<M, W> {
+pub trait Encoding<M, W> {
     /// Converts a model value to its wire form.
     fn encode(value: M) -> W;
     /// Converts a wire value to its model form. `field` names it in errors.
     fn decode(field: &'static str, wire: W) -> Result<M, Error>;
 }
 
-/// A message whose full text and public text are two fields of the wire type `W`.
-pub(super) trait Parts<W> {
-    /// Returns the full text and the public text.
-    fn split(self) -> (W, W);
-    /// Reverses [`Self::split`].
-    fn join(full: W, public: W) -> Self;
-}
+/// An error message that is sent in two fields: its full text and its public text.
+pub struct Texts;
 
-impl Parts<String> for ErrorText {
-    fn split(self) -> (String, String) {
-        self.into_parts()
+impl Encoding<ErrorText, (String, String)> for Texts {
+    fn encode(value: ErrorText) -> (String, String) {
+        value.into_parts()
     }
 
-    fn join(full: String, public: String) -> Self {
-        Self::from_parts(full, public)
+    fn decode(_: &'static str, (full, public): (String, String)) -> Result<ErrorText, Error> {
+        Ok(ErrorText::from_parts(full, public))
     }
 }
 
-impl Parts<Option<String>> for Option<ErrorText> {
-    fn split(self) -> (Option<String>, Option<String>) {
-        self.map(ErrorText::into_parts).unzip()
+impl Encoding<Option<ErrorText>, (Option<String>, Option<String>)> for Texts {
+    fn encode(value: Option<ErrorText>) -> (Option<String>, Option<String>) {
+        value.map(ErrorText::into_parts).unzip()
     }
 
-    fn join(full: Option<String>, public: Option<String>) -> Self {
-        full.map(|full| ErrorText::from_parts(full, public.unwrap_or_default()))
+    fn decode(_: &'static str, (full, public): (Option<String>, Option<String>)) -> Result<Option<ErrorText>, Error> {
+        Ok(full.map(|full| ErrorText::from_parts(full, public.unwrap_or_default())))
     }
 }
 
 /// An element, key or value that has the same type on both sides.
-pub(super) struct Same;
+pub struct Same;
 
 impl<T> Encoding<T, T> for Same {
     fn encode(value: T) -> T {
@@ -97,7 +103,7 @@ impl<T> Encoding<T, T> for Same {
 }
 
 /// A value that is sent as a string, such as an id, an address or a subnet.
-pub(super) struct Text;
+pub struct Text;
 
 impl<M: FromStr + ToString> Encoding<M, String> for Text {
     fn encode(value: M) -> String {
@@ -110,7 +116,7 @@ impl<M: FromStr + ToString> Encoding<M, String> for Text {
 }
 
 /// An enum that is sent as its number.
-pub(super) struct Enum;
+pub struct Enum;
 
 impl<M: WireEnum> Encoding<M, i32> for Enum {
     fn encode(value: M) -> i32 {
@@ -122,8 +128,22 @@ impl<M: WireEnum> Encoding<M, i32> for Enum {
     }
 }
 
+/// A task state that is sent as its number.
+pub struct StateNumber;
+
+impl Encoding<TaskState, u32> for StateNumber {
+    fn encode(value: TaskState) -> u32 {
+        u32::from(value as u16)
+    }
+
+    fn decode(field: &'static str, wire: u32) -> Result<TaskState, Error> {
+        let state = u16::try_from(wire).ok().and_then(TaskState::from_number);
+        state.ok_or_else(|| Error::invalid(field, wire))
+    }
+}
+
 /// An integer that is narrower than protobuf's 32 bits.
-pub(super) struct Narrow;
+pub struct Narrow;
 
 impl<M: TryFrom<u32> + Into<u32>> Encoding<M, u32> for Narrow {
     fn encode(value: M) -> u32 {
@@ -136,7 +156,7 @@ impl<M: TryFrom<u32> + Into<u32>> Encoding<M, u32> for Narrow {
 }
 
 /// A duration in nanoseconds.
-pub(super) struct Nanos;
+pub struct Nanos;
 
 impl Encoding<Duration, u64> for Nanos {
     fn encode(value: Duration) -> u64 {
@@ -149,7 +169,7 @@ impl Encoding<Duration, u64> for Nanos {
 }
 
 /// A time in nanoseconds since the Unix epoch.
-pub(super) struct Time;
+pub struct Time;
 
 impl Encoding<Timestamp, i64> for Time {
     fn encode(value: Timestamp) -> i64 {
@@ -161,8 +181,31 @@ impl Encoding<Timestamp, i64> for Time {
     }
 }
 
+/// Secret bytes. Their message must have a redacting `Debug`.
+pub struct Revealed;
+
+impl Encoding<SecretData, Vec<u8>> for Revealed {
+    fn encode(value: SecretData) -> Vec<u8> {
+        value.reveal().to_vec()
+    }
+
+    fn decode(_: &'static str, wire: Vec<u8>) -> Result<SecretData, Error> {
+        Ok(SecretData::new(wire))
+    }
+}
+
+impl Encoding<SecretData, log::PrivateKey> for Revealed {
+    fn encode(value: SecretData) -> log::PrivateKey {
+        log::PrivateKey { data: value.reveal().to_vec() }
+    }
+
+    fn decode(_: &'static str, wire: log::PrivateKey) -> Result<SecretData, Error> {
+        Ok(SecretData::new(wire.data))
+    }
+}
+
 /// A submessage inside an [`Optional`], a [`List`] or a [`Map`].
-pub(super) struct Message;
+pub struct Message;
 
 impl<M: TryFrom<W, Error = Error>, W: From<M>> Encoding<M, W> for Message {
     fn encode(value: M) -> W {
@@ -174,8 +217,34 @@ impl<M: TryFrom<W, Error = Error>, W: From<M>> Encoding<M, W> for Message {
     }
 }
 
+/// A submessage whose conversions cannot fail.
+pub struct Converted;
+
+impl<M: From<W>, W: From<M>> Encoding<M, W> for Converted {
+    fn encode(value: M) -> W {
+        W::from(value)
+    }
+
+    fn decode(_: &'static str, wire: W) -> Result<M, Error> {
+        Ok(M::from(wire))
+    }
+}
+
+/// A submessage that the model keeps in an [`Arc`].
+pub struct Shared;
+
+impl<M: TryFrom<W, Error = Error> + Clone, W: From<M>> Encoding<Arc<M>, W> for Shared {
+    fn encode(value: Arc<M>) -> W {
+        W::from(Arc::unwrap_or_clone(value))
+    }
+
+    fn decode(_: &'static str, wire: W) -> Result<Arc<M>, Error> {
+        M::try_from(wire).map(Arc::new)
+    }
+}
+
 /// A submessage whose absence is an error.
-pub(super) struct Required;
+pub struct Required;
 
 impl<M: TryFrom<W, Error = Error>, W: From<M>> Encoding<M, Option<W>> for Required {
     fn encode(value: M) -> Option<W> {
@@ -188,7 +257,7 @@ impl<M: TryFrom<W, Error = Error>, W: From<M>> Encoding<M, Option<W>> for Requir
 }
 
 /// A submessage that is always sent, and whose absence means the default.
-pub(super) struct OrDefault;
+pub struct OrDefault;
 
 impl<M: TryFrom<W, Error = Error> + Default, W: From<M>> Encoding<M, Option<W>> for OrDefault {
     fn encode(value: M) -> Option<W> {
@@ -201,7 +270,7 @@ impl<M: TryFrom<W, Error = Error> + Default, W: From<M>> Encoding<M, Option<W>> 
 }
 
 /// A submessage that is sent only if it differs from the default.
-pub(super) struct OmitDefault;
+pub struct OmitDefault;
 
 impl<M: TryFrom<W, Error = Error> + Default + PartialEq, W: From<M>> Encoding<M, Option<W>> for OmitDefault {
     fn encode(value: M) -> Option<W> {
@@ -213,8 +282,21 @@ impl<M: TryFrom<W, Error = Error> + Default + PartialEq, W: From<M>> Encoding<M,
     }
 }
 
+/// A submessage with the encoding `E` that is always sent. If it is absent, it is decoded like an empty one.
+pub struct OrEmpty<E>(PhantomData<E>);
+
+impl<M, W: Default, E: Encoding<M, W>> Encoding<M, Option<W>> for OrEmpty<E> {
+    fn encode(value: M) -> Option<W> {
+        Some(E::encode(value))
+    }
+
+    fn decode(field: &'static str, wire: Option<W>) -> Result<M, Error> {
+        E::decode(field, wire.unwrap_or_default())
+    }
+}
+
 /// A value with the encoding `E` that is optional on both sides.
-pub(super) struct Optional<E>(PhantomData<E>);
+pub struct Optional<E>(PhantomData<E>);
 
 impl<M, W, E: Encoding<M, W>> Encoding<Option<M>, Option<W>> for Optional<E> {
     fn encode(value: Option<M>) -> Option<W> {
@@ -227,7 +309,7 @@ impl<M, W, E: Encoding<M, W>> Encoding<Option<M>, Option<W>> for Optional<E> {
 }
 
 /// A list or set whose elements have the encoding `E`.
-pub(super) struct List<E>(PhantomData<E>);
+pub struct List<E>(PhantomData<E>);
 
 impl<C: IntoIterator<Item = M> + FromIterator<M>, M, W, E: Encoding<M, W>> Encoding<C, Vec<W>> for List<E> {
     fn encode(value: C) -> Vec<W> {
@@ -240,24 +322,38 @@ impl<C: IntoIterator<Item = M> + FromIterator<M>, M, W, E: Encoding<M, W>> Encod
 }
 
 /// A map whose keys have the encoding `K` and whose values have the encoding `V`.
-pub(super) struct Map<K, V>(PhantomData<(K, V)>);
+pub struct Map<K, V>(PhantomData<(K, V)>);
 
-impl<MK: Ord, MV, WK: Ord, WV, K, V> Encoding<BTreeMap<MK, MV>, BTreeMap<WK, WV>> for Map<K, V>
+impl<C, MK, MV, WK: Ord, WV, K, V> Encoding<C, BTreeMap<WK, WV>> for Map<K, V>
 where
+    C: IntoIterator<Item = (MK, MV)> + FromIterator<(MK, MV)>,
     K: Encoding<MK, WK>,
     V: Encoding<MV, WV>,
 {
-    fn encode(value: BTreeMap<MK, MV>) -> BTreeMap<WK, WV> {
+    fn encode(value: C) -> BTreeMap<WK, WV> {
         value.into_iter().map(|(key, value)| (K::encode(key), V::encode(value))).collect()
     }
 
-    fn decode(field: &'static str, wire: BTreeMap<WK, WV>) -> Result<BTreeMap<MK, MV>, Error> {
+    fn decode(field: &'static str, wire: BTreeMap<WK, WV>) -> Result<C, Error> {
         wire.into_iter().map(|(key, value)| Ok((K::decode(field, key)?, V::decode(field, value)?))).collect()
     }
 }
 
+/// Strings that are wrapped in a message, because an absent list differs from an empty one.
+pub struct Strings;
+
+impl Encoding<Vec<String>, types::StringList> for Strings {
+    fn encode(value: Vec<String>) -> types::StringList {
+        types::StringList { values: value }
+    }
+
+    fn decode(_: &'static str, wire: types::StringList) -> Result<Vec<String>, Error> {
+        Ok(wire.values)
+    }
+}
+
 /// Subnets that are wrapped in a message, because the value of a protobuf map cannot be a list.
-pub(super) struct Subnets;
+pub struct Subnets;
 
 impl Encoding<Vec<IpSubnet>, types::SubnetList> for Subnets {
     fn encode(value: Vec<IpSubnet>) -> types::SubnetList {

@@ -3,8 +3,8 @@
 // The macro finds its types under these two names.
 use ::model::load as model;
 
-use super::encoding::{Encoding, Map, Message, Nanos, Text, messages};
-use crate::{Error, dispatcher as types};
+use super::encoding::{Map, Message, Nanos, Text, messages};
+use crate::dispatcher as types;
 
 messages! {
     LoadReport as "load" { tasks: Map<Text, Message>, services: Map<Text, Message> }

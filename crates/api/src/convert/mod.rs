@@ -11,7 +11,7 @@
 //! - `cluster`: nodes, users and cluster settings
 //! - `audit`: the audit log and stack releases
 //! - `canary`: the settings, status and request counts of canary releases
-//! - `encoding`: the macro for messages whose fields correspond one to one. The others are converted by hand.
+//! - [`encoding`]: the macro that converts a message from one list of its fields. Managers and agents use it too.
 
 mod alert;
 mod assignment;
@@ -21,7 +21,7 @@ mod backup;
 mod canary;
 mod cluster;
 mod container;
-mod encoding;
+pub mod encoding;
 mod grants;
 mod load;
 mod mount;
@@ -128,7 +128,7 @@ macro_rules! enums {
 }
 
 /// A model enum that is encoded as a number on the wire.
-trait WireEnum: Sized {
+pub trait WireEnum: Sized {
     /// Converts the wire `number` of `field`. An unknown number is an error and never falls back to a default.
     fn from_number(field: &'static str, number: i32) -> Result<Self, Error>;
     /// Returns the number that represents the variant on the wire.

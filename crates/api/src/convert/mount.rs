@@ -1,6 +1,6 @@
 //! Conversions for mounts, volumes, and secret and config files.
 
-use super::encoding::{Encoding, Optional, Required, Text, messages};
+use super::encoding::{Optional, Required, Text, messages};
 use super::{WireEnum, or_default};
 use crate::{Error, types};
 

@@ -1,7 +1,10 @@
 //! Conversions for networks, attachments and ports.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use super::encoding::{Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Same, Text, Time, messages};
-use super::{from_wire_list, parse_field, parse_optional, port, to_wire_list};
+use super::{from_wire_list, parse_field, port, to_wire_list};
 use crate::{Error, types};
 
 messages! {
@@ -43,6 +46,20 @@ messages! {
         gateway: Text,
         auxiliary: Map<Same, Text>,
         has_implied_gateway,
+    }
+
+    AttachmentSpec as "attachment" {
+        network,
+        aliases,
+        links,
+        ipv4_address: Optional<Text>,
+        ipv6_address: Optional<Text>,
+        mac_address: Optional<Text>,
+        interface_name,
+        sysctls: Sysctls,
+        link_local: List<LinkLocal>,
+        gateway_priority,
+        local,
     }
 
     Attachment as "attachment" { addresses: List<Text>, network: Text }
@@ -137,84 +154,33 @@ impl TryFrom<types::NetworkMode> for model::NetworkMode {
     }
 }
 
-impl From<model::AttachmentSpec> for types::AttachmentSpec {
-    fn from(spec: model::AttachmentSpec) -> Self {
-        let model::AttachmentSpec {
-            network,
-            aliases,
-            links,
-            ipv4_address,
-            ipv6_address,
-            mac_address,
-            interface_name,
-            sysctls,
-            link_local,
-            gateway_priority,
-            local,
-        } = spec;
+/// The kernel parameters of an interface, which are checked when they are decoded.
+struct Sysctls;
 
-        let address = |address: Option<std::net::IpAddr>| address.map(|address| address.to_string());
-        Self {
-            network,
-            aliases,
-            links,
-            ipv4_address: address(ipv4_address),
-            ipv6_address: address(ipv6_address),
-            mac_address: mac_address.map(|address| address.to_string()),
-            interface_name,
-            sysctls: sysctls.into_iter().collect(),
-            link_local: link_local.iter().map(ToString::to_string).collect(),
-            gateway_priority,
-            local,
+impl Encoding<BTreeMap<String, String>, BTreeMap<String, String>> for Sysctls {
+    fn encode(value: BTreeMap<String, String>) -> BTreeMap<String, String> {
+        value
+    }
+
+    fn decode(field: &'static str, wire: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Error> {
+        for (key, value) in &wire {
+            model::check_endpoint_sysctl(key, value).map_err(|error| Error::invalid(field, error))?;
         }
+        Ok(wire)
     }
 }
 
-impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
-    type Error = Error;
+/// An address that must be link-local.
+struct LinkLocal;
 
-    fn try_from(spec: types::AttachmentSpec) -> Result<Self, Error> {
-        let types::AttachmentSpec {
-            network,
-            aliases,
-            ipv4_address,
-            ipv6_address,
-            mac_address,
-            interface_name,
-            local,
-            links,
-            sysctls,
-            link_local,
-            gateway_priority,
-        } = spec;
+impl Encoding<IpAddr, String> for LinkLocal {
+    fn encode(value: IpAddr) -> String {
+        value.to_string()
+    }
 
-        let ipv4_address = parse_optional("attachment.ipv4_address", ipv4_address)?;
-        let ipv6_address = parse_optional("attachment.ipv6_address", ipv6_address)?;
-        let mac_address = parse_optional("attachment.mac_address", mac_address)?;
-        if let Some(error) = sysctls.iter().find_map(|(key, value)| model::check_endpoint_sysctl(key, value).err()) {
-            return Err(Error::invalid("attachment.sysctls", error));
-        }
-
-        let link_local: Vec<std::net::IpAddr> = link_local
-            .into_iter()
-            .map(|address| parse_field("attachment.link_local", address))
-            .collect::<Result<_, _>>()?;
-        if let Some(error) = link_local.iter().find_map(|address| model::check_link_local(*address).err()) {
-            return Err(Error::invalid("attachment.link_local", error));
-        }
-
-        Ok(Self {
-            network,
-            aliases,
-            links,
-            ipv4_address,
-            ipv6_address,
-            mac_address,
-            interface_name,
-            sysctls,
-            link_local,
-            gateway_priority,
-            local,
-        })
+    fn decode(field: &'static str, wire: String) -> Result<IpAddr, Error> {
+        let address = parse_field(field, wire)?;
+        model::check_link_local(address).map_err(|error| Error::invalid(field, error))?;
+        Ok(address)
     }
 }

@@ -2,7 +2,7 @@
 
 use model::ProbeTest;
 
-use super::encoding::{Encoding, Nanos, Narrow, Required, messages};
+use super::encoding::{Nanos, Narrow, Required, messages};
 use crate::types::probe_spec::Test;
 use crate::{Error, types};
 

@@ -1,9 +1,9 @@
 //! Conversions for health checks, resources, restart policies and logging.
 
-use std::time::Duration;
+use model::HealthTest;
 
 use super::encoding::{Encoding, Enum, List, Message, Nanos, Narrow, OmitDefault, Optional, OrDefault, messages};
-use super::nanos;
+use crate::types::healthcheck::Test;
 use crate::{Error, types};
 
 messages! {
@@ -48,50 +48,35 @@ messages! {
     }
 
     LogConfig as "log" { driver: Enum, options }
-}
 
-impl From<model::Healthcheck> for types::Healthcheck {
-    fn from(check: model::Healthcheck) -> Self {
-        use types::healthcheck::Test;
-        let model::Healthcheck { test, interval, timeout, retries, start_period, start_interval } = check;
-        let test = test.map(|test| match test {
-            model::HealthTest::Disabled => Test::Disabled(true),
-            model::HealthTest::Exec(args) => Test::Exec(types::StringList { values: args }),
-            model::HealthTest::Shell(text) => Test::Shell(text),
-        });
-
-        Self {
-            test,
-            interval: interval.map(nanos),
-            timeout: timeout.map(nanos),
-            retries,
-            start_period: start_period.map(nanos),
-            start_interval: start_interval.map(nanos),
-        }
+    Healthcheck as "healthcheck" {
+        test: Optional<Check>,
+        interval: Optional<Nanos>,
+        timeout: Optional<Nanos>,
+        retries,
+        start_period: Optional<Nanos>,
+        start_interval: Optional<Nanos>,
     }
 }
 
-impl TryFrom<types::Healthcheck> for model::Healthcheck {
-    type Error = Error;
+/// The test of a health check.
+struct Check;
 
-    fn try_from(check: types::Healthcheck) -> Result<Self, Error> {
-        use types::healthcheck::Test;
-        let types::Healthcheck { test, interval, timeout, retries, start_period, start_interval } = check;
-        let test = match test {
-            None => None,
-            Some(Test::Disabled(true)) => Some(model::HealthTest::Disabled),
-            Some(Test::Disabled(false)) => return Err(Error::invalid("healthcheck.disabled", false)),
-            Some(Test::Exec(types::StringList { values })) => Some(model::HealthTest::Exec(values)),
-            Some(Test::Shell(text)) => Some(model::HealthTest::Shell(text)),
-        };
+impl Encoding<HealthTest, Test> for Check {
+    fn encode(value: HealthTest) -> Test {
+        match value {
+            HealthTest::Disabled => Test::Disabled(true),
+            HealthTest::Exec(values) => Test::Exec(types::StringList { values }),
+            HealthTest::Shell(text) => Test::Shell(text),
+        }
+    }
 
-        Ok(Self {
-            test,
-            interval: interval.map(Duration::from_nanos),
-            timeout: timeout.map(Duration::from_nanos),
-            retries,
-            start_period: start_period.map(Duration::from_nanos),
-            start_interval: start_interval.map(Duration::from_nanos),
-        })
+    fn decode(_: &'static str, wire: Test) -> Result<HealthTest, Error> {
+        match wire {
+            Test::Disabled(true) => Ok(HealthTest::Disabled),
+            Test::Disabled(false) => Err(Error::invalid("healthcheck.disabled", false)),
+            Test::Exec(types::StringList { values }) => Ok(HealthTest::Exec(values)),
+            Test::Shell(text) => Ok(HealthTest::Shell(text)),
+        }
     }
 }

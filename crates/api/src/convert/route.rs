@@ -1,17 +1,35 @@
 //! Conversions for HTTP routes and their certificates.
 
-use std::time::Duration;
-
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
 use model::{RouteTls, SecretData};
 
-use super::encoding::{Encoding, List, Map, Message, Nanos, Narrow, Optional, Same, Text, Time, messages};
-use super::{WireEnum, nanos, or_default, parse_list, port, strings};
+use super::encoding::{
+    Encoding, Enum, List, Map, Message, Nanos, Narrow, OmitDefault, Optional, OrEmpty, Revealed, Same, Text, Time,
+    messages,
+};
 use crate::types::host_credentials::Challenge;
-use crate::{Error, types};
+use crate::{Error, log, types};
 
 messages! {
     CertificateStatus as "certificate" { source: Text, issuer, expires_at: Time, error, next_attempt: Time }
+
+    RouteSpec as "route" {
+        host,
+        path,
+        strip_path,
+        tls & certificate & key: Tls,
+        target: Narrow,
+        protocol: Enum,
+        redirect,
+        allow_http,
+        basic_auth,
+        allow: List<Text>,
+        sticky_cookie,
+        connect_timeout: Optional<Nanos>,
+        response_timeout: Optional<Nanos>,
+        max_body_size,
+        options: OmitDefault,
+    }
 
     RouteOptions as "route" {
         response_headers,
@@ -59,117 +77,33 @@ messages! {
     TlsTarget as "tls_target" { port: Narrow, name, ca }
 }
 
-impl From<model::RouteSpec> for types::RouteSpec {
-    fn from(route: model::RouteSpec) -> Self {
-        let model::RouteSpec {
-            host,
-            path,
-            strip_path,
-            target,
-            protocol,
-            redirect,
-            tls,
-            allow_http,
-            basic_auth,
-            allow,
-            sticky_cookie,
-            connect_timeout,
-            response_timeout,
-            max_body_size,
-            options,
-        } = route;
+messages! {
+    ProxyPorts => types::ProxyPorts as "proxy_ports" { http: Narrow, https: Narrow }
 
-        let (tls, (certificate, key)) = match tls {
-            RouteTls::Auto => (types::RouteTls::Auto, Default::default()),
-            RouteTls::Local => (types::RouteTls::Local, Default::default()),
-            RouteTls::Off => (types::RouteTls::Off, Default::default()),
-            RouteTls::Secrets { certificate, key } => (types::RouteTls::Secrets, (certificate, key)),
-        };
-
-        Self {
-            host,
-            path,
-            strip_path,
-            target: target.into(),
-            protocol: protocol.number(),
-            redirect,
-            tls: tls.into(),
-            certificate,
-            key,
-            allow_http,
-            basic_auth,
-            allow: strings(allow),
-            sticky_cookie,
-            connect_timeout: connect_timeout.map(nanos),
-            response_timeout: response_timeout.map(nanos),
-            max_body_size,
-            options: (!options.is_empty()).then(|| options.into()),
-        }
-    }
+    KeyedCertificate => log::KeyPair as "key_pair" { chain, key: OrEmpty<Revealed> }
 }
 
-impl TryFrom<types::RouteSpec> for model::RouteSpec {
-    type Error = Error;
+/// The TLS mode of a route, and the names of the secrets with its certificate and key.
+struct Tls;
 
-    fn try_from(route: types::RouteSpec) -> Result<Self, Error> {
-        let types::RouteSpec {
-            host,
-            path,
-            strip_path,
-            target,
-            protocol,
-            redirect,
-            tls,
-            certificate,
-            key,
-            allow_http,
-            basic_auth,
-            allow,
-            sticky_cookie,
-            connect_timeout,
-            response_timeout,
-            max_body_size,
-            options,
-        } = route;
+impl Encoding<RouteTls, (i32, String, String)> for Tls {
+    fn encode(value: RouteTls) -> (i32, String, String) {
+        let mode = match value {
+            RouteTls::Auto => types::RouteTls::Auto,
+            RouteTls::Local => types::RouteTls::Local,
+            RouteTls::Off => types::RouteTls::Off,
+            RouteTls::Secrets { certificate, key } => return (types::RouteTls::Secrets.into(), certificate, key),
+        };
+        (mode.into(), String::new(), String::new())
+    }
 
-        let tls = match types::RouteTls::try_from(tls).map_err(|_| Error::invalid("route.tls", tls))? {
+    fn decode(field: &'static str, (mode, certificate, key): (i32, String, String)) -> Result<RouteTls, Error> {
+        Ok(match types::RouteTls::try_from(mode).map_err(|_| Error::invalid(field, mode))? {
             types::RouteTls::Auto => RouteTls::Auto,
             types::RouteTls::Local => RouteTls::Local,
             types::RouteTls::Off => RouteTls::Off,
             types::RouteTls::Secrets => RouteTls::Secrets { certificate, key },
-        };
-
-        Ok(Self {
-            host,
-            path,
-            strip_path,
-            target: port("route.target", target)?,
-            protocol: WireEnum::from_number("route.protocol", protocol)?,
-            redirect,
-            tls,
-            allow_http,
-            basic_auth,
-            allow: parse_list("route.allow", allow)?,
-            sticky_cookie,
-            connect_timeout: connect_timeout.map(Duration::from_nanos),
-            response_timeout: response_timeout.map(Duration::from_nanos),
-            max_body_size,
-            options: or_default(options)?,
         })
-    }
-}
-
-impl From<ProxyPorts> for types::ProxyPorts {
-    fn from(ProxyPorts { http, https }: ProxyPorts) -> Self {
-        Self { http: http.into(), https: https.into() }
-    }
-}
-
-impl TryFrom<types::ProxyPorts> for ProxyPorts {
-    type Error = Error;
-
-    fn try_from(types::ProxyPorts { http, https }: types::ProxyPorts) -> Result<Self, Error> {
-        Ok(Self { http: port("proxy_ports.http", http)?, https: port("proxy_ports.https", https)? })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Conversions for schedules and the runs of scheduled jobs.
 
-use super::encoding::{Encoding, Enum, List, Message, Nanos, Optional, OrDefault, Time, messages};
-use crate::{Error, types};
+use super::encoding::{Enum, List, Message, Nanos, Optional, OrDefault, Texts, Time, messages};
+use crate::types;
 
 messages! {
     Schedule as "schedule" {
@@ -30,5 +30,5 @@ messages! {
 
     JobRun as "run" { number, scheduled_at: Time, request, started_at: Time, finished_at: Time, status: OrDefault }
 
-    RunStatus as "run" { state: Enum, exit_code, message & public_message }
+    RunStatus as "run" { state: Enum, exit_code, message & public_message: Texts }
 }

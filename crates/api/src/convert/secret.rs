@@ -2,26 +2,13 @@
 
 use std::fmt;
 
-use super::encoding::{Encoding, OrDefault, Required, Text, messages};
-use crate::{Error, types};
+use super::encoding::{OrDefault, Required, Revealed, Text, messages};
+use crate::types;
 
 messages! {
     Secret as "secret" { id: Text, meta: OrDefault, spec: Required, superseded }
-}
 
-impl From<model::SecretSpec> for types::SecretSpec {
-    fn from(spec: model::SecretSpec) -> Self {
-        let model::SecretSpec { name, labels, stack, data, template } = spec;
-        Self { name, labels, stack, data: data.reveal().to_vec(), template }
-    }
-}
-
-impl TryFrom<types::SecretSpec> for model::SecretSpec {
-    type Error = Error;
-
-    fn try_from(types::SecretSpec { name, labels, stack, data, template }: types::SecretSpec) -> Result<Self, Error> {
-        Ok(Self { name, labels, stack, data: model::SecretData::new(data), template })
-    }
+    SecretSpec as "secret" { name, labels, stack, data: Revealed, template }
 }
 
 impl fmt::Debug for types::SecretSpec {

@@ -1,72 +1,41 @@
 //! Conversions for security options.
 
+use model::SeccompProfile;
+
+use super::encoding::{Encoding, Optional, Strings, messages};
 use crate::{Error, types};
 
-impl From<model::SecurityOptions> for types::SecurityOptions {
-    fn from(security: model::SecurityOptions) -> Self {
-        let model::SecurityOptions {
-            seccomp,
-            no_new_privileges,
-            apparmor,
-            labels,
-            systempaths_unconfined,
-            writable_cgroups,
-            masked_paths,
-            read_only_paths,
-        } = security;
-
-        let (seccomp, seccomp_profile) = match seccomp {
-            model::SeccompProfile::Default => (types::SeccompProfile::Default, None),
-            model::SeccompProfile::Unconfined => (types::SeccompProfile::Unconfined, None),
-            model::SeccompProfile::Custom(profile) => (types::SeccompProfile::Default, Some(profile)),
-        };
-
-        Self {
-            seccomp: seccomp.into(),
-            no_new_privileges,
-            seccomp_profile,
-            apparmor,
-            labels,
-            systempaths_unconfined,
-            writable_cgroups,
-            masked_paths: masked_paths.map(|values| types::StringList { values }),
-            read_only_paths: read_only_paths.map(|values| types::StringList { values }),
-        }
+messages! {
+    SecurityOptions as "security" {
+        seccomp & seccomp_profile: Seccomp,
+        no_new_privileges,
+        apparmor,
+        labels,
+        systempaths_unconfined,
+        writable_cgroups,
+        masked_paths: Optional<Strings>,
+        read_only_paths: Optional<Strings>,
     }
 }
 
-impl TryFrom<types::SecurityOptions> for model::SecurityOptions {
-    type Error = Error;
+/// The seccomp mode, and the custom profile that overrides it.
+struct Seccomp;
 
-    fn try_from(security: types::SecurityOptions) -> Result<Self, Error> {
-        let types::SecurityOptions {
-            seccomp,
-            no_new_privileges,
-            seccomp_profile,
-            apparmor,
-            labels,
-            systempaths_unconfined,
-            writable_cgroups,
-            masked_paths,
-            read_only_paths,
-        } = security;
+impl Encoding<SeccompProfile, (i32, Option<String>)> for Seccomp {
+    fn encode(value: SeccompProfile) -> (i32, Option<String>) {
+        match value {
+            SeccompProfile::Default => (types::SeccompProfile::Default.into(), None),
+            SeccompProfile::Unconfined => (types::SeccompProfile::Unconfined.into(), None),
+            SeccompProfile::Custom(profile) => (types::SeccompProfile::Default.into(), Some(profile)),
+        }
+    }
 
-        let known =
-            types::SeccompProfile::try_from(seccomp).map_err(|_| Error::invalid("security.seccomp", seccomp))?;
-        let seccomp = match (known, seccomp_profile) {
-            (_, Some(profile)) => model::SeccompProfile::Custom(profile),
-            (types::SeccompProfile::Default, None) => model::SeccompProfile::Default,
-            (types::SeccompProfile::Unconfined, None) => model::SeccompProfile::Unconfined,
-        };
-        Ok(Self {
-            seccomp,
-            no_new_privileges,
-            apparmor,
-            labels,
-            systempaths_unconfined,
-            writable_cgroups,
-            masked_paths: masked_paths.map(|list| list.values),
-            read_only_paths: read_only_paths.map(|list| list.values),
+    fn decode(field: &'static str, (mode, custom): (i32, Option<String>)) -> Result<SeccompProfile, Error> {
+        let mode = types::SeccompProfile::try_from(mode).map_err(|_| Error::invalid(field, mode))?;
+        Ok(match (mode, custom) {
+            (_, Some(profile)) => SeccompProfile::Custom(profile),
+            (types::SeccompProfile::Default, None) => SeccompProfile::Default,
+            (types::SeccompProfile::Unconfined, None) => SeccompProfile::Unconfined,
         })
     }
 }

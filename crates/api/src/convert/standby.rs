@@ -1,10 +1,8 @@
 //! Conversions for standby copies.
 
-use super::encoding::{
-    Encoding, Enum, List, Map, Message, Nanos, Optional, OrDefault, Required, Same, Text, Time, messages,
-};
+use super::encoding::{Enum, List, Map, Message, Nanos, Optional, OrDefault, Required, Same, Text, Time, messages};
 use super::volume::Claim;
-use crate::{Error, types};
+use crate::types;
 
 messages! {
     Standby as "standby" {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{ServiceId, TaskSpec, TaskState};
+use model::{ServiceId, TaskSpec};
 
 use super::encoding::{
-    Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Required, Same, Text, Time, messages,
+    Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Required, Same, StateNumber, Text, Texts, Time,
+    messages,
 };
 use super::volume::Claim;
 use super::{or_default, parse_field, parse_optional, required};
@@ -25,11 +26,11 @@ messages! {
     }
 
     TaskStatus as "task_status" {
-        state: State,
+        state: StateNumber,
         revision,
         at: Time,
         message,
-        error & public_error,
+        error & public_error: Texts,
         container: Optional<Message>,
         members: Map<Same, Message>,
         volumes: Map<Same, Text>,
@@ -53,20 +54,6 @@ messages! {
     }
 
     RunRequest as "intent" { stopped, restarts }
-}
-
-/// A task state that is sent as its number.
-struct State;
-
-impl Encoding<TaskState, u32> for State {
-    fn encode(value: TaskState) -> u32 {
-        u32::from(value as u16)
-    }
-
-    fn decode(field: &'static str, wire: u32) -> Result<TaskState, Error> {
-        let state = u16::try_from(wire).ok().and_then(TaskState::from_number);
-        state.ok_or_else(|| Error::invalid(field, wire))
-    }
 }
 
 impl From<model::Task> for types::Task {
@@ -130,7 +117,7 @@ impl RevisionSpecs {
             spec: (!is_known).then(|| Arc::unwrap_or_clone(spec).into()),
             spec_version,
             node: node.map(|node| node.to_string()),
-            desired: State::encode(desired),
+            desired: StateNumber::encode(desired),
             intent: Some(intent.into()),
             predecessor: predecessor.map(|task| task.to_string()),
             volumes_since,
@@ -186,7 +173,7 @@ impl RevisionSpecs {
             spec: self.resolve((service, spec_version), spec)?,
             spec_version,
             node: parse_optional("task.node", node)?,
-            desired: State::decode("task.desired", desired)?,
+            desired: StateNumber::decode("task.desired", desired)?,
             intent: or_default(intent)?,
             predecessor: parse_optional("task.predecessor", predecessor)?,
             volumes_since,

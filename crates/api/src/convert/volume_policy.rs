@@ -1,6 +1,6 @@
 //! Conversions for the settings of backups and standby copies.
 
-use super::encoding::{Encoding, Enum, Message, Nanos, OmitDefault, Optional, Required, messages};
+use super::encoding::{Enum, Message, Nanos, OmitDefault, Optional, Required, messages};
 use crate::{Error, types};
 
 messages! {
