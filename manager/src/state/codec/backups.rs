@@ -1,91 +1,82 @@
-//! Conversions for backup targets and rebuilds.
+//! Conversions for backup targets, rebuilds and restores.
 
-use api::backup as wire;
+use api::convert::encoding::{Encoding, List, Map, Message, Optional, OrEmpty, Required, Same, Text, Time, messages};
+use api::{Error, backup as wire, log};
 use backup::Password;
+use model::{BackupId, NodeId, RepositoryId};
 
-use super::CodecError;
-use super::from_wire::parse;
+use crate::state::Restore;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild};
 
-impl From<StoredTarget> for wire::StoredTarget {
-    fn from(StoredTarget { target, url, s3, password, seed, adopted, version }: StoredTarget) -> Self {
-        let adopted = adopted.into_iter().map(|(path, password)| (path, password.0)).collect();
-        Self { target: Some(target.into()), url, s3: Some(s3), password: password.0, seed: seed.0, adopted, version }
+messages! {
+    StoredTarget => wire::StoredTarget as "stored_target" {
+        target: Required,
+        url,
+        s3: OrEmpty<Same>,
+        password: PasswordText,
+        seed: PasswordText,
+        adopted: Map<Same, PasswordText>,
+        version,
+    }
+
+    Rebuild => wire::Rebuild as "rebuild" {
+        source: Text,
+        history,
+        saved_at: Time,
+        target,
+        places: List<Message>,
+        volumes: List<LostVolume>,
+        hostnames,
+        awaited_nodes,
+        notes,
+    }
+
+    Place => wire::Place as "place" { node: Required, successor: Optional<Text> }
+
+    Restore => log::Restore as "restore" {
+        at: Time,
+        unreported: List<Text>,
+        unmounted: List<Text>,
+        superseded: List<Text>,
+        differences: List<Same>,
     }
 }
 
-impl TryFrom<wire::StoredTarget> for StoredTarget {
-    type Error = CodecError;
+/// A password. Its message must have a redacting `Debug`.
+struct PasswordText;
 
-    fn try_from(stored: wire::StoredTarget) -> Result<Self, CodecError> {
-        let wire::StoredTarget { target, url, s3, password, seed, adopted, version } = stored;
-        Ok(Self {
-            target: target.ok_or(api::Error::Missing("stored_target.target"))?.try_into()?,
-            url,
-            s3: s3.unwrap_or_default(),
-            password: Password(password),
-            seed: Password(seed),
-            adopted: adopted.into_iter().map(|(path, password)| (path, Password(password))).collect(),
-            version,
-        })
+impl Encoding<Password, String> for PasswordText {
+    fn encode(value: Password) -> String {
+        value.0
+    }
+
+    fn decode(_: &'static str, wire: String) -> Result<Password, Error> {
+        Ok(Password(wire))
     }
 }
 
-impl From<Rebuild> for wire::Rebuild {
-    fn from(rebuild: Rebuild) -> Self {
-        let Rebuild { source, history, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } = rebuild;
-        let places = places.into_iter().map(|Place { node, successor }| wire::Place {
-            node: Some(node.into()),
-            successor: successor.map(|id| id.to_string()),
-        });
-        let volumes = volumes.into_iter().map(|((name, node), chosen)| wire::LostVolume {
+/// An entry of [`Rebuild::volumes`].
+struct LostVolume;
+
+/// The name and the node of a volume, and the backup that was chosen for it.
+type VolumeEntry = ((String, NodeId), Option<(RepositoryId, BackupId)>);
+
+impl Encoding<VolumeEntry, wire::LostVolume> for LostVolume {
+    fn encode(((name, node), chosen): VolumeEntry) -> wire::LostVolume {
+        wire::LostVolume {
             name,
             node: node.to_string(),
             repository: chosen.map(|(repository, _)| repository.to_string()),
             backup: chosen.map(|(_, backup)| backup.to_string()),
-        });
-
-        Self {
-            source: source.to_string(),
-            history,
-            saved_at: saved_at.0,
-            target,
-            places: places.collect(),
-            volumes: volumes.collect(),
-            hostnames,
-            awaited_nodes,
-            notes,
         }
     }
-}
 
-impl TryFrom<wire::Rebuild> for Rebuild {
-    type Error = CodecError;
+    fn decode(field: &'static str, volume: wire::LostVolume) -> Result<VolumeEntry, Error> {
+        let wire::LostVolume { name, node, repository, backup } = volume;
+        let repository: Option<RepositoryId> = Optional::<Text>::decode(field, repository)?;
+        let backup: Option<BackupId> = Optional::<Text>::decode(field, backup)?;
 
-    fn try_from(rebuild: wire::Rebuild) -> Result<Self, CodecError> {
-        let wire::Rebuild { source, history, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } =
-            rebuild;
-        let mut rebuild = Self {
-            source: parse(source)?,
-            history,
-            saved_at: model::Timestamp(saved_at),
-            target,
-            places: Vec::new(),
-            volumes: Default::default(),
-            hostnames,
-            awaited_nodes,
-            notes,
-        };
-
-        for wire::Place { node, successor } in places {
-            let node = node.ok_or(api::Error::Missing("place.node"))?.try_into()?;
-            rebuild.places.push(Place { node, successor: successor.map(parse).transpose()? });
-        }
-        for wire::LostVolume { name, node, repository, backup } in volumes {
-            let chosen = repository.map(parse).transpose()?.zip(backup.map(parse).transpose()?);
-            rebuild.volumes.insert((name, parse(node)?), chosen);
-        }
-        Ok(rebuild)
+        Ok(((name, Text::decode(field, node)?), repository.zip(backup)))
     }
 }

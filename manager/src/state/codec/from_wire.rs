@@ -1,59 +1,23 @@
 //! Conversions from protobuf messages to state types. Messages are destructured exhaustively, so that no field is
 //! missed.
 
-use std::str::FromStr;
 use std::sync::Arc;
 
 use api::convert::RevisionSpecs;
+use api::convert::encoding::{Encoding, Text};
 use api::{log as wire, types};
-use imbl::{OrdSet, Vector};
-use model::{SecretData, Timestamp, VolumeMove};
+use imbl::Vector;
+use model::VolumeMove;
 
 use super::{CodecError, check_format};
-use crate::state::{PullCredentials, Restore, State, UserCa};
+use crate::state::{PullCredentials, State, UserCa};
 
-pub(super) fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
-    text.parse().map_err(|_| CodecError::InvalidValue(text.chars().take(100).collect()))
-}
-
-fn parse_all<T: FromStr + Ord + Clone>(items: Vec<String>) -> Result<OrdSet<T>, CodecError> {
-    items.into_iter().map(parse).collect()
-}
-
-impl From<wire::UserCa> for UserCa {
-    fn from(wire::UserCa { certificate, key, server_names }: wire::UserCa) -> Self {
-        Self { certificate, key: SecretData::new(key), server_names: server_names.into_iter().collect() }
-    }
-}
-
-impl From<wire::PullCredentials> for PullCredentials {
-    fn from(credentials: wire::PullCredentials) -> Self {
-        let wire::PullCredentials { registry, data, by_deployer, admin_images } = credentials;
-        Self { registry, data: SecretData::new(data), by_deployer, admin_images: admin_images.into_iter().collect() }
-    }
-}
-
-pub(super) fn credentials(list: wire::PullCredentialsList) -> Vec<PullCredentials> {
-    list.items.into_iter().map(Into::into).collect()
+pub(super) fn credentials(list: wire::PullCredentialsList) -> Result<Vec<PullCredentials>, api::Error> {
+    list.items.into_iter().map(TryInto::try_into).collect()
 }
 
 pub(super) fn moves(moves: Vec<types::VolumeMove>) -> Result<Vector<Arc<VolumeMove>>, CodecError> {
     moves.into_iter().map(|volume_move| Ok(Arc::new(volume_move.try_into()?))).collect()
-}
-
-impl TryFrom<wire::Restore> for Restore {
-    type Error = CodecError;
-
-    fn try_from(restore: wire::Restore) -> Result<Self, CodecError> {
-        let wire::Restore { at, unreported, unmounted, superseded, differences } = restore;
-        Ok(Self {
-            at: Timestamp(at),
-            unreported: parse_all(unreported)?,
-            unmounted: parse_all(unmounted)?,
-            superseded: parse_all(superseded)?,
-            differences: differences.into_iter().collect(),
-        })
-    }
 }
 
 impl TryFrom<wire::State> for State {
@@ -122,7 +86,7 @@ impl TryFrom<wire::State> for State {
         }
 
         for (service, stored) in pull_credentials {
-            state.pull_credentials.insert(parse(service)?, credentials(stored));
+            state.pull_credentials.insert(Text::decode("state.pull_credentials", service)?, credentials(stored)?);
         }
 
         state.moves = self::moves(moves)?;
@@ -140,8 +104,8 @@ impl TryFrom<wire::State> for State {
             state.volumes.insert(volume.try_into()?);
         }
 
-        state.certificates = certificates.unwrap_or_default().into();
-        state.users.ca = user_ca.map(|ca| Arc::new(ca.into()));
+        state.certificates = certificates.unwrap_or_default().try_into()?;
+        state.users.ca = user_ca.map(UserCa::try_from).transpose()?.map(Arc::new);
         for user in users {
             state.users.by_name.insert(user.name.clone(), Arc::new(user.try_into()?));
         }

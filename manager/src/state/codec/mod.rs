@@ -60,12 +60,6 @@ pub enum CodecError {
     Diverged,
 }
 
-impl From<std::convert::Infallible> for CodecError {
-    fn from(never: std::convert::Infallible) -> Self {
-        match never {}
-    }
-}
-
 /// The first field of a [`wire::State`].
 #[derive(Message)]
 struct StateHeader {

@@ -11,7 +11,7 @@ use imbl::ordmap::DiffItem;
 use prost::Message;
 
 use super::patch::{self, Key};
-use super::{CodecError, certificates, decode_known, from_wire, to_wire};
+use super::{CodecError, decode_known, from_wire, to_wire};
 use crate::state::State;
 
 /// How the log refers to a table.
@@ -98,10 +98,7 @@ fn encode_shared<T: Clone + Into<M>, M>(value: &Arc<T>) -> M {
     T::clone(value).into()
 }
 
-fn decode_shared<M: TryInto<T>, T>(message: Option<M>) -> Result<Option<Arc<T>>, CodecError>
-where
-    CodecError: From<M::Error>,
-{
+fn decode_shared<M: TryInto<T, Error = api::Error>, T>(message: Option<M>) -> Result<Option<Arc<T>>, CodecError> {
     Ok(message.map(TryInto::try_into).transpose()?.map(Arc::new))
 }
 
@@ -178,15 +175,7 @@ pub static TABLES: &[&dyn AnyTable] = &[
     required!(2501, "log.v1.AcmeSettings", wire::AcmeSettings, certificates.acme),
     optional!(2502, "log.v1.AcmeAccount", wire::AcmeAccount, certificates.account),
     map!(2504, "log.v1.HostCertificate", wire::HostCertificate, certificates.hosts),
-    &Table {
-        name: TableName { number: 2503, message: "log.v1.KeyPair" },
-        changed: |before, after| changed_value(&before.certificates.local_ca, &after.certificates.local_ca),
-        get: |state, ()| state.certificates.local_ca.as_deref().cloned().map(certificates::encode_pair),
-        set: |state, (), pair| {
-            state.certificates.local_ca = pair.map(certificates::decode_pair).map(Arc::new);
-            Ok(())
-        },
-    },
+    optional!(2503, "log.v1.KeyPair", wire::KeyPair, certificates.local_ca),
     &Table {
         name: TableName { number: 89, message: "types.v1.Grants" },
         changed: |before, after| changed_keys(&before.grants, &after.grants),
@@ -197,7 +186,9 @@ pub static TABLES: &[&dyn AnyTable] = &[
         name: TableName { number: 101, message: "log.v1.PullCredentialsList" },
         changed: |before, after| changed_keys(&before.pull_credentials, &after.pull_credentials),
         get: |state, service| state.pull_credentials.get(service).cloned().map(to_wire::credentials_list),
-        set: |state, service, list| set_in(&mut state.pull_credentials, service, list.map(from_wire::credentials)),
+        set: |state, service, list| {
+            set_in(&mut state.pull_credentials, service, list.map(from_wire::credentials).transpose()?)
+        },
     },
     &Table {
         name: TableName { number: 131, message: "types.v1.Release" },
@@ -235,8 +226,11 @@ pub static TABLES: &[&dyn AnyTable] = &[
     &Table {
         name: TableName { number: 279, message: "log.v1.Restore" },
         changed: |before, after| changed_value(&before.restore, &after.restore),
-        get: |state, ()| Some(wire::Restore::from(&state.restore)),
-        set: |state, (), restore| restore.unwrap_or_default().try_into().map(|restore| state.restore = restore),
+        get: |state, ()| Some(wire::Restore::from(state.restore.clone())),
+        set: |state, (), restore| {
+            state.restore = restore.unwrap_or_default().try_into()?;
+            Ok(())
+        },
     },
     // The remaining values have no separate message, so each is stored as a state with just that field.
     &Table {

@@ -7,39 +7,10 @@ use api::{log as wire, types};
 use model::Task;
 
 use super::FORMAT;
-use crate::state::{PullCredentials, Restore, State, UserCa};
-
-fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
-    items.into_iter().map(|item| item.to_string()).collect()
-}
-
-impl From<PullCredentials> for wire::PullCredentials {
-    fn from(credentials: PullCredentials) -> Self {
-        let PullCredentials { registry, data, by_deployer, admin_images } = credentials;
-        Self { registry, data: data.reveal().to_vec(), by_deployer, admin_images: strings(admin_images) }
-    }
-}
+use crate::state::{PullCredentials, Restore, State};
 
 pub(super) fn credentials_list(stored: Vec<PullCredentials>) -> wire::PullCredentialsList {
     wire::PullCredentialsList { items: stored.into_iter().map(Into::into).collect() }
-}
-
-impl From<UserCa> for wire::UserCa {
-    fn from(UserCa { certificate, key, server_names }: UserCa) -> Self {
-        Self { certificate, key: key.reveal().to_vec(), server_names: strings(server_names) }
-    }
-}
-
-impl From<&Restore> for wire::Restore {
-    fn from(Restore { at, unreported, unmounted, superseded, differences }: &Restore) -> Self {
-        Self {
-            at: at.0,
-            unreported: strings(unreported),
-            unmounted: strings(unmounted),
-            superseded: strings(superseded),
-            differences: strings(differences),
-        }
-    }
 }
 
 impl From<State> for wire::State {
@@ -107,7 +78,7 @@ impl From<State> for wire::State {
             rebuild: backups.rebuild.as_deref().cloned().map(Into::into),
             backup_targets: backups.targets.values().map(|it| (**it).clone().into()).collect(),
             former_services: former_services.values().map(|it| model::Service::clone(it).into()).collect(),
-            restore: (restore != Restore::default()).then(|| wire::Restore::from(&restore)),
+            restore: (restore != Restore::default()).then(|| restore.into()),
         }
     }
 }
