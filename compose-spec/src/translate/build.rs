@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{ContainerSpec, SecretData};
 
-use super::container::{extra_hosts, ulimits};
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use super::file_objects;
 use super::isolation::WINDOWS_ONLY;
+use super::networks::extra_hosts;
+use super::resources::ulimits;
 use crate::error::{Errors, Warning};
 use crate::files::Files;
 use crate::node::Node;

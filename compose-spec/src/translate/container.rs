@@ -1,16 +1,13 @@
 //! Translates a service into the container spec that an agent runs.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
-use model::{ContainerSpec, Device, DeviceRequest, HostAddress, HostEntry, Ulimit};
+use model::{ContainerSpec, Device, DeviceRequest};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use super::{TranslateOptions, build, hooks, isolation, mounts, policies, resources};
+use super::{TranslateOptions, build, hooks, isolation, mounts, networks, policies, resources};
 use crate::files::Files;
-use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
@@ -79,12 +76,12 @@ pub fn spec(
         configs: Vec::new(),
         probes: super::probes::translate(fields, healthcheck.as_ref().and_then(|it| it.test.as_ref()), diagnostics),
         healthcheck,
-        extra_hosts: extra_hosts(fields, diagnostics),
+        extra_hosts: networks::extra_hosts(fields, diagnostics),
         dns: dns(fields, diagnostics),
         dns_search: fields.texts("dns_search"),
         dns_options: fields.texts("dns_opt"),
         sysctls: fields.strings("sysctls"),
-        ulimits: ulimits(fields),
+        ulimits: resources::ulimits(fields),
         shm_size: fields.bytes("shm_size").filter(|size| *size > 0),
         devices,
         device_requests,
@@ -132,23 +129,6 @@ fn oom_score_adj(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<i32> 
     i32::try_from(score).ok()
 }
 
-pub(super) fn extra_hosts(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<HostEntry> {
-    let mut entries = Vec::new();
-    for line in fields.texts("extra_hosts") {
-        let (host, address) = line.split_once('=').unwrap_or((&line, ""));
-        let address = match (address, address.parse::<IpAddr>()) {
-            ("host-gateway", _) => HostAddress::HostGateway,
-            (_, Ok(ip)) => HostAddress::Ip(ip),
-            (_, Err(_)) => {
-                fields.invalid("extra_hosts", format!("invalid IP address {address:?} for host {host}"), diagnostics);
-                continue;
-            }
-        };
-        entries.push(HostEntry { host: host.to_owned(), address });
-    }
-    entries
-}
-
 fn dns(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<model::NameServer> {
     let mut servers = Vec::new();
     for server in fields.texts("dns") {
@@ -158,16 +138,6 @@ fn dns(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<model::NameServer>
         }
     }
     servers
-}
-
-pub(super) fn ulimits(fields: &Fields) -> BTreeMap<String, Ulimit> {
-    let map = fields.take("ulimits").and_then(Node::as_map);
-    let limit = |node: &Node| {
-        let both = node.as_int();
-        let part = |key: &str| both.or_else(|| node.get(key).and_then(Node::as_int)).unwrap_or(0);
-        Ulimit { soft: part("soft"), hard: part("hard") }
-    };
-    map.into_iter().flat_map(Map::iter).map(|(name, node)| (name.to_lowercase(), limit(node))).collect()
 }
 
 /// Adds the `gpu` capability, which every request under `gpus` implies.

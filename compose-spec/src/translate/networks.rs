@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use model::link_alias::REPLICA;
 use model::{
-    AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec,
-    ServiceSpec, Stack,
+    AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, HostAddress, HostEntry, IpSubnet, Ipam, NetworkMode,
+    NetworkSpec, ServiceSpec, Stack,
 };
 
 use super::diagnostics::Diagnostics;
@@ -483,4 +483,22 @@ fn link_local(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<IpAddr> {
 fn mac_address(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<model::MacAddress> {
     let text = fields.text("mac_address")?;
     text.parse().map_err(|error| fields.invalid("mac_address", format!("{error}"), diagnostics)).ok()
+}
+
+/// Translates the `extra_hosts` of a service or a build.
+pub fn extra_hosts(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<HostEntry> {
+    let mut entries = Vec::new();
+    for line in fields.texts("extra_hosts") {
+        let (host, address) = line.split_once('=').unwrap_or((&line, ""));
+        let address = match (address, address.parse::<IpAddr>()) {
+            ("host-gateway", _) => HostAddress::HostGateway,
+            (_, Ok(ip)) => HostAddress::Ip(ip),
+            (_, Err(_)) => {
+                fields.invalid("extra_hosts", format!("invalid IP address {address:?} for host {host}"), diagnostics);
+                continue;
+            }
+        };
+        entries.push(HostEntry { host: host.to_owned(), address });
+    }
+    entries
 }

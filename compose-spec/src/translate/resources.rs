@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use model::{BlockIo, DeviceRate, DeviceRequest, Limits, Reservations, Resources};
+use model::{BlockIo, DeviceRate, DeviceRequest, Limits, Reservations, Resources, Ulimit};
 
 use super::deploy::STACK_ONLY;
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::node::Node;
+use crate::node::{Map, Node};
 
 const NANO: f64 = 1e9;
 
@@ -160,4 +160,15 @@ fn rates(section: &Fields, key: &'static str, number: &'static str, diagnostics:
         rates.push(DeviceRate { path, rate: rate.unwrap_or_default() });
     }
     rates
+}
+
+/// Translates the `ulimits` of a service or a build.
+pub fn ulimits(fields: &Fields) -> BTreeMap<String, Ulimit> {
+    let map = fields.take("ulimits").and_then(Node::as_map);
+    let limit = |node: &Node| {
+        let both = node.as_int();
+        let part = |key: &str| both.or_else(|| node.get(key).and_then(Node::as_int)).unwrap_or(0);
+        Ulimit { soft: part("soft"), hard: part("hard") }
+    };
+    map.into_iter().flat_map(Map::iter).map(|(name, node)| (name.to_lowercase(), limit(node))).collect()
 }
