@@ -179,7 +179,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     crate::paths::mark_stated_access(&mut model);
-    typed::coerce(&mut model, &typed::PROJECT)?;
+    typed::coerce(&mut model)?;
     crate::paths::restore_writable(&mut model);
     if loader.is_stack {
         // Coercion drops `true` as Compose's default, but the output of `stack config` needs it.

@@ -239,9 +239,9 @@ impl Project {
 
     /// Returns the canonical form as JSON, with `$` escaped as `$$`.
     pub fn config_json(&self) -> serde_json::Value {
-        let mut tree = typed::without_extensions(&self.tree(), &typed::PROJECT);
+        let mut tree = typed::without_extensions(&self.tree());
         config::empty_objects::add(&mut tree);
-        let mut value = config::json::to_ordered_value(&tree, &typed::PROJECT);
+        let mut value = config::json::to_ordered_value(&tree);
         config::json::apply_docker_quirks(&mut value);
         value.as_object_mut().into_iter().for_each(serde_json::Map::sort_keys);
         config::json::escape_dollars(&mut value);
@@ -252,7 +252,7 @@ impl Project {
     pub fn config_yaml(&self) -> String {
         let mut tree = self.tree();
         config::empty_objects::remove(&mut tree);
-        let mut value = config::json::to_ordered_value(&tree, &typed::PROJECT);
+        let mut value = config::json::to_ordered_value(&tree);
         config::json::escape_dollars(&mut value);
         for service in value
             .get_mut("services")

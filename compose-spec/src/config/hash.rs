@@ -49,7 +49,7 @@ fn to_json(section: &str, node: Node) -> serde_json::Value {
     let entries = Node::new(Value::Map(Map::from_iter([("s".to_owned(), node)])), span);
     let mut project = Node::new(Value::Map(Map::from_iter([(section.to_owned(), entries)])), span);
     empty_objects::add(&mut project);
-    let mut value = json::to_ordered_value(&typed::without_extensions(&project, &typed::PROJECT), &typed::PROJECT);
+    let mut value = json::to_ordered_value(&typed::without_extensions(&project));
     json::apply_docker_quirks(&mut value);
     value[section]["s"].take()
 }

@@ -3,24 +3,27 @@
 use serde_json::Map;
 
 use crate::node::{Node, Value};
-use crate::typed::Shape;
+use crate::schema::{PROJECT, Rule, Shape};
 
-/// Converts the tree to a JSON value in Docker Compose's key order. The keys listed in `shape` come first, in that
-/// order, and all other keys are sorted.
-pub fn to_ordered_value(node: &Node, shape: &'static Shape) -> serde_json::Value {
-    match (shape, &node.value) {
-        (Shape::Ref(shape), _) => to_ordered_value(node, shape),
-        (Shape::List(items), Value::List(list)) => list.iter().map(|item| to_ordered_value(item, items)).collect(),
-        (Shape::Map(values), Value::Map(map)) => {
+/// Converts a project's tree to a JSON value in Docker Compose's key order. The keys that the schema lists come first,
+/// in that order, and all other keys are sorted.
+pub fn to_ordered_value(project: &Node) -> serde_json::Value {
+    ordered(project, &PROJECT)
+}
+
+fn ordered(node: &Node, rule: &Rule) -> serde_json::Value {
+    match (rule.long_syntax(), &node.value) {
+        (Rule::List { items, .. }, Value::List(list)) => list.iter().map(|item| ordered(item, items)).collect(),
+        (Rule::Map { values, .. }, Value::Map(map)) => {
             let mut entries: Vec<_> = map.iter().collect();
             entries.sort_by(|a, b| a.0.cmp(b.0));
-            entries.into_iter().map(|(key, child)| (key.clone(), to_ordered_value(child, values))).collect()
+            entries.into_iter().map(|(key, child)| (key.clone(), ordered(child, values))).collect()
         }
-        (Shape::Object(fields), Value::Map(map)) => {
+        (Rule::Object(object), Value::Map(map)) => {
             let mut out = Map::new();
-            for (name, shape) in *fields {
+            for (name, rule) in object.fields {
                 if let Some(child) = map.get(*name) {
-                    out.insert((*name).to_owned(), to_ordered_value(child, shape));
+                    out.insert((*name).to_owned(), ordered(child, rule));
                 }
             }
             let mut rest: Vec<_> = map.iter().filter(|(key, _)| !out.contains_key(*key)).collect();
@@ -28,12 +31,10 @@ pub fn to_ordered_value(node: &Node, shape: &'static Shape) -> serde_json::Value
             out.extend(rest.into_iter().map(|(key, child)| (key.clone(), child.to_json())).collect::<Map<_, _>>());
             serde_json::Value::Object(out)
         }
-        (Shape::Ulimit, Value::Map(_)) => to_ordered_value(node, &LIMITS),
+        (Rule::Typed(Shape::Ulimit, limits), Value::Map(_)) => ordered(node, limits),
         _ => node.to_json(),
     }
 }
-
-static LIMITS: Shape = Shape::Object(&[("soft", Shape::OptionalInteger), ("hard", Shape::OptionalInteger)]);
 
 /// Doubles every `$` in string values, so that the output can be loaded again.
 pub fn escape_dollars(value: &mut serde_json::Value) {

@@ -22,7 +22,7 @@ pub fn check(node: &Node, rule: &'static Rule) -> Result<(), Errors> {
 fn check_value(node: &Node, rule: &'static Rule, path: &KeyPath, errors: &mut Vec<Error>) {
     match (rule, &node.value) {
         (Rule::Any, _) => {}
-        (Rule::Ref(rule), _) => check_value(node, rule, path, errors),
+        (Rule::Typed(_, rule), _) => check_value(node, rule, path, errors),
         (Rule::OneOf(rules), _) => match rules.iter().find(|rule| accepts(rule, node)) {
             Some(rule) => check_value(node, rule, path, errors),
             None => errors.push(Error::wrong_type(node, display(path), expected(rule))),
@@ -46,7 +46,7 @@ fn check_value(node: &Node, rule: &'static Rule, path: &KeyPath, errors: &mut Ve
 fn accepts(rule: &Rule, node: &Node) -> bool {
     match rule {
         Rule::Any => true,
-        Rule::Ref(rule) => accepts(rule, node),
+        Rule::Typed(_, rule) => accepts(rule, node),
         Rule::OneOf(rules) => rules.iter().any(|rule| accepts(rule, node)),
         Rule::List { .. } => matches!(node.value, Value::List(_)),
         Rule::Map { .. } | Rule::Object(_) => matches!(node.value, Value::Map(_)),
@@ -80,7 +80,7 @@ fn expected(rule: &Rule) -> String {
 fn kinds_of(rule: &Rule, kinds: &mut Vec<&'static str>) {
     match rule {
         Rule::Any => kinds.push("anything"),
-        Rule::Ref(rule) => kinds_of(rule, kinds),
+        Rule::Typed(_, rule) => kinds_of(rule, kinds),
         Rule::OneOf(rules) => rules.iter().for_each(|rule| kinds_of(rule, kinds)),
         Rule::List { .. } => kinds.push("a list"),
         Rule::Map { .. } | Rule::Object(_) => kinds.push("a mapping"),

@@ -1,118 +1,93 @@
 //! Schema for `deploy`, `develop`, lifecycle hooks and device requests.
 
+use super::rule::Rule::{OneOf, Typed};
 use super::rule::*;
+use super::shape::Shape;
+use super::values::*;
 
-pub static DEPLOY: Rule = object(&[
-    ("mode", scalar(STR)),
-    ("endpoint_mode", scalar(STR)),
-    ("replicas", scalar(INT.or(STR))),
-    ("labels", Rule::Ref(&LIST_OR_DICT)),
-    ("rollback_config", Rule::Ref(&UPDATE)),
-    ("update_config", Rule::Ref(&UPDATE)),
-    (
-        "resources",
-        object(&[
-            (
-                "limits",
-                object(&[("cpus", scalar(NUM.or(STR))), ("memory", scalar(STR)), ("pids", scalar(INT.or(STR)))]),
-            ),
-            (
-                "reservations",
-                object(&[
-                    ("cpus", scalar(NUM.or(STR))),
-                    ("memory", scalar(STR)),
-                    ("generic_resources", list(&GENERIC_RESOURCE)),
-                    ("devices", list(&RESERVED_DEVICE)),
-                ]),
-            ),
-        ]),
-    ),
-    (
-        "restart_policy",
-        object(&[
-            ("condition", scalar(STR)),
-            ("delay", scalar(STR)),
-            ("max_attempts", scalar(INT.or(STR))),
-            ("window", scalar(STR)),
-        ]),
-    ),
-    (
-        "placement",
-        object(&[
-            ("constraints", Rule::Ref(&STRINGS)),
-            ("preferences", list(&PREFERENCE)),
-            ("max_replicas_per_node", scalar(INT.or(STR))),
-        ]),
-    ),
+pub const DEPLOY: Rule = object(&[
+    ("mode", TEXT),
+    ("replicas", OPTIONAL_INTEGER),
+    ("labels", LABELS),
+    ("update_config", UPDATE),
+    ("rollback_config", UPDATE),
+    ("resources", object(&[("limits", LIMITS), ("reservations", RESERVATIONS)])),
+    ("restart_policy", RESTART_POLICY),
+    ("placement", PLACEMENT),
+    ("endpoint_mode", TEXT),
 ]);
 
-static UPDATE: Rule = object(&[
-    ("parallelism", scalar(INT.or(STR))),
-    ("delay", scalar(STR)),
-    ("failure_action", scalar(STR)),
-    ("monitor", scalar(STR)),
-    ("max_failure_ratio", scalar(NUM.or(STR))),
-    ("order", Rule::Scalar(STR, Constraint::Enum(&["start-first", "stop-first"]))),
+const UPDATE: Rule = object(&[
+    ("parallelism", OPTIONAL_INTEGER),
+    ("delay", DURATION),
+    ("failure_action", TEXT),
+    ("monitor", DURATION),
+    ("max_failure_ratio", Typed(Shape::Float, &NUMBER_OR_STRING)),
+    ("order", Typed(Shape::Text, &word(&["start-first", "stop-first"]))),
 ]);
 
-static PREFERENCE: Rule = object(&[("spread", scalar(STR))]);
+const MEMORY: Rule = Typed(Shape::Bytes, &STRING);
 
-static GENERIC_RESOURCE: Rule =
-    object(&[("discrete_resource_spec", object(&[("kind", scalar(STR)), ("value", scalar(NUM.or(STR)))]))]);
+const LIMITS: Rule = object(&[("cpus", CPUS), ("memory", MEMORY), ("pids", INTEGER)]);
 
-static RESERVED_DEVICE: Rule = object_with_required(
-    &["capabilities"],
-    &[
-        ("capabilities", Rule::Ref(&STRING_SET)),
-        ("count", scalar(STR.or(INT))),
-        ("device_ids", Rule::Ref(&STRING_SET)),
-        ("driver", scalar(STR)),
-        ("options", Rule::Ref(&LIST_OR_DICT)),
-    ],
-);
-
-static GPU: Rule = object(&[
-    ("capabilities", Rule::Ref(&STRING_SET)),
-    ("count", scalar(STR.or(INT))),
-    ("device_ids", Rule::Ref(&STRING_SET)),
-    ("driver", scalar(STR)),
-    ("options", Rule::Ref(&LIST_OR_DICT)),
+const RESERVATIONS: Rule = object(&[
+    ("cpus", CPUS),
+    ("memory", MEMORY),
+    ("devices", list(&object_with_required(&["capabilities"], DEVICE_REQUEST))),
+    ("generic_resources", list(&GENERIC_RESOURCE)),
 ]);
 
-pub static GPUS: Rule = Rule::OneOf(&[Rule::Scalar(STR, Constraint::Enum(&["all"])), list(&GPU)]);
+const GENERIC_RESOURCE: Rule = object(&[("discrete_resource_spec", object(&[("kind", TEXT), ("value", TRUNCATED)]))]);
 
-pub static DEVELOP: Rule = object(&[("watch", list(&WATCH))]);
+const RESTART_POLICY: Rule = object(&[
+    ("condition", TEXT),
+    ("delay", OPTIONAL_DURATION),
+    ("max_attempts", OPTIONAL_INTEGER),
+    ("window", OPTIONAL_DURATION),
+]);
 
-static WATCH: Rule = object_with_required(
+const PLACEMENT: Rule = object(&[
+    ("constraints", TEXT_LIST),
+    ("preferences", list(&object(&[("spread", TEXT)]))),
+    ("max_replicas_per_node", INTEGER),
+]);
+
+const DEVICE_REQUEST: &[(&str, Rule)] = &[
+    ("capabilities", TEXT_SET),
+    ("driver", TEXT),
+    ("count", Typed(Shape::DeviceCount, &INTEGER_OR_STRING)),
+    ("device_ids", TEXT_SET),
+    ("options", LABELS),
+];
+
+pub const GPUS: Rule = OneOf(&[word(&["all"]), list(&object(DEVICE_REQUEST))]);
+
+pub const DEVELOP: Rule = object(&[("watch", list(&WATCH))]);
+
+const WATCH: Rule = object_with_required(
     &["path", "action"],
     &[
-        ("ignore", Rule::Ref(&STRING_OR_LIST)),
-        ("include", Rule::Ref(&STRING_OR_LIST)),
-        ("path", scalar(STR)),
-        ("action", Rule::Scalar(STR, Constraint::Enum(&["rebuild", "sync", "restart", "sync+restart", "sync+exec"]))),
-        ("target", scalar(STR)),
-        ("exec", Rule::Ref(&HOOK)),
-        ("initial_sync", scalar(BOOL)),
+        ("path", TEXT),
+        ("action", Typed(Shape::Text, &word(&["rebuild", "sync", "restart", "sync+restart", "sync+exec"]))),
+        ("target", TEXT),
+        ("exec", HOOK),
+        ("include", TEXT_OR_SET),
+        ("ignore", TEXT_OR_SET),
+        ("initial_sync", Typed(Shape::Flag, &BOOLEAN)),
     ],
 );
 
-pub static HOOK: Rule = object_with_required(
+pub const HOOK: Rule = object_with_required(
     &["command"],
-    &[
-        ("command", Rule::Ref(&COMMAND)),
-        ("user", scalar(STR)),
-        ("privileged", scalar(BOOL.or(STR))),
-        ("working_dir", scalar(STR)),
-        ("environment", Rule::Ref(&LIST_OR_DICT)),
-    ],
+    &[("command", COMMAND), ("user", TEXT), ("privileged", FLAG), ("working_dir", TEXT), ("environment", ENVIRONMENT)],
 );
 
-pub static PRE_START_HOOK: Rule = object(&[
-    ("command", Rule::Ref(&COMMAND)),
-    ("image", scalar(STR)),
-    ("user", scalar(STR)),
-    ("privileged", scalar(BOOL.or(STR))),
-    ("working_dir", scalar(STR)),
-    ("environment", Rule::Ref(&LIST_OR_DICT)),
-    ("per_replica", scalar(BOOL.or(STR))),
+pub const PRE_START_HOOK: Rule = object(&[
+    ("command", COMMAND),
+    ("image", TEXT),
+    ("user", TEXT),
+    ("privileged", FLAG),
+    ("working_dir", TEXT),
+    ("environment", ENVIRONMENT),
+    ("per_replica", FLAG),
 ]);

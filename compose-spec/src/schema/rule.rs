@@ -1,5 +1,7 @@
 //! Types and constructors for writing the schema.
 
+use super::shape::Shape;
+
 /// A bit set of scalar types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Types(pub u8);
@@ -51,6 +53,7 @@ pub enum KeyPattern {
 /// A mapping with fixed keys.
 #[derive(Debug)]
 pub struct Object {
+    /// The keys, in the order in which Docker Compose prints and hashes them.
     pub fields: &'static [(&'static str, Rule)],
     pub required: &'static [&'static str],
     /// Whether `x-…` keys are allowed.
@@ -71,10 +74,21 @@ pub enum Rule {
         names: KeyPattern,
     },
     Object(Object),
-    /// One of several alternatives. They have different types, so the value's type selects the rule.
+    /// One of several alternatives. They have different types, so the value's type selects the rule. Outside a
+    /// [`Rule::Typed`], the last one is the long syntax, to which the others are expanded.
     OneOf(&'static [Rule]),
-    /// A reference to a rule that is defined separately.
-    Ref(&'static Rule),
+    /// A value that is accepted by a rule, and is then converted as a whole to a shape.
+    Typed(Shape, &'static Rule),
+}
+
+impl Rule {
+    /// Returns the rule that describes the value after its short syntax has been expanded.
+    pub fn long_syntax(&self) -> &Self {
+        match self {
+            Self::OneOf([.., last]) => last.long_syntax(),
+            _ => self,
+        }
+    }
 }
 
 pub const fn scalar(types: Types) -> Rule {
@@ -90,6 +104,20 @@ pub const fn object_with_required(required: &'static [&'static str], fields: &'s
     Rule::Object(Object { fields, required, extensions: true })
 }
 
+/// Creates the rule for a mapping with fixed keys that allows no `x-…` keys.
+pub const fn closed_object(required: &'static [&'static str], fields: &'static [(&'static str, Rule)]) -> Rule {
+    Rule::Object(Object { fields, required, extensions: false })
+}
+
+pub const fn map(names: KeyPattern, values: &'static Rule) -> Rule {
+    Rule::Map { values, names }
+}
+
+/// Creates the rule for a string that must be one of `words`.
+pub const fn word(words: &'static [&'static str]) -> Rule {
+    Rule::Scalar(STR, Constraint::Enum(words))
+}
+
 pub const fn list(items: &'static Rule) -> Rule {
     Rule::List { items, unique: false }
 }
@@ -98,34 +126,3 @@ pub const fn list(items: &'static Rule) -> Rule {
 pub const fn set(items: &'static Rule) -> Rule {
     Rule::List { items, unique: true }
 }
-
-pub static STRING: Rule = scalar(STR);
-pub static STRINGS: Rule = list(&STRING);
-pub static STRING_SET: Rule = set(&STRING);
-pub static STRING_OR_LIST: Rule = Rule::OneOf(&[scalar(STR), set(&STRING)]);
-pub static FLAG: Rule = scalar(BOOL.or(STR));
-pub static INTEGER: Rule = scalar(INT.or(STR));
-pub static NUMBER: Rule = scalar(NUM.or(STR));
-pub static LIST_OR_DICT: Rule = Rule::OneOf(&[Rule::Map { values: &SCALAR, names: KeyPattern::Any }, set(&STRING)]);
-static SCALAR: Rule = scalar(STR.or(NUM).or(BOOL).or(NULL));
-pub static OPTIONS: Rule = Rule::Map { values: &NUMBER, names: KeyPattern::Any };
-pub static COMMAND: Rule = Rule::OneOf(&[scalar(NULL.or(STR)), list(&STRING)]);
-pub static EXTRA_HOSTS: Rule =
-    Rule::OneOf(&[Rule::Map { values: &HOST_ADDRESSES, names: KeyPattern::Any }, set(&STRING)]);
-static HOST_ADDRESSES: Rule = Rule::OneOf(&[scalar(STR), list(&STRING)]);
-pub static ULIMITS: Rule = Rule::Map { values: &ULIMIT, names: KeyPattern::Ulimit };
-static ULIMIT: Rule = Rule::OneOf(&[
-    scalar(INT.or(STR)),
-    object_with_required(&["soft", "hard"], &[("hard", scalar(INT.or(STR))), ("soft", scalar(INT.or(STR)))]),
-]);
-pub static FILE_MOUNTS: Rule = list(&FILE_MOUNT);
-static FILE_MOUNT: Rule = Rule::OneOf(&[
-    scalar(STR),
-    object(&[
-        ("source", scalar(STR)),
-        ("target", scalar(STR)),
-        ("uid", scalar(STR)),
-        ("gid", scalar(STR)),
-        ("mode", scalar(NUM.or(STR))),
-    ]),
-]);

@@ -1,292 +1,226 @@
 //! Schema for service attributes.
 
 use super::deploy::{DEPLOY, DEVELOP, GPUS, HOOK, PRE_START_HOOK};
+use super::rule::Rule::{OneOf, Scalar, Typed};
 use super::rule::*;
+use super::shape::Shape;
+use super::values::*;
 
-pub static SERVICE: Rule = object(&[
-    ("annotations", Rule::Ref(&LIST_OR_DICT)),
-    ("attach", Rule::Ref(&FLAG)),
-    ("blkio_config", Rule::Ref(&BLKIO)),
-    ("build", Rule::Ref(&BUILD)),
-    ("cap_add", Rule::Ref(&STRING_SET)),
-    ("cap_drop", Rule::Ref(&STRING_SET)),
-    ("cgroup", Rule::Scalar(STR, Constraint::Enum(&["host", "private"]))),
-    ("cgroup_parent", scalar(STR)),
-    ("command", Rule::Ref(&COMMAND)),
-    ("configs", Rule::Ref(&FILE_MOUNTS)),
-    ("container_name", Rule::Scalar(STR, Constraint::ContainerName)),
-    ("cpu_count", Rule::Scalar(INT.or(STR), Constraint::Range(0, i64::MAX))),
-    ("cpu_percent", Rule::Scalar(INT.or(STR), Constraint::Range(0, 100))),
-    ("cpu_period", Rule::Ref(&NUMBER)),
-    ("cpu_quota", Rule::Ref(&NUMBER)),
-    ("cpu_rt_period", Rule::Ref(&NUMBER)),
-    ("cpu_rt_runtime", Rule::Ref(&NUMBER)),
-    ("cpu_shares", Rule::Ref(&NUMBER)),
-    ("cpus", Rule::Ref(&NUMBER)),
-    ("cpuset", scalar(STR)),
-    ("credential_spec", object(&[("config", scalar(STR)), ("file", scalar(STR)), ("registry", scalar(STR))])),
-    ("depends_on", Rule::OneOf(&[set(&STRING), Rule::Map { values: &DEPENDENCY, names: KeyPattern::Resource }])),
-    ("deploy", Rule::OneOf(&[scalar(NULL), Rule::Ref(&DEPLOY)])),
-    ("develop", Rule::OneOf(&[scalar(NULL), Rule::Ref(&DEVELOP)])),
-    ("device_cgroup_rules", Rule::Ref(&STRING_SET)),
-    ("devices", list(&DEVICE)),
-    ("dns", Rule::Ref(&STRING_OR_LIST)),
-    ("dns_opt", Rule::Ref(&STRING_SET)),
-    ("dns_search", Rule::Ref(&STRING_OR_LIST)),
-    ("domainname", scalar(STR)),
-    ("entrypoint", Rule::Ref(&COMMAND)),
-    ("env_file", Rule::OneOf(&[scalar(STR), list(&ENV_FILE)])),
-    ("environment", Rule::Ref(&LIST_OR_DICT)),
-    ("expose", set(&NUMBER)),
-    (
-        "extends",
-        Rule::OneOf(&[
-            scalar(STR),
-            Rule::Object(Object {
-                fields: &[("service", scalar(STR)), ("file", scalar(STR))],
-                required: &["service"],
-                extensions: false,
-            }),
-        ]),
-    ),
-    ("external_links", Rule::Ref(&STRING_SET)),
-    ("extra_hosts", Rule::Ref(&EXTRA_HOSTS)),
-    ("gpus", Rule::Ref(&GPUS)),
-    ("group_add", set(&NUMBER)),
-    ("healthcheck", Rule::Ref(&HEALTHCHECK)),
-    ("hostname", scalar(STR)),
-    ("image", scalar(STR)),
-    ("init", Rule::Ref(&FLAG)),
-    ("ipc", scalar(STR)),
-    ("isolation", scalar(STR)),
-    ("label_file", Rule::OneOf(&[scalar(STR), list(&STRING)])),
-    ("labels", Rule::Ref(&LIST_OR_DICT)),
-    ("links", Rule::Ref(&STRING_SET)),
-    (
-        "logging",
-        object(&[("driver", scalar(STR)), ("options", Rule::Map { values: &LOG_OPTION, names: KeyPattern::Any })]),
-    ),
-    ("mac_address", scalar(STR)),
-    ("mem_limit", Rule::Ref(&NUMBER)),
-    ("mem_reservation", Rule::Ref(&INTEGER)),
-    ("mem_swappiness", Rule::Ref(&INTEGER)),
-    ("memswap_limit", Rule::Ref(&NUMBER)),
-    ("models", Rule::OneOf(&[set(&STRING), Rule::Map { values: &MODEL_USE, names: KeyPattern::ResourceOrAny }])),
-    ("network_mode", scalar(STR)),
-    ("networks", Rule::OneOf(&[set(&STRING), Rule::Map { values: &ATTACHMENT, names: KeyPattern::Resource }])),
-    ("oom_kill_disable", Rule::Ref(&FLAG)),
-    ("oom_score_adj", Rule::Scalar(INT.or(STR), Constraint::Range(-1000, 1000))),
-    ("pid", scalar(STR.or(NULL))),
-    ("pids_limit", Rule::Ref(&NUMBER)),
-    ("platform", scalar(STR)),
-    ("ports", set(&PORT)),
-    ("post_start", list(&HOOK)),
+pub const SERVICE: Rule = object(&[
+    ("profiles", TEXT_SET),
+    ("annotations", LABELS),
+    ("attach", OPTIONAL_FLAG),
+    ("build", OneOf(&[STRING, BUILD])),
+    ("develop", OneOf(&[scalar(NULL), DEVELOP])),
+    ("blkio_config", BLKIO),
+    ("cap_add", TEXT_SET),
+    ("cap_drop", TEXT_SET),
+    ("cgroup_parent", TEXT),
+    ("cgroup", Typed(Shape::Text, &word(&["host", "private"]))),
+    ("cpu_count", Typed(Shape::Integer, &NOT_NEGATIVE)),
+    ("cpu_percent", Typed(Shape::Float, &Scalar(INT.or(STR), Constraint::Range(0, 100)))),
+    ("cpu_period", TRUNCATED),
+    ("cpu_quota", TRUNCATED),
+    ("cpu_rt_period", TRUNCATED),
+    ("cpu_rt_runtime", TRUNCATED),
+    ("cpus", CPUS),
+    ("cpuset", TEXT),
+    ("cpu_shares", TRUNCATED),
+    ("command", COMMAND),
+    ("configs", FILE_MOUNTS),
+    ("container_name", Typed(Shape::Text, &Scalar(STR, Constraint::ContainerName))),
+    ("credential_spec", object(&[("config", TEXT), ("file", TEXT), ("registry", TEXT)])),
+    ("depends_on", OneOf(&[set(&STRING), map(KeyPattern::Resource, &DEPENDENCY)])),
+    ("deploy", OneOf(&[scalar(NULL), DEPLOY])),
+    ("device_cgroup_rules", TEXT_SET),
+    ("devices", list(&OneOf(&[STRING, DEVICE]))),
+    ("dns", TEXT_OR_SET),
+    ("dns_opt", TEXT_SET),
+    ("dns_search", TEXT_OR_SET),
+    ("domainname", TEXT),
+    ("entrypoint", COMMAND),
+    ("provider", object_with_required(&["type"], &[("type", TEXT), ("options", PROVIDER_OPTIONS)])),
+    ("environment", ENVIRONMENT),
+    ("env_file", OneOf(&[STRING, list(&OneOf(&[STRING, ENV_FILE]))])),
+    ("expose", Typed(Shape::TextList, &set(&NUMBER_OR_STRING))),
+    ("extends", OneOf(&[STRING, closed_object(&["service"], &[("file", TEXT), ("service", TEXT)])])),
+    ("external_links", TEXT_SET),
+    ("extra_hosts", EXTRA_HOSTS),
+    ("group_add", Typed(Shape::TextList, &set(&NUMBER_OR_STRING))),
+    ("gpus", GPUS),
+    ("hostname", TEXT),
+    ("healthcheck", HEALTHCHECK),
+    ("image", TEXT),
+    ("init", OPTIONAL_FLAG),
+    ("ipc", TEXT),
+    ("isolation", TEXT),
+    ("labels", LABELS),
+    ("label_file", Typed(Shape::TextList, &STRING_OR_LIST)),
+    ("links", TEXT_SET),
+    ("logging", object(&[("driver", TEXT), ("options", LOG_OPTIONS)])),
+    ("mem_limit", BYTES),
+    ("mem_reservation", WHOLE_BYTES),
+    ("memswap_limit", BYTES),
+    ("mem_swappiness", WHOLE_BYTES),
+    ("mac_address", TEXT),
+    ("models", OneOf(&[set(&STRING), map(KeyPattern::ResourceOrAny, &OneOf(&[scalar(NULL), MODEL_USE]))])),
+    ("network_mode", TEXT),
+    ("networks", OneOf(&[set(&STRING), map(KeyPattern::Resource, &OneOf(&[scalar(NULL), ATTACHMENT]))])),
+    ("oom_kill_disable", FLAG),
+    ("oom_score_adj", Typed(Shape::Integer, &Scalar(INT.or(STR), Constraint::Range(-1000, 1000)))),
+    ("pid", Typed(Shape::Text, &scalar(STR.or(NULL)))),
+    ("pids_limit", TRUNCATED),
+    ("platform", TEXT),
+    ("ports", set(&OneOf(&[NUMBER_OR_STRING, PORT]))),
+    ("privileged", FLAG),
+    ("pull_policy", Typed(Shape::Text, &Scalar(STR, Constraint::PullPolicy))),
+    ("read_only", FLAG),
+    ("restart", TEXT),
+    ("runtime", TEXT),
+    ("scale", OPTIONAL_INTEGER),
+    ("secrets", FILE_MOUNTS),
+    ("security_opt", TEXT_SET),
+    ("shm_size", BYTES),
+    ("stdin_open", FLAG),
+    ("stop_grace_period", OPTIONAL_DURATION),
+    ("stop_signal", TEXT),
+    ("storage_opt", Typed(Shape::Labels, &map(KeyPattern::Any, &Rule::Any))),
+    ("sysctls", LABELS),
+    ("tmpfs", TEXT_OR_SET),
+    ("tty", FLAG),
+    ("ulimits", ULIMITS),
+    ("use_api_socket", Typed(Shape::Flag, &BOOLEAN)),
+    ("user", TEXT),
+    ("userns_mode", TEXT),
+    ("uts", TEXT),
+    ("volumes", set(&OneOf(&[STRING, MOUNT]))),
+    ("volumes_from", TEXT_SET),
+    ("working_dir", TEXT),
     ("pre_start", list(&PRE_START_HOOK)),
+    ("post_start", list(&HOOK)),
     ("pre_stop", list(&HOOK)),
-    ("privileged", Rule::Ref(&FLAG)),
-    ("profiles", Rule::Ref(&STRING_SET)),
-    (
-        "provider",
-        object_with_required(
-            &["type"],
-            &[("type", scalar(STR)), ("options", Rule::Map { values: &PROVIDER_OPTION, names: KeyPattern::Any })],
-        ),
-    ),
-    ("pull_policy", Rule::Scalar(STR, Constraint::PullPolicy)),
-    ("pull_refresh_after", scalar(STR)),
-    ("read_only", Rule::Ref(&FLAG)),
-    ("restart", scalar(STR)),
-    ("runtime", scalar(STR)),
-    ("scale", Rule::Ref(&INTEGER)),
-    ("secrets", Rule::Ref(&FILE_MOUNTS)),
-    ("security_opt", Rule::Ref(&STRING_SET)),
-    ("shm_size", Rule::Ref(&NUMBER)),
-    ("stdin_open", Rule::Ref(&FLAG)),
-    ("stop_grace_period", scalar(STR)),
-    ("stop_signal", scalar(STR)),
-    ("storage_opt", Rule::Map { values: &Rule::Any, names: KeyPattern::Any }),
-    ("sysctls", Rule::Ref(&LIST_OR_DICT)),
-    ("tmpfs", Rule::Ref(&STRING_OR_LIST)),
-    ("tty", Rule::Ref(&FLAG)),
-    ("ulimits", Rule::Ref(&ULIMITS)),
-    ("use_api_socket", scalar(BOOL)),
-    ("user", scalar(STR)),
-    ("userns_mode", scalar(STR)),
-    ("uts", scalar(STR)),
-    ("volumes", set(&MOUNT)),
-    ("volumes_from", Rule::Ref(&STRING_SET)),
-    ("working_dir", scalar(STR)),
+    ("pull_refresh_after", TEXT),
 ]);
 
-static BUILD: Rule = Rule::OneOf(&[
-    scalar(STR),
-    object(&[
-        ("additional_contexts", Rule::Ref(&LIST_OR_DICT)),
-        ("args", Rule::Ref(&LIST_OR_DICT)),
-        ("cache_from", Rule::Ref(&STRINGS)),
-        ("cache_to", Rule::Ref(&STRINGS)),
-        ("context", scalar(STR)),
-        ("dockerfile", scalar(STR)),
-        ("dockerfile_inline", scalar(STR)),
-        ("entitlements", Rule::Ref(&STRINGS)),
-        ("extra_hosts", Rule::Ref(&EXTRA_HOSTS)),
-        ("isolation", scalar(STR)),
-        ("labels", Rule::Ref(&LIST_OR_DICT)),
-        ("network", scalar(STR)),
-        ("no_cache", Rule::Ref(&FLAG)),
-        ("no_cache_filter", Rule::Ref(&STRING_OR_LIST)),
-        ("platforms", Rule::Ref(&STRINGS)),
-        ("privileged", Rule::Ref(&FLAG)),
-        ("provenance", Rule::Ref(&FLAG)),
-        ("pull", Rule::Ref(&FLAG)),
-        ("sbom", Rule::Ref(&FLAG)),
-        ("secrets", Rule::Ref(&FILE_MOUNTS)),
-        ("shm_size", Rule::Ref(&INTEGER)),
-        ("ssh", Rule::Ref(&LIST_OR_DICT)),
-        ("tags", Rule::Ref(&STRINGS)),
-        ("target", scalar(STR)),
-        ("ulimits", Rule::Ref(&ULIMITS)),
-    ]),
+const NOT_NEGATIVE: Rule = Scalar(INT.or(STR), Constraint::Range(0, i64::MAX));
+
+const BUILD: Rule = object(&[
+    ("context", TEXT),
+    ("dockerfile", TEXT),
+    ("dockerfile_inline", TEXT),
+    ("entitlements", TEXT_LIST),
+    ("args", ENVIRONMENT),
+    ("provenance", Typed(Shape::Text, &BOOLEAN_OR_STRING)),
+    ("sbom", Typed(Shape::Text, &BOOLEAN_OR_STRING)),
+    ("ssh", Typed(Shape::Ssh, &LIST_OR_DICT)),
+    ("labels", LABELS),
+    ("cache_from", TEXT_LIST),
+    ("cache_to", TEXT_LIST),
+    ("no_cache", FLAG),
+    ("no_cache_filter", TEXT_OR_SET),
+    ("additional_contexts", LABELS),
+    ("pull", FLAG),
+    ("extra_hosts", EXTRA_HOSTS),
+    ("isolation", TEXT),
+    ("network", TEXT),
+    ("target", TEXT),
+    ("secrets", FILE_MOUNTS),
+    ("shm_size", WHOLE_BYTES),
+    ("tags", TEXT_LIST),
+    ("ulimits", ULIMITS),
+    ("platforms", TEXT_LIST),
+    ("privileged", FLAG),
 ]);
 
-static BLKIO: Rule = Rule::Object(Object {
-    fields: &[
-        ("device_read_bps", list(&BLKIO_LIMIT)),
-        ("device_read_iops", list(&BLKIO_LIMIT)),
-        ("device_write_bps", list(&BLKIO_LIMIT)),
-        ("device_write_iops", list(&BLKIO_LIMIT)),
-        ("weight", scalar(INT.or(STR))),
-        ("weight_device", list(&BLKIO_WEIGHT)),
+const BLKIO: Rule = closed_object(
+    &[],
+    &[
+        ("weight", INTEGER),
+        ("weight_device", list(&closed_object(&[], &[("path", TEXT), ("weight", INTEGER)]))),
+        ("device_read_bps", BLKIO_LIMITS),
+        ("device_read_iops", BLKIO_LIMITS),
+        ("device_write_bps", BLKIO_LIMITS),
+        ("device_write_iops", BLKIO_LIMITS),
     ],
-    required: &[],
-    extensions: false,
-});
+);
 
-static BLKIO_LIMIT: Rule = Rule::Object(Object {
-    fields: &[("path", scalar(STR)), ("rate", scalar(INT.or(STR)))],
-    required: &[],
-    extensions: false,
-});
+const BLKIO_LIMITS: Rule = list(&closed_object(&[], &[("path", TEXT), ("rate", WHOLE_BYTES)]));
 
-static BLKIO_WEIGHT: Rule = Rule::Object(Object {
-    fields: &[("path", scalar(STR)), ("weight", scalar(INT.or(STR)))],
-    required: &[],
-    extensions: false,
-});
-
-static DEPENDENCY: Rule = object_with_required(
+const DEPENDENCY: Rule = object_with_required(
     &["condition"],
     &[
         (
             "condition",
-            Rule::Scalar(
-                STR,
-                Constraint::Enum(&["service_started", "service_healthy", "service_completed_successfully"]),
-            ),
+            Typed(Shape::Text, &word(&["service_started", "service_healthy", "service_completed_successfully"])),
         ),
-        ("required", scalar(BOOL)),
-        ("restart", scalar(BOOL.or(STR))),
+        ("restart", FLAG),
+        ("required", Typed(Shape::OptionalFlag, &BOOLEAN)),
     ],
 );
 
-static DEVICE: Rule = Rule::OneOf(&[
-    scalar(STR),
-    object_with_required(
-        &["source"],
-        &[("source", scalar(STR)), ("target", scalar(STR)), ("permissions", scalar(STR))],
-    ),
+const DEVICE: Rule = object_with_required(&["source"], &[("source", TEXT), ("target", TEXT), ("permissions", TEXT)]);
+
+const ENV_FILE: Rule = closed_object(&["path"], &[("path", TEXT), ("required", OPT_OUT), ("format", TEXT)]);
+
+const HEALTHCHECK: Rule = object(&[
+    ("test", Typed(Shape::HealthTest, &STRING_OR_LIST)),
+    ("timeout", OPTIONAL_DURATION),
+    ("interval", OPTIONAL_DURATION),
+    ("retries", Typed(Shape::OptionalInteger, &NUMBER_OR_STRING)),
+    ("start_period", OPTIONAL_DURATION),
+    ("start_interval", OPTIONAL_DURATION),
+    ("disable", FLAG),
 ]);
 
-static ENV_FILE: Rule = Rule::OneOf(&[
-    scalar(STR),
-    Rule::Object(Object {
-        fields: &[("path", scalar(STR)), ("format", scalar(STR)), ("required", scalar(BOOL.or(STR)))],
-        required: &["path"],
-        extensions: false,
-    }),
+const LOG_OPTIONS: Rule = Typed(Shape::Labels, &map(KeyPattern::Any, &scalar(STR.or(NUM).or(NULL))));
+
+const MODEL_USE: Rule = object(&[("endpoint_var", TEXT), ("model_var", TEXT)]);
+
+const ATTACHMENT: Rule = object(&[
+    ("aliases", TEXT_SET),
+    ("driver_opts", DRIVER_OPTIONS),
+    ("gw_priority", Typed(Shape::Integer, &scalar(NUM))),
+    ("interface_name", TEXT),
+    ("ipv4_address", TEXT),
+    ("ipv6_address", TEXT),
+    ("link_local_ips", TEXT_SET),
+    ("mac_address", TEXT),
+    ("priority", Typed(Shape::Integer, &scalar(NUM))),
 ]);
 
-static HEALTHCHECK: Rule = object(&[
-    ("disable", Rule::Ref(&FLAG)),
-    ("interval", scalar(STR)),
-    ("retries", Rule::Ref(&NUMBER)),
-    ("start_interval", scalar(STR)),
-    ("start_period", scalar(STR)),
-    ("test", Rule::OneOf(&[scalar(STR), list(&STRING)])),
-    ("timeout", scalar(STR)),
+const PORT: Rule = object(&[
+    ("name", TEXT),
+    ("mode", TEXT),
+    ("host_ip", TEXT),
+    ("target", INTEGER),
+    ("published", Typed(Shape::Text, &INTEGER_OR_STRING)),
+    ("protocol", TEXT),
+    ("app_protocol", TEXT),
 ]);
 
-static LOG_OPTION: Rule = scalar(STR.or(NUM).or(NULL));
+const PROVIDER_VALUE: Rule = scalar(STR.or(NUM).or(BOOL));
 
-static MODEL_USE: Rule =
-    Rule::OneOf(&[scalar(NULL), object(&[("endpoint_var", scalar(STR)), ("model_var", scalar(STR))])]);
+const PROVIDER_OPTIONS: Rule =
+    Typed(Shape::MultiOptions, &map(KeyPattern::Any, &OneOf(&[PROVIDER_VALUE, list(&PROVIDER_VALUE)])));
 
-static ATTACHMENT: Rule = Rule::OneOf(&[
-    scalar(NULL),
-    object(&[
-        ("aliases", Rule::Ref(&STRING_SET)),
-        ("driver_opts", Rule::Ref(&OPTIONS)),
-        ("gw_priority", scalar(NUM)),
-        ("interface_name", scalar(STR)),
-        ("ipv4_address", scalar(STR)),
-        ("ipv6_address", scalar(STR)),
-        ("link_local_ips", Rule::Ref(&STRING_SET)),
-        ("mac_address", scalar(STR)),
-        ("priority", scalar(NUM)),
-    ]),
-]);
+const MOUNT: Rule = object_with_required(
+    &["type"],
+    &[
+        ("type", Typed(Shape::Text, &word(&["bind", "volume", "tmpfs", "cluster", "npipe", "image"]))),
+        ("source", TEXT),
+        ("target", TEXT),
+        ("read_only", FLAG),
+        ("consistency", TEXT),
+        ("bind", BIND_OPTIONS),
+        ("volume", object(&[("labels", LABELS), ("nocopy", FLAG), ("subpath", TEXT)])),
+        ("tmpfs", object(&[("size", Typed(Shape::Bytes, &NOT_NEGATIVE)), ("mode", TRUNCATED)])),
+        ("image", object(&[("subpath", TEXT)])),
+    ],
+);
 
-static PORT: Rule = Rule::OneOf(&[
-    scalar(NUM.or(STR)),
-    object(&[
-        ("app_protocol", scalar(STR)),
-        ("host_ip", scalar(STR)),
-        ("mode", scalar(STR)),
-        ("name", scalar(STR)),
-        ("protocol", scalar(STR)),
-        ("published", scalar(STR.or(INT))),
-        ("target", scalar(INT.or(STR))),
-    ]),
-]);
-
-static PROVIDER_VALUE: Rule = scalar(STR.or(NUM).or(BOOL));
-
-static PROVIDER_OPTION: Rule = Rule::OneOf(&[scalar(STR.or(NUM).or(BOOL)), list(&PROVIDER_VALUE)]);
-
-static MOUNT: Rule = Rule::OneOf(&[
-    scalar(STR),
-    object_with_required(
-        &["type"],
-        &[
-            (
-                "bind",
-                object(&[
-                    ("create_host_path", Rule::Ref(&FLAG)),
-                    ("propagation", scalar(STR)),
-                    (
-                        "recursive",
-                        Rule::Scalar(STR, Constraint::Enum(&["enabled", "disabled", "writable", "readonly"])),
-                    ),
-                    ("selinux", Rule::Scalar(STR, Constraint::Enum(&["z", "Z"]))),
-                ]),
-            ),
-            ("consistency", scalar(STR)),
-            ("image", object(&[("subpath", scalar(STR))])),
-            ("read_only", Rule::Ref(&FLAG)),
-            ("source", scalar(STR)),
-            ("target", scalar(STR)),
-            (
-                "tmpfs",
-                object(&[
-                    ("mode", scalar(NUM.or(STR))),
-                    ("size", Rule::Scalar(INT.or(STR), Constraint::Range(0, i64::MAX))),
-                ]),
-            ),
-            ("type", Rule::Scalar(STR, Constraint::Enum(&["bind", "volume", "tmpfs", "cluster", "npipe", "image"]))),
-            (
-                "volume",
-                object(&[("labels", Rule::Ref(&LIST_OR_DICT)), ("nocopy", Rule::Ref(&FLAG)), ("subpath", scalar(STR))]),
-            ),
-        ],
-    ),
+const BIND_OPTIONS: Rule = object(&[
+    ("selinux", Typed(Shape::Text, &word(&["z", "Z"]))),
+    ("propagation", TEXT),
+    ("create_host_path", OPT_OUT),
+    ("recursive", Typed(Shape::Text, &word(&["enabled", "disabled", "writable", "readonly"]))),
 ]);

@@ -1,98 +1,90 @@
 //! Schema for the top level, networks, volumes, secrets and configs.
 
+use super::rule::Rule::{OneOf, Typed};
 use super::rule::*;
 use super::service::SERVICE;
+use super::shape::Shape;
+use super::values::*;
 
-pub static ROOT: Rule = object(&[
-    ("version", scalar(STR)),
-    ("name", scalar(STR)),
+/// The schema of a whole file.
+pub static PROJECT: Rule = object(&[
+    // The first two keys are removed before the model is converted.
+    ("version", STRING),
     ("include", list(&INCLUDE)),
-    ("services", Rule::Map { values: &SERVICE, names: KeyPattern::Resource }),
-    ("models", Rule::Map { values: &MODEL, names: KeyPattern::ResourceOrAny }),
-    ("networks", Rule::Map { values: &NETWORK, names: KeyPattern::ResourceOrAny }),
-    ("volumes", Rule::Map { values: &VOLUME, names: KeyPattern::Resource }),
-    ("secrets", Rule::Map { values: &SECRET, names: KeyPattern::Resource }),
-    ("configs", Rule::Map { values: &CONFIG, names: KeyPattern::Resource }),
+    ("name", TEXT),
+    ("services", map(KeyPattern::Resource, &SERVICE)),
+    ("networks", map(KeyPattern::ResourceOrAny, &NETWORK)),
+    ("volumes", map(KeyPattern::Resource, &VOLUME)),
+    ("secrets", map(KeyPattern::Resource, &SECRET)),
+    ("configs", map(KeyPattern::Resource, &CONFIG)),
+    ("models", map(KeyPattern::ResourceOrAny, &MODEL)),
 ]);
 
-static INCLUDE: Rule = Rule::OneOf(&[
-    scalar(STR),
-    Rule::Object(Object {
-        fields: &[
-            ("path", Rule::Ref(&STRING_OR_LIST)),
-            ("env_file", Rule::Ref(&STRING_OR_LIST)),
-            ("project_directory", scalar(STR)),
-        ],
-        required: &[],
-        extensions: false,
-    }),
+const INCLUDE: Rule = OneOf(&[
+    STRING,
+    closed_object(&[], &[("path", STRING_OR_SET), ("env_file", STRING_OR_SET), ("project_directory", STRING)]),
 ]);
 
-static MODEL: Rule = object_with_required(
+const MODEL: Rule = object_with_required(
     &["model"],
     &[
-        ("name", scalar(STR)),
-        ("model", scalar(STR)),
-        ("context_size", scalar(INT)),
-        ("runtime_flags", Rule::Ref(&STRINGS)),
+        ("name", TEXT),
+        ("model", TEXT),
+        ("context_size", Typed(Shape::Integer, &scalar(INT))),
+        ("runtime_flags", TEXT_LIST),
     ],
 );
 
-static EXTERNAL: Rule = Rule::OneOf(&[scalar(BOOL.or(STR)), object(&[("name", scalar(STR))])]);
+const EXTERNAL: Rule = Typed(Shape::Flag, &OneOf(&[BOOLEAN_OR_STRING, object(&[("name", STRING)])]));
 
-static STRING_MAP: Rule = Rule::Map { values: &STRING, names: KeyPattern::Any };
+const TEXT_MAP: Rule = Typed(Shape::Labels, &map(KeyPattern::Any, &STRING));
 
-static POOL: Rule = object(&[
-    ("subnet", scalar(STR)),
-    ("ip_range", scalar(STR)),
-    ("gateway", scalar(STR)),
-    ("aux_addresses", Rule::Ref(&STRING_MAP)),
-]);
+const POOL: Rule = object(&[("subnet", TEXT), ("gateway", TEXT), ("ip_range", TEXT), ("aux_addresses", TEXT_MAP)]);
 
-static NETWORK: Rule = Rule::OneOf(&[
+const NETWORK: Rule = OneOf(&[
     scalar(NULL),
     object(&[
-        ("name", scalar(STR)),
-        ("driver", scalar(STR)),
-        ("driver_opts", Rule::Ref(&OPTIONS)),
-        ("ipam", object(&[("driver", scalar(STR)), ("config", list(&POOL)), ("options", Rule::Ref(&STRING_MAP))])),
-        ("external", Rule::Ref(&EXTERNAL)),
-        ("internal", scalar(BOOL.or(STR))),
-        ("enable_ipv4", scalar(BOOL.or(STR))),
-        ("enable_ipv6", scalar(BOOL.or(STR))),
-        ("attachable", scalar(BOOL.or(STR))),
-        ("labels", Rule::Ref(&LIST_OR_DICT)),
+        ("name", TEXT),
+        ("driver", TEXT),
+        ("driver_opts", DRIVER_OPTIONS),
+        ("ipam", object(&[("driver", TEXT), ("config", list(&POOL)), ("options", TEXT_MAP)])),
+        ("external", EXTERNAL),
+        ("internal", FLAG),
+        ("attachable", FLAG),
+        ("labels", LABELS),
+        ("enable_ipv4", OPTIONAL_FLAG),
+        ("enable_ipv6", OPTIONAL_FLAG),
     ]),
 ]);
 
-static VOLUME: Rule = Rule::OneOf(&[
+const VOLUME: Rule = OneOf(&[
     scalar(NULL),
     object(&[
-        ("name", scalar(STR)),
-        ("driver", scalar(STR)),
-        ("driver_opts", Rule::Ref(&OPTIONS)),
-        ("external", Rule::Ref(&EXTERNAL)),
-        ("labels", Rule::Ref(&LIST_OR_DICT)),
+        ("name", TEXT),
+        ("driver", TEXT),
+        ("driver_opts", DRIVER_OPTIONS),
+        ("external", EXTERNAL),
+        ("labels", LABELS),
     ]),
 ]);
 
-static SECRET: Rule = object(&[
-    ("name", scalar(STR)),
-    ("environment", scalar(STR)),
-    ("file", scalar(STR)),
-    ("external", Rule::Ref(&EXTERNAL)),
-    ("labels", Rule::Ref(&LIST_OR_DICT)),
-    ("driver", scalar(STR)),
-    ("driver_opts", Rule::Ref(&OPTIONS)),
-    ("template_driver", scalar(STR)),
+const SECRET: Rule = object(&[
+    ("name", TEXT),
+    ("file", TEXT),
+    ("environment", TEXT),
+    ("external", EXTERNAL),
+    ("labels", LABELS),
+    ("driver", TEXT),
+    ("driver_opts", DRIVER_OPTIONS),
+    ("template_driver", TEXT),
 ]);
 
-static CONFIG: Rule = object(&[
-    ("name", scalar(STR)),
-    ("content", scalar(STR)),
-    ("environment", scalar(STR)),
-    ("file", scalar(STR)),
-    ("external", Rule::Ref(&EXTERNAL)),
-    ("labels", Rule::Ref(&LIST_OR_DICT)),
-    ("template_driver", scalar(STR)),
+const CONFIG: Rule = object(&[
+    ("name", TEXT),
+    ("file", TEXT),
+    ("environment", TEXT),
+    ("content", TEXT),
+    ("external", EXTERNAL),
+    ("labels", LABELS),
+    ("template_driver", TEXT),
 ]);

@@ -2,13 +2,14 @@
 
 use model::{duration, size};
 
-use super::{Shape, shellwords};
+use super::shellwords;
 use crate::error::Error;
 use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Span, Value};
+use crate::schema::Shape;
 
 /// Converts the value of `node` to the representation of `shape`.
-pub fn coerce_value(node: &Node, shape: &Shape, path: &KeyPath) -> Result<Value, Error> {
+pub fn coerce_value(node: &Node, shape: Shape, path: &KeyPath) -> Result<Value, Error> {
     let invalid = |reason: String| Error::invalid(node.span, path, reason);
     match shape {
         Shape::Text => text(node, path).map(Value::String),
@@ -33,7 +34,6 @@ pub fn coerce_value(node: &Node, shape: &Shape, path: &KeyPath) -> Result<Value,
         Shape::Ssh => ssh(node, path),
         Shape::Ulimit => ulimit(node, path),
         Shape::DeviceCount => device_count(node, path),
-        Shape::List(_) | Shape::Map(_) | Shape::Object(_) | Shape::Ref(_) => Ok(node.value.clone()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The canonical representations of attribute values.
 
 /// The canonical representation of a value.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     Text,
     Flag,
@@ -34,9 +34,4 @@ pub enum Shape {
     Ssh,
     Ulimit,
     DeviceCount,
-    List(&'static Shape),
-    /// A mapping with user-defined keys, whose values may be null.
-    Map(&'static Shape),
-    Object(&'static [(&'static str, Shape)]),
-    Ref(&'static Shape),
 }
