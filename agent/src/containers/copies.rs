@@ -123,12 +123,7 @@ fn is_copy(entry: &Entry, task: &Task) -> bool {
 /// Adds the settings that `inspect` does not show, and that the tool therefore could not copy.
 fn complete_copy(record: &mut ContainerRecord, task: &Task) {
     let declared = &task.spec.container;
-    record.spec.secrets.clone_from(&declared.secrets);
-    record.spec.expand = declared.expand;
-    record.spec.fs_group = declared.fs_group;
-    record.spec.non_root = declared.non_root;
-    record.spec.fresh_root = declared.fresh_root;
-    record.spec.configs.clone_from(&declared.configs);
+    record.spec.inherit_extensions(declared);
     record.spec.probes.clone_from(&declared.probes);
     record.spec.post_start.clone_from(&declared.post_start);
     record.spec.pre_stop.clone_from(&declared.pre_stop);

@@ -87,28 +87,22 @@ fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: 
     // The canonical form fills in the service's image if the hook does not specify one.
     let other_image = hook.text("image").filter(|image| Some(image.as_str()) != service.image());
     let user = hook.text("user").or_else(|| parent.user.clone().filter(|_| other_image.is_none()));
-    let non_root = parent.non_root && other_image.is_none() && user == parent.user;
+    let has_same_user = other_image.is_none() && user == parent.user;
     let mut env = parent.env.clone();
     env.extend(hook.strings("environment"));
 
     let command = hook.texts("command");
-    ContainerSpec {
+    let mut container = ContainerSpec {
         image: other_image.unwrap_or_else(|| project.image_name(service)),
         command: (!command.is_empty()).then_some(command),
         env,
         unset_env: parent.unset_env.clone(),
-        expand: parent.expand,
-        fs_group: parent.fs_group,
-        non_root,
-        fresh_root: parent.fresh_root,
         user,
         working_dir: hook.text("working_dir").or_else(|| parent.working_dir.clone()),
         privileged: hook.flag("privileged"),
         labels: labels(parent),
         security: parent.security.clone(),
         mounts: parent.mounts.iter().filter(|mount| is_shared(mount)).cloned().collect(),
-        secrets: parent.secrets.clone(),
-        configs: parent.configs.clone(),
         healthcheck: Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() }),
         extra_hosts: parent.extra_hosts.clone(),
         dns: parent.dns.clone(),
@@ -118,7 +112,11 @@ fn container(project: &Project, service: Service, parent: &ContainerSpec, hook: 
         runtime: parent.runtime.clone(),
         log: parent.log.clone(),
         ..ContainerSpec::default()
-    }
+    };
+
+    container.inherit_extensions(parent);
+    container.non_root &= has_same_user;
+    container
 }
 
 /// Returns whether all containers of a service see the same files in this mount.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::changed_keys::changed_keys;
+use crate::changed_keys::{ComposeKey, changed_keys, compose_keys};
 use crate::{
     CgroupnsMode, ConfigId, Device, DeviceRequest, DnsConfig, Healthcheck, IpcMode, LogConfig, Mount, NameServer,
     NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode, UsernsMode,
@@ -131,7 +131,37 @@ pub struct ContainerSpec {
     pub pre_stop: Vec<Hook>,
 }
 
+/// The Compose keys of a container, in the order in which changes are listed.
+const KEYS: &[ComposeKey<ContainerSpec>] = compose_keys!(ContainerSpec {
+    image, entrypoint, command, env & unset_env: "environment", working_dir, user, group_add, hostname,
+    fs_group: "x-orca-fs-group", non_root: "x-orca-non-root", expand: "x-orca-expand", fresh_root: "x-orca-fresh-root",
+    domainname, annotations, tty, open_stdin: "stdin_open", stop_signal, stop_grace_period, read_only,
+    privileged, cap_add, cap_drop, security: "security_opt", mounts: "volumes", secrets, configs,
+    healthcheck, probes: "x-orca-probes", extra_hosts, dns, dns_search, dns_options: "dns_opt",
+    sysctls, ulimits, shm_size, devices & device_requests, resources: "deploy.resources", device_cgroup_rules,
+    pid, ipc, uts, userns: "userns_mode", cgroupns: "cgroup", cgroup_parent, runtime, oom_score_adj,
+    restart: "deploy.restart_policy", log: "logging", exposed: "expose", init, systemd: "x-orca-systemd",
+    post_start, pre_stop;
+    labels
+});
+
 impl ContainerSpec {
+    /// Returns the Compose key of the field called `field`. Of two fields that share a key, only the first has it.
+    pub fn compose_key(field: &str) -> Option<&'static str> {
+        KEYS.iter().find(|it| it.field == field).map(|it| it.key)
+    }
+
+    /// Copies the settings that Docker's API lacks and that hold for every container which runs for a service, such as
+    /// a `pre_start` hook or a replica that another tool has recreated.
+    pub fn inherit_extensions(&mut self, service: &Self) {
+        self.secrets.clone_from(&service.secrets);
+        self.configs.clone_from(&service.configs);
+        self.expand = service.expand;
+        self.fs_group = service.fs_group;
+        self.non_root = service.non_root;
+        self.fresh_root = service.fresh_root;
+    }
+
     /// Returns the Compose keys whose values differ in `after`, for `plan` to show.
     pub(crate) fn changed_keys(&self, after: &Self) -> Vec<&'static str> {
         // Compose's own labels change whenever anything else changes, so they are ignored.
@@ -140,26 +170,7 @@ impl ContainerSpec {
             labels.filter(|(key, _)| !key.starts_with(crate::compose_label::PREFIX)).collect::<BTreeMap<_, _>>()
         };
 
-        let mut words = changed_keys!(
-            ContainerSpec, self, after,
-            image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
-            working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname",
-            fs_group: "x-orca-fs-group", non_root: "x-orca-non-root", expand: "x-orca-expand",
-            fresh_root: "x-orca-fresh-root",
-            domainname: "domainname", annotations: "annotations", tty: "tty", open_stdin: "stdin_open",
-            stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
-            privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",
-            mounts: "volumes", secrets: "secrets", configs: "configs", healthcheck: "healthcheck",
-            probes: "x-orca-probes",
-            extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search", dns_options: "dns_opt",
-            sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
-            device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
-            pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup",
-            cgroup_parent: "cgroup_parent", runtime: "runtime", oom_score_adj: "oom_score_adj",
-            restart: "deploy.restart_policy", log: "logging", exposed: "expose", init: "init",
-            systemd: "x-orca-systemd", post_start: "post_start", pre_stop: "pre_stop"; labels
-        );
-
+        let mut words = changed_keys(KEYS, self, after);
         words.extend((labels(self) != labels(after)).then_some("labels"));
         words
     }

@@ -4,8 +4,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::changed_keys::changed_keys;
+use crate::changed_keys::{ComposeKey, changed_keys, compose_keys};
 use crate::{BackupPolicy, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec, TaskGroup};
+
+const SERVICE_KEYS: &[ComposeKey<ServiceSpec>] = compose_keys!(ServiceSpec {
+    name, labels: "deploy.labels", stack, mode: "deploy.replicas", container_name,
+    autoscale: "deploy.x-orca-autoscale", schedule: "deploy.x-orca-schedule",
+    routes: "x-orca-routes", endpoints: "x-orca-endpoints", backend_cas: "backend_ca",
+    container_prefix: "container_name", ports, endpoint_mode: "deploy.endpoint_mode",
+    min_available: "deploy.x-orca-min-available", ordered: "deploy.x-orca-ordered",
+    depends_on, step_of: "pre_start", kind: "deploy.update_config",
+    rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
+    container, group, network, placement, balancing, verbatim, volume_policies
+});
+
+const BALANCING_KEYS: &[ComposeKey<LoadBalancingPolicy>] =
+    compose_keys!(LoadBalancingPolicy { affinity: "deploy.x-orca-affinity", local_first: "deploy.x-orca-prefer" });
 
 /// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,18 +40,7 @@ impl FieldDiff {
 impl ServiceSpec {
     /// Returns the keys that differ between `self` and `after`, without duplicates.
     pub fn differences(&self, after: &Self) -> Vec<FieldDiff> {
-        let mut words = changed_keys!(
-            ServiceSpec, self, after,
-            name: "name", labels: "deploy.labels", stack: "stack", mode: "deploy.replicas", container_name: "container_name",
-            autoscale: "deploy.x-orca-autoscale",
-            schedule: "deploy.x-orca-schedule", routes: "x-orca-routes", endpoints: "x-orca-endpoints",
-            backend_cas: "backend_ca",
-            container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
-            min_available: "deploy.x-orca-min-available", ordered: "deploy.x-orca-ordered",
-            depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",
-            rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
-            container, group, network, placement, balancing, verbatim, volume_policies
-        );
+        let mut words = changed_keys(SERVICE_KEYS, self, after);
 
         // The image label only repeats the image.
         let [old, new] = [self, after].map(|it| it.labels.iter().filter(|(key, _)| *key != crate::STACK_IMAGE_LABEL));
@@ -48,10 +51,7 @@ impl ServiceSpec {
         words.extend(self.container.changed_keys(&after.container));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
-        words.extend(changed_keys!(
-            LoadBalancingPolicy, &self.balancing, &after.balancing,
-            affinity: "deploy.x-orca-affinity", local_first: "deploy.x-orca-prefer"
-        ));
+        words.extend(changed_keys(BALANCING_KEYS, &self.balancing, &after.balancing));
 
         let mut found: Vec<FieldDiff> = Vec::new();
         for key in words {
@@ -94,7 +94,6 @@ fn members(before: &TaskGroup, after: &TaskGroup) -> Vec<FieldDiff> {
         };
 
         let mut keys = old.container.changed_keys(&new.container);
-        keys.dedup();
         keys.extend((old.is_sidecar() != new.is_sidecar()).then_some("x-orca-init-step"));
         keys.extend((old.is_completing() != new.is_completing()).then_some("x-orca-completes"));
         for key in keys {

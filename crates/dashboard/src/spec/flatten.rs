@@ -14,25 +14,15 @@ use model::{
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The Compose keys of the top-level fields that have another name in the model.
-const COMPOSE_KEYS: [(&str, &str); 17] = [
+/// The Compose keys of the fields of a service that have another name in the model.
+const SERVICE_KEYS: [(&str, &str); 7] = [
     ("balancing", "deploy.balancing"),
-    ("cgroupns", "cgroup"),
-    ("dns_options", "dns_opt"),
     ("endpoint_mode", "deploy.endpoint_mode"),
-    ("exposed", "expose"),
-    ("log", "logging"),
     ("min_available", "deploy.x-orca-min-available"),
     ("network", "network_mode"),
-    ("open_stdin", "stdin_open"),
     ("placement", "deploy.placement"),
-    ("resources", "deploy.resources"),
-    ("restart", "deploy.restart_policy"),
     ("schedule", "deploy.x-orca-schedule"),
-    ("security", "security_opt"),
     ("singleton", "x-orca-singleton"),
-    ("systemd", "x-orca-systemd"),
-    ("userns", "userns_mode"),
 ];
 
 #[derive(PartialEq, Eq)]
@@ -254,10 +244,6 @@ impl Settings {
             }
         }
 
-        self.set_some("x-orca-fs-group", rest.fs_group.take());
-        self.set_some("x-orca-non-root", take(&mut rest.non_root).then_some(true));
-        self.set_some("x-orca-fresh-root", take(&mut rest.fresh_root).then_some(true));
-        self.set_some("x-orca-expand", take(&mut rest.expand).then_some(true));
         self.fields("", &rest);
     }
 
@@ -338,7 +324,10 @@ fn to_json(value: &impl Serialize) -> Value {
 
 fn child_key(parent: &str, name: &str) -> String {
     match parent {
-        "" => COMPOSE_KEYS.iter().find(|(field, _)| *field == name).map_or(name, |(_, key)| key).to_owned(),
+        "" => {
+            let service_key = SERVICE_KEYS.iter().find(|(field, _)| *field == name).map(|(_, key)| *key);
+            service_key.or_else(|| ContainerSpec::compose_key(name)).unwrap_or(name).to_owned()
+        }
         _ if name == "progress_deadline" => format!("{parent}.x-orca-progress-deadline"),
         _ => format!("{parent}.{name}"),
     }

@@ -66,6 +66,20 @@ fn settings_use_compose_keys_and_omit_defaults() {
 }
 
 #[test]
+fn container_settings_get_their_keys_from_the_model() {
+    let mut web = spec("web", "web:1");
+    web.container.fresh_root = true;
+    web.container.fs_group = Some(0);
+    web.container.open_stdin = true;
+    web.container.unset_env = vec!["TERM".into()];
+
+    let lines = Vec::from_iter(settings(&web, false).iter().map(|it| format!("{}: {}", it.key, it.value)));
+    for expected in ["x-orca-fresh-root: true", "x-orca-fs-group: 0", "stdin_open: true", "unset_env: TERM"] {
+        assert!(lines.iter().any(|line| line == expected), "{expected} is not in {lines:?}");
+    }
+}
+
+#[test]
 fn sensitive_values_are_absent_until_revealed() {
     let before = with_password("tiger1");
     let after = with_password("tiger2");
