@@ -6,6 +6,7 @@ use std::time::Duration;
 use docker_types::types;
 use model::{FailureAction, HostEntry, Ulimit, UpdateOrder};
 
+use super::container_flags::ContainerExtensionFlags;
 use super::wait;
 use crate::opts::{flags, service_flags};
 
@@ -95,15 +96,8 @@ pub struct CommonFlags {
     /// Proceed even if a protected path would also be served without its access rules
     #[arg(long)]
     pub allow_public: bool,
-    /// Give this group access to the volumes, secrets and configs, and add the user to it ("none" to unset)
-    #[arg(long, value_name = "GID")]
-    pub fs_group: Option<String>,
-    /// Refuse to start a container whose user is root
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
-    pub non_root: Option<bool>,
-    /// Discard the changes to a container's root file system each time it starts
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
-    pub fresh_root: Option<bool>,
+    #[command(flatten)]
+    pub container_extensions: ContainerExtensionFlags,
     /// Make the OOM killer less or more likely to choose a task (-1000 to 1000)
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,

@@ -1,6 +1,7 @@
 //! `orca service`: manages individual services across the cluster.
 
 mod args;
+mod container_flags;
 mod create;
 mod failure;
 pub mod inspect;

@@ -27,13 +27,7 @@ impl CommonFlags {
         }
 
         self.apply_probes(&mut spec.container.probes)?;
-        if let Some(text) = &self.fs_group {
-            let gid = (text != "none").then(|| text.parse::<u32>()).transpose();
-            spec.container.fs_group =
-                gid.map_err(|_| invalid("--fs-group", text)("expected a numeric group ID, or none".into()))?;
-        }
-        set_if_given(&mut spec.container.non_root, self.non_root);
-        set_if_given(&mut spec.container.fresh_root, self.fresh_root);
+        self.container_extensions.apply(&mut spec.container)?;
 
         let unsupported = match &mut spec.kind {
             ServiceKind::Swarm(_) if spec.mode.is_job() => {
