@@ -14,6 +14,7 @@ use net::plan::{Family, IngressPlan, MeshPlan, NodePlan};
 use net::ruleset::Ruleset;
 use testkit::Wait;
 
+use crate::ruleset_text::ToText;
 use crate::topology::{Topology, dual_stack_plan, key, list_table, port};
 
 const WAIT: Wait = Wait::every_millis(5).for_secs(30);

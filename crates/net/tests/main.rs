@@ -14,6 +14,11 @@ mod hostile;
 mod interop;
 mod netd;
 mod routing_mesh;
+#[path = "../src/ruleset/text.rs"]
+mod ruleset_text;
 mod saved_rules;
 mod topology;
 mod traffic;
+
+// `ruleset_text` finds these at the same paths as in the library.
+use net::{plan, ruleset};

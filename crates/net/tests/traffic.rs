@@ -7,6 +7,7 @@ use net::Network;
 use net::plan::{Family, NodePlan, PortPlan};
 use net::ruleset::Ruleset;
 
+use crate::ruleset_text::ToText;
 use crate::topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_stack_plan, ip, key, plan, port, vip};
 
 /// Splits a table's text into lines that do not depend on how nft sorts and wraps elements.

@@ -1,7 +1,7 @@
 //! The nftables tables of a plan, as plain data. Pure.
 //!
-//! [`Ruleset::new`] builds a table, [`Ruleset::to_text`] prints it like `nft list table` (the format of the golden
-//! tests), and [`crate::nft`] encodes it for the kernel. [`FlowGuards`] decides which conntrack entries are stale.
+//! [`Ruleset::new`] builds a table, and [`crate::nft`] encodes it for the kernel. [`FlowGuards`] decides which
+//! conntrack entries are stale.
 //!
 //! A node has one table for IPv4. If any network has IPv6, a second table has the same rules for IPv6 addresses. Some
 //! bridge networks need up to two more tables, which filter by bridge port. A table cannot accept packets on behalf of
@@ -25,6 +25,9 @@ mod ports;
 mod proxy;
 mod stale_conntrack;
 mod stale_peers;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
 mod text;
 mod uplink;
 
@@ -101,7 +104,7 @@ pub struct Set {
 
 impl Set {
     /// Returns whether this is the map of a load balancer.
-    pub(crate) fn has_slots(&self) -> bool {
+    pub fn has_slots(&self) -> bool {
         self.key.iter().any(|part| matches!(part, Type::Slot(_)))
     }
 }

@@ -1,18 +1,27 @@
 //! Formats a ruleset like `nft list table`, with one element per line.
+//!
+//! Only tests use this. The integration tests include the same file.
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 
 use model::IpSubnet;
 
-use super::{Action, Chain, Datum, EtherType, Field, Hook, Match, Ruleset, SLOT_SEED, Set, TableFamily, Type};
 use crate::plan::Family;
+use crate::ruleset::{
+    Action, Chain, Datum, Element, EtherType, Field, Hook, Match, Ruleset, SLOT_SEED, Set, TableFamily, Type,
+};
 
-impl Ruleset {
-    /// Formats the table in nft syntax.
-    pub fn to_text(&self) -> String {
+/// A part of a ruleset that nft can print.
+pub trait ToText {
+    /// Formats the value in nft syntax.
+    fn to_text(&self) -> String;
+}
+
+impl ToText for Ruleset {
+    fn to_text(&self) -> String {
         let keyword = if matches!(self.table_family, TableFamily::Bridge(_)) { "bridge" } else { "ip" };
         let mut text = format!("table {keyword} {} {{\n", self.table);
-        let blocks: Vec<String> = self.blocks().collect();
+        let blocks: Vec<String> = blocks(self).collect();
         text.push_str(&blocks.join("\n"));
         text.push_str("}\n");
         match self.table_family.family() {
@@ -20,15 +29,15 @@ impl Ruleset {
             Family::V6 => to_ipv6_keywords(text),
         }
     }
+}
 
-    fn blocks(&self) -> impl Iterator<Item = String> {
-        let comment = |name: &String| {
-            let comment = self.comments.get(name);
-            comment.map(|text| format!("\t\tcomment \"{text}\"\n")).unwrap_or_default()
-        };
-        let sets = self.sets.iter().map(move |set| set_text(set, &comment(&set.name)));
-        sets.chain(self.chains.iter().map(move |chain| chain_text(chain, &comment(&chain.name))))
-    }
+fn blocks(ruleset: &Ruleset) -> impl Iterator<Item = String> {
+    let comment = |name: &String| {
+        let comment = ruleset.comments.get(name);
+        comment.map(|text| format!("\t\tcomment \"{text}\"\n")).unwrap_or_default()
+    };
+    let sets = ruleset.sets.iter().map(move |set| set_text(set, &comment(&set.name)));
+    sets.chain(ruleset.chains.iter().map(move |chain| chain_text(chain, &comment(&chain.name))))
 }
 
 /// Replaces nft's IPv4 keywords in `text` with their IPv6 equivalents.
@@ -56,7 +65,7 @@ fn set_text(set: &Set, comment: &str) -> String {
     }
 
     text.push_str(comment);
-    let element = |e: &super::Element| {
+    let element = |e: &Element| {
         let key = join(&e.key, " . ");
         if e.value.is_empty() { key } else { format!("{key} : {}", join(&e.value, " . ")) }
     };
@@ -76,7 +85,7 @@ fn declaration(set: &Set) -> String {
         Type::Address if set.has_slots() => "ip daddr".into(),
         Type::Protocol if set.has_slots() => "meta l4proto".into(),
         Type::Port if set.has_slots() => "th dport".into(),
-        other => other.to_string(),
+        other => other.to_text(),
     };
     let names = |parts: &[Type]| parts.iter().map(name).collect::<Vec<_>>().join(" . ");
 
@@ -88,11 +97,11 @@ fn declaration(set: &Set) -> String {
 fn chain_text(chain: &Chain, comment: &str) -> String {
     let mut text = format!("\tchain {} {{\n{comment}", chain.name);
     if let Some(hook) = chain.hook {
-        let _ = writeln!(text, "\t\t{hook} policy accept;");
+        let _ = writeln!(text, "\t\t{} policy accept;", hook.to_text());
     }
     for rule in &chain.rules {
-        let matches: String = rule.matches.iter().map(|m| format!("{m} ")).collect();
-        let _ = writeln!(text, "\t\t{matches}{} comment \"{}\"", rule.action, rule.comment);
+        let matches: String = rule.matches.iter().map(|m| m.to_text() + " ").collect();
+        let _ = writeln!(text, "\t\t{matches}{} comment \"{}\"", rule.action.to_text(), rule.comment);
     }
     text.push_str("\t}\n");
     text
@@ -104,42 +113,43 @@ fn prefix(subnet: &IpSubnet) -> String {
     if is_one { subnet.network().to_string() } else { subnet.to_string() }
 }
 
-fn join<T: fmt::Display>(parts: &[T], separator: &str) -> String {
-    parts.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+fn join(parts: &[impl ToText], separator: &str) -> String {
+    parts.iter().map(ToText::to_text).collect::<Vec<_>>().join(separator)
 }
 
-impl fmt::Display for Type {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl ToText for Type {
+    fn to_text(&self) -> String {
+        let text = match self {
             Self::IfName => "ifname",
             Self::Address | Self::Prefix => "ipv4_addr",
             Self::Protocol => "inet_proto",
             Self::Port => "inet_service",
-            Self::Slot(count) => return Field::RandomSlot(*count).fmt(f),
+            Self::Slot(count) => return Field::RandomSlot(*count).to_text(),
             Self::Mark => "mark",
             Self::Verdict => "verdict",
-        })
+        };
+        text.into()
     }
 }
 
-impl fmt::Display for Datum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ToText for Datum {
+    fn to_text(&self) -> String {
         match self {
-            Self::IfName(name) => write!(f, "\"{name}\""),
-            Self::Address(address) => write!(f, "{address}"),
-            Self::Prefix(subnet) => f.write_str(&prefix(subnet)),
-            Self::Protocol(protocol) => write!(f, "{protocol}"),
-            Self::Port(port) => write!(f, "{port}"),
-            Self::Slot(slot) => write!(f, "{slot}"),
-            Self::Mark(mark) => write!(f, "0x{mark:08x}"),
-            Self::Jump(chain) => write!(f, "jump {chain}"),
+            Self::IfName(name) => format!("\"{name}\""),
+            Self::Address(address) => address.to_string(),
+            Self::Prefix(subnet) => prefix(subnet),
+            Self::Protocol(protocol) => protocol.to_string(),
+            Self::Port(port) => port.to_string(),
+            Self::Slot(slot) => slot.to_string(),
+            Self::Mark(mark) => format!("0x{mark:08x}"),
+            Self::Jump(chain) => format!("jump {chain}"),
         }
     }
 }
 
-impl fmt::Display for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl ToText for Hook {
+    fn to_text(&self) -> String {
+        let text = match self {
             Self::BridgePrerouting => "type filter hook prerouting priority dstnat;",
             Self::BridgeInput => "type filter hook input priority filter;",
             Self::RawPrerouting => "type filter hook prerouting priority raw;",
@@ -159,212 +169,111 @@ impl fmt::Display for Hook {
             Self::LastInput => "type filter hook input priority 2147483645;",
             Self::FilterForward => "type filter hook forward priority filter;",
             Self::FilterOutput => "type filter hook output priority filter;",
-        })
+        };
+        text.into()
     }
 }
 
-impl fmt::Display for Field {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ToText for Field {
+    fn to_text(&self) -> String {
         match self {
-            Self::IifName => f.write_str("iifname"),
-            Self::OifName => f.write_str("oifname"),
-            Self::Source => f.write_str("ip saddr"),
-            Self::Destination => f.write_str("ip daddr"),
-            Self::Protocol => f.write_str("ip protocol"),
-            Self::Port => f.write_str("th dport"),
-            Self::SourcePort => f.write_str("th sport"),
-            Self::OriginalDestination => f.write_str("ct original ip daddr"),
-            Self::Mark => f.write_str("meta mark"),
-            Self::OriginalProtocol => f.write_str("ct protocol"),
-            Self::OriginalPort => f.write_str("ct original proto-dst"),
-            Self::RandomSlot(count) => write!(f, "numgen random mod {count}"),
-            Self::SourceHashSlot(count) => write!(f, "jhash ip saddr mod {count} seed 0x{SLOT_SEED:x}"),
+            Self::IifName => "iifname".into(),
+            Self::OifName => "oifname".into(),
+            Self::Source => "ip saddr".into(),
+            Self::Destination => "ip daddr".into(),
+            Self::Protocol => "ip protocol".into(),
+            Self::Port => "th dport".into(),
+            Self::SourcePort => "th sport".into(),
+            Self::OriginalDestination => "ct original ip daddr".into(),
+            Self::Mark => "meta mark".into(),
+            Self::OriginalProtocol => "ct protocol".into(),
+            Self::OriginalPort => "ct original proto-dst".into(),
+            Self::RandomSlot(count) => format!("numgen random mod {count}"),
+            Self::SourceHashSlot(count) => format!("jhash ip saddr mod {count} seed 0x{SLOT_SEED:x}"),
         }
     }
 }
 
-impl fmt::Display for Match {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ToText for Match {
+    fn to_text(&self) -> String {
         match self {
-            Self::FromDevices(prefix) => write!(f, "iifname \"{prefix}*\""),
-            Self::FromDevice(name) => write!(f, "iifname \"{name}\""),
-            Self::NotFromDevices(prefix) => write!(f, "iifname != \"{prefix}*\""),
-            Self::NotFromDevice(name) => write!(f, "iifname != \"{name}\""),
-            Self::NotToDevice(name) => write!(f, "oifname != \"{name}\""),
-            Self::NotToDevices(prefix) => write!(f, "oifname != \"{prefix}*\""),
-            Self::ToDevices(prefix) => write!(f, "oifname \"{prefix}*\""),
-            Self::ToDevice(name) => write!(f, "oifname \"{name}\""),
+            Self::FromDevices(prefix) => format!("iifname \"{prefix}*\""),
+            Self::FromDevice(name) => format!("iifname \"{name}\""),
+            Self::NotFromDevices(prefix) => format!("iifname != \"{prefix}*\""),
+            Self::NotFromDevice(name) => format!("iifname != \"{name}\""),
+            Self::NotToDevice(name) => format!("oifname != \"{name}\""),
+            Self::NotToDevices(prefix) => format!("oifname != \"{prefix}*\""),
+            Self::ToDevices(prefix) => format!("oifname \"{prefix}*\""),
+            Self::ToDevice(name) => format!("oifname \"{name}\""),
             Self::InSet { fields, set, negate } => {
-                write!(f, "{}{} @{set}", join(fields, " . "), if *negate { " !=" } else { "" })
+                format!("{}{} @{set}", join(fields, " . "), if *negate { " !=" } else { "" })
             }
-            Self::InPrefix(field, subnet) => write!(f, "{field} {}", prefix(subnet)),
-            Self::Address(field, address) => write!(f, "{field} {address}"),
-            Self::InLoopback(field) => write!(f, "{field} 127.0.0.0/8"),
-            Self::NotLoopback(field) => write!(f, "{field} != ::1"),
-            Self::FromLinkLocal => f.write_str("ip saddr fe80::/10"),
-            Self::IsIcmp => f.write_str("meta l4proto icmp"),
-            Self::IsIcmpv6 => f.write_str("meta l4proto ipv6-icmp"),
-            Self::EtherType(EtherType::Ipv4) => f.write_str("meta protocol ip"),
-            Self::EtherType(EtherType::Arp) => f.write_str("meta protocol arp"),
-            Self::EtherType(EtherType::Ipv6) => f.write_str("meta protocol ip6"),
-            Self::EtherType(EtherType::Vlan) => f.write_str("meta protocol 8021q"),
-            Self::EtherType(EtherType::ServiceVlan) => f.write_str("meta protocol 8021ad"),
-            Self::ToHostMac => f.write_str("meta pkttype host"),
+            Self::InPrefix(field, subnet) => format!("{} {}", field.to_text(), prefix(subnet)),
+            Self::Address(field, address) => format!("{} {address}", field.to_text()),
+            Self::InLoopback(field) => format!("{} 127.0.0.0/8", field.to_text()),
+            Self::NotLoopback(field) => format!("{} != ::1", field.to_text()),
+            Self::FromLinkLocal => "ip saddr fe80::/10".into(),
+            Self::IsIcmp => "meta l4proto icmp".into(),
+            Self::IsIcmpv6 => "meta l4proto ipv6-icmp".into(),
+            Self::EtherType(EtherType::Ipv4) => "meta protocol ip".into(),
+            Self::EtherType(EtherType::Arp) => "meta protocol arp".into(),
+            Self::EtherType(EtherType::Ipv6) => "meta protocol ip6".into(),
+            Self::EtherType(EtherType::Vlan) => "meta protocol 8021q".into(),
+            Self::EtherType(EtherType::ServiceVlan) => "meta protocol 8021ad".into(),
+            Self::ToHostMac => "meta pkttype host".into(),
             Self::OriginalDestination { set, negate } => {
-                write!(f, "ct original ip daddr{} @{set}", if *negate { " !=" } else { "" })
+                format!("ct original ip daddr{} @{set}", if *negate { " !=" } else { "" })
             }
-            Self::OriginalDirection => f.write_str("ct direction original"),
-            Self::ReplyDirection => f.write_str("ct direction reply"),
-            Self::HasZone => f.write_str("ct original zone != 0"),
-            Self::InZone(zone) => write!(f, "ct original zone {zone}"),
-            Self::Marked(mark) => write!(f, "meta mark 0x{mark:08x}"),
-            Self::NotFromUser(user) => write!(f, "meta skuid != {user}"),
-            Self::IsSyn => f.write_str("tcp flags syn"),
-            Self::Established => f.write_str("ct state established,related"),
-            Self::IsDnat => f.write_str("ct status dnat"),
-            Self::Untracked => f.write_str("ct state untracked"),
-            Self::RemoteSource => f.write_str("fib saddr type != local"),
-            Self::LocalDestination(local) => write!(f, "fib daddr type {}local", if *local { "" } else { "!= " }),
-            Self::ProtocolIs(protocol) => write!(f, "ip protocol {protocol}"),
-            Self::OriginalProtocolIs(protocol) => write!(f, "ct protocol {protocol}"),
-            Self::PortIs(field, port) => write!(f, "{field} {port}"),
+            Self::OriginalDirection => "ct direction original".into(),
+            Self::ReplyDirection => "ct direction reply".into(),
+            Self::HasZone => "ct original zone != 0".into(),
+            Self::InZone(zone) => format!("ct original zone {zone}"),
+            Self::Marked(mark) => format!("meta mark 0x{mark:08x}"),
+            Self::NotFromUser(user) => format!("meta skuid != {user}"),
+            Self::IsSyn => "tcp flags syn".into(),
+            Self::Established => "ct state established,related".into(),
+            Self::IsDnat => "ct status dnat".into(),
+            Self::Untracked => "ct state untracked".into(),
+            Self::RemoteSource => "fib saddr type != local".into(),
+            Self::LocalDestination(local) => format!("fib daddr type {}local", if *local { "" } else { "!= " }),
+            Self::ProtocolIs(protocol) => format!("ip protocol {protocol}"),
+            Self::OriginalProtocolIs(protocol) => format!("ct protocol {protocol}"),
+            Self::PortIs(field, port) => format!("{} {port}", field.to_text()),
         }
     }
 }
 
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl ToText for Action {
+    fn to_text(&self) -> String {
         match self {
-            Self::Accept => f.write_str("accept"),
-            Self::Drop => f.write_str("drop"),
-            Self::Count => f.write_str("counter packets 0 bytes 0"),
-            Self::Goto(chain) => write!(f, "goto {chain}"),
-            Self::VerdictMap { field, map } => write!(f, "{field} vmap @{map}"),
+            Self::Accept => "accept".into(),
+            Self::Drop => "drop".into(),
+            Self::Count => "counter packets 0 bytes 0".into(),
+            Self::Goto(chain) => format!("goto {chain}"),
+            Self::VerdictMap { field, map } => format!("{} vmap @{map}", field.to_text()),
             Self::Dnat { fields, map, port } => {
                 let target = if *port { "ip addr . port" } else { "" };
-                write!(f, "dnat {target}{}to {} map @{map}", if *port { " " } else { "" }, join(fields, " . "))
+                format!("dnat {target}{}to {} map @{map}", if *port { " " } else { "" }, join(fields, " . "))
             }
-            Self::Snat { field, map } => write!(f, "snat to {field} map @{map}"),
-            Self::SetPort { field, port, .. } => write!(f, "{field} set {port}"),
-            Self::Masquerade => f.write_str("masquerade"),
-            Self::MasqueradeFromPort(first) => write!(f, "masquerade to :{first}-65535"),
-            Self::ZoneFromMac => f.write_str("ct original zone set @ll,80,16"),
-            Self::Track => f.write_str("ct zone set 0"),
-            Self::NoTrack => f.write_str("notrack"),
-            Self::Mark(mark) => write!(f, "meta mark set 0x{mark:08x}"),
+            Self::Snat { field, map } => format!("snat to {} map @{map}", field.to_text()),
+            Self::SetPort { field, port, .. } => format!("{} set {port}", field.to_text()),
+            Self::Masquerade => "masquerade".into(),
+            Self::MasqueradeFromPort(first) => format!("masquerade to :{first}-65535"),
+            Self::ZoneFromMac => "ct original zone set @ll,80,16".into(),
+            Self::Track => "ct zone set 0".into(),
+            Self::NoTrack => "notrack".into(),
+            Self::Mark(mark) => format!("meta mark set 0x{mark:08x}"),
             Self::MarkFromZone(mark) => {
-                write!(f, "meta mark set ct original zone meta mark set meta mark ^ 0x{mark:08x}")
+                format!("meta mark set ct original zone meta mark set meta mark ^ 0x{mark:08x}")
             }
-            Self::MarkFromMap { fields, map } => write!(f, "meta mark set {} map @{map}", join(fields, " . ")),
-            Self::ClampMss(size) => write!(f, "tcp option maxseg size set {size}"),
-            Self::ClampMssToRoute => f.write_str("tcp option maxseg size set rt mtu"),
+            Self::MarkFromMap { fields, map } => format!("meta mark set {} map @{map}", join(fields, " . ")),
+            Self::ClampMss(size) => format!("tcp option maxseg size set {size}"),
+            Self::ClampMssToRoute => "tcp option maxseg size set rt mtu".into(),
             Self::Duplicate { to, device_index } => {
-                write!(f, "dup to {to} device numgen random mod 1 offset {device_index}")
+                format!("dup to {to} device numgen random mod 1 offset {device_index}")
             }
-            Self::RejectTcp => f.write_str("reject with tcp reset"),
-            Self::RejectPort => f.write_str("reject with icmp port-unreachable"),
+            Self::RejectTcp => "reject with tcp reset".into(),
+            Self::RejectPort => "reject with icmp port-unreachable".into(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::plan::{Family, NodePlan, fixtures};
-    use crate::ruleset::{Match, Ruleset};
-
-    /// Compares the plan's IPv4 table with a golden file. `ORCA_BLESS=1` regenerates the file.
-    fn golden(name: &str, plan: &NodePlan) {
-        golden_family(name, Family::V4, plan);
-    }
-
-    fn golden_family(name: &str, family: Family, plan: &NodePlan) {
-        let ruleset = Ruleset::new(family, plan);
-        assert_no_map_membership_tests(&ruleset);
-        golden_text(name, &ruleset.to_text());
-    }
-
-    /// Asserts that no rule tests membership in a map. Linux 6.1 would reject the whole table.
-    fn assert_no_map_membership_tests(ruleset: &Ruleset) {
-        let sets = ruleset.chains.iter().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.matches);
-        for condition in sets {
-            if let Match::InSet { set: name, .. } | Match::OriginalDestination { set: name, .. } = condition {
-                assert!(ruleset.sets.iter().any(|set| set.name == *name && set.value.is_empty()), "{name}");
-            }
-        }
-    }
-
-    fn golden_text(name: &str, text: &str) {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ruleset/golden").join(name);
-        if std::env::var_os("ORCA_BLESS").is_some() {
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(&path, text).unwrap();
-        }
-        let expected = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(text == expected, "{} differs; ORCA_BLESS=1 rewrites it:\n{text}", path.display());
-    }
-
-    #[test]
-    fn single_node_nft_table_matches_golden_file() {
-        golden("node.nft", &fixtures::plan());
-    }
-
-    #[test]
-    fn ipv6_table_matches_golden() {
-        golden_family("node6.nft", Family::V6, &fixtures::dual_stack_plan());
-        // IPv6-only parts of the plan must not affect the IPv4 table.
-        let dual = Ruleset::new(Family::V4, &fixtures::dual_stack_plan()).to_text();
-        for line in Ruleset::new(Family::V4, &fixtures::plan()).to_text().lines() {
-            assert!(dual.contains(line), "{line}");
-        }
-        assert!(!dual.contains("fd00:"), "{dual}");
-    }
-
-    /// Checks only the rules that choose a slot, because the slot tables are the same as without affinity.
-    #[test]
-    fn client_affinity_selects_slot_by_source_address_hash() {
-        for family in Family::ALL {
-            let text = Ruleset::new(family, &fixtures::sticky_plan()).to_text();
-            let address = if family == Family::V4 { "ip saddr" } else { "ip6 saddr" };
-            for map in ["sticky_vips64", "sticky_ports64"] {
-                let found = text.lines().filter(|line| line.contains(&format!("map @{map}"))).collect::<Vec<_>>();
-                // The fixture's VIP is an IPv4 address.
-                let count = if family == Family::V6 && map == "sticky_vips64" { 0 } else { 2 };
-                assert_eq!(found.len(), count, "{text}");
-                let by_client = format!("jhash {address} mod 64 seed 0x6f726361 map");
-                assert!(found.iter().all(|line| line.contains(&by_client)), "{found:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn mesh_tables_match_golden() {
-        golden("mesh.nft", &fixtures::mesh_plan());
-        golden_family("mesh6.nft", Family::V6, &fixtures::mesh_plan());
-    }
-
-    #[test]
-    fn ingress_tables_match_golden() {
-        golden("crossing.nft", &fixtures::ingress_plan());
-        golden_family("crossing6.nft", Family::V6, &fixtures::ingress_plan());
-    }
-
-    #[test]
-    fn bridge_tables_match_golden() {
-        let plan = fixtures::bridge_plan();
-        golden("bridge.nft", &plan);
-        for (family, name) in [(Family::V4, "link.nft"), (Family::V6, "link6.nft")] {
-            golden_text(name, &Ruleset::for_bridge_ports(family, None, &plan).to_text());
-        }
-    }
-
-    #[test]
-    fn dns_redirect_tables_match_golden() {
-        golden_text("name_server.nft", &Ruleset::name_server(40_053, 50_053).to_text());
-        golden_text("translated_name_server.nft", &Ruleset::translated_name_server(40_053, 50_053).to_text());
-    }
-
-    #[test]
-    fn empty_plan_table_matches_golden() {
-        golden("empty.nft", &NodePlan::empty(fixtures::plan().node_key));
     }
 }
