@@ -52,6 +52,7 @@ pub mod users;
 pub mod volume_moves;
 pub mod volume_sources;
 pub mod volumes;
+pub mod websocket;
 
 pub use caller::is_admin;
 pub use conflict::ConflictRetries;

@@ -6,6 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use client::websocket::Handshake;
 use futures::{SinkExt, StreamExt};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
@@ -14,7 +15,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_tungstenite::WebSocketStream;
 pub use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use crate::error::{ApiError, Result};
@@ -40,7 +40,7 @@ pub struct SessionEnd(pub watch::Receiver<()>);
 
 /// A valid opening handshake from a signed-in browser.
 pub struct Upgrade {
-    accept_key: String,
+    handshake: Handshake,
     connection: OnUpgrade,
     session: SessionEnd,
 }
@@ -56,10 +56,8 @@ impl<S: Sync> FromRequestParts<S> for Upgrade {
 
 impl Upgrade {
     fn parse(Parts { headers, extensions, .. }: &mut Parts) -> Option<Self> {
-        headers.get(header::UPGRADE).filter(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))?;
-        headers.get(header::SEC_WEBSOCKET_VERSION).filter(|version| *version == "13")?;
-        let accept_key = derive_accept_key(headers.get(header::SEC_WEBSOCKET_KEY)?.as_bytes());
-        Some(Self { accept_key, connection: extensions.remove()?, session: extensions.remove()? })
+        let handshake = Handshake::parse(headers)?;
+        Some(Self { handshake, connection: extensions.remove()?, session: extensions.remove()? })
     }
 
     /// Completes the handshake and runs `handler`, which is dropped when the connection or the session ends.
@@ -69,7 +67,7 @@ impl Upgrade {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        let Self { accept_key, connection, session: SessionEnd(mut session) } = self;
+        let Self { handshake, connection, session: SessionEnd(mut session) } = self;
         tokio::spawn(async move {
             let Ok(connection) = connection.await else { return };
             let (sender, outgoing) = mpsc::channel(QUEUE_LENGTH);
@@ -86,13 +84,7 @@ impl Upgrade {
             let _ = timeout(CLOSE_TIMEOUT, futures::future::join(sender.send(close_frame(result)), transfer)).await;
         });
 
-        let headers = [
-            (header::UPGRADE, "websocket"),
-            (header::CONNECTION, "Upgrade"),
-            (header::SEC_WEBSOCKET_ACCEPT, accept_key.as_str()),
-            (header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL),
-        ];
-        (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+        ([(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL)], handshake).into_response()
     }
 }
 

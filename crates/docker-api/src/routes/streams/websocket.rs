@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
-use axum::http::StatusCode;
-use axum::http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use axum::http::request::Parts;
 use axum::response::Response;
+use client::websocket::Handshake;
 use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::http::{ApiError, ApiVersion, Hijack, RawStream, Result};
@@ -25,7 +23,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A valid opening handshake.
 pub struct WebSocket {
-    accept_key: String,
+    handshake: Handshake,
     /// Docker sends binary messages only since version 1.28.
     sends_text: bool,
 }
@@ -35,13 +33,9 @@ impl<S: Sync> FromRequestParts<S> for WebSocket {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let sends_text = ApiVersion::from_request_parts(parts, state).await? < ApiVersion(28);
-        let is_upgrade = Hijack::from_request_parts(parts, state).await?.protocol.as_deref() == Some("websocket");
-        match (parts.headers.get(SEC_WEBSOCKET_KEY), parts.headers.get(SEC_WEBSOCKET_VERSION)) {
-            (Some(key), Some(version)) if is_upgrade && version == "13" => {
-                Ok(Self { accept_key: derive_accept_key(key.as_bytes()), sends_text })
-            }
-            _ => Err(ApiError::bad_request("this route requires a WebSocket handshake of version 13")),
-        }
+        let handshake = Handshake::parse(&parts.headers)
+            .ok_or_else(|| ApiError::bad_request("this route requires a WebSocket handshake of version 13"))?;
+        Ok(Self { handshake, sends_text })
     }
 }
 
@@ -51,9 +45,8 @@ impl WebSocket {
         self,
         session: impl FnOnce(RawStream) -> F + Send + 'static,
     ) -> Response {
-        let Self { accept_key, sends_text } = self;
-        let headers = [(UPGRADE, "websocket"), (CONNECTION, "Upgrade"), (SEC_WEBSOCKET_ACCEPT, accept_key.as_str())];
-        Hijack::respond((StatusCode::SWITCHING_PROTOCOLS, headers), move |connection| async move {
+        let Self { handshake, sends_text } = self;
+        Hijack::respond(handshake, move |connection| async move {
             let (near, far) = tokio::io::duplex(CHUNK_BYTES);
             let mut bridge = std::pin::pin!(bridge(connection, far, sends_text));
             tokio::select! {
