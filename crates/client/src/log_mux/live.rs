@@ -5,7 +5,8 @@ use model::Timestamp;
 use tonic::Streaming;
 
 use super::lines::LineSplitter;
-use super::{LogMux, LogReader, LogSource, ReaderEvent};
+use super::source::LogSource;
+use super::{LogMux, LogReader, ReaderEvent};
 
 /// The output of a container from the time when the stream was opened.
 #[derive(Debug)]

@@ -8,21 +8,21 @@
 //! - [`live`]: reads the output of a container that stores no logs.
 //! - [`merge`]: merges lines by timestamp. Pure.
 //! - [`removed`]: selects the logs of removed tasks.
+//! - [`source`]: reads lines from a node.
 //! - [`tasks`]: selects the containers of a service.
 
 mod lines;
 mod live;
 mod merge;
 mod removed;
+mod source;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::client::{PolicyChannel, retry};
 use api::node::LogsRequest;
-use api::node::node_client::NodeClient;
 use model::{Timestamp, rfc3339};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::{Code, Status};
@@ -32,6 +32,8 @@ pub use lines::{Line, LineSplitter};
 pub use live::LiveStream;
 use merge::LineMerger;
 pub use removed::RemovedLogs;
+use source::within;
+pub use source::{LineStream, LogSource};
 pub use tasks::{LogScope, StartedTask};
 
 /// The delay between attempts to read from an unreachable container.
@@ -101,21 +103,6 @@ enum ReaderEvent {
     RunFinished(Timestamp),
     /// The reader has stopped.
     Closed,
-}
-
-/// The node that has a container's logs.
-#[derive(Debug, Clone)]
-pub struct LogSource {
-    pub node: NodeClient<PolicyChannel>,
-    /// Whether a manager proxies the requests, so that an error may be the manager's and not the node's.
-    pub is_proxied: bool,
-}
-
-impl LogSource {
-    /// Returns whether an error is the node's own, as opposed to that of a manager that failed to reach the node.
-    pub fn is_origin_of(&self, status: &Status) -> bool {
-        !self.is_proxied || status.metadata().contains_key(api::tunnel::NODE_HEADER)
-    }
 }
 
 impl Default for LogMux {
@@ -271,12 +258,6 @@ struct LogReader {
     read_slots: Arc<Semaphore>,
 }
 
-/// Waits for a node's reply, for at most `limit`.
-async fn within<T>(limit: Option<Duration>, reply: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let Some(limit) = limit else { return reply.await };
-    tokio::time::timeout(limit, reply).await.map_err(|_| Status::unavailable("the node does not respond"))?
-}
-
 /// The reason why a read has ended.
 enum ReadEnd {
     Complete,
@@ -334,10 +315,9 @@ impl LogReader {
     /// Reports a failed read and waits before the retry. Returns `None` if retrying cannot succeed.
     async fn handle_error(&mut self, status: Status, follows: bool) -> Option<()> {
         let from_node = self.client.is_origin_of(&status);
-        let is_permanent = from_node && !retry::is_transient(&status);
         let is_expected =
             |expected: &ExpectedRuns| expected.more_runs && expected.runs.contains_key(&self.request.container);
-        let retryable = !is_permanent && is_expected(&self.expected.borrow());
+        let retryable = !self.client.is_permanent(&status) && is_expected(&self.expected.borrow());
         self.failures = self.failures.saturating_add(1);
 
         match self.failures {
@@ -376,21 +356,19 @@ impl LogReader {
         }
 
         let limit = request.removed.is_some().then_some(REMOVED_TIMEOUT);
-        let mut batches = within(limit, self.client.node.logs_batched(request)).await?.into_inner();
+        let mut stream = self.client.open(request, limit).await?;
         self.failures = 0;
-        let mut splitter = LineSplitter::default();
-        while let Some(batch) = within(limit, batches.message()).await? {
-            let lines = batch.runs.iter().flat_map(|run| splitter.split(run)).collect();
+        while let Some(lines) = within(limit, stream.next_lines()).await? {
             self.send_new_lines(lines).await;
 
             // A tail can start among the lines of one write, where the cursor could not resume.
-            let can_resume = !follow && self.request.tail.is_none() && splitter.is_empty();
+            let can_resume = !follow && self.request.tail.is_none() && !stream.has_incomplete_line();
             if can_resume && self.paused.borrow().contains(&self.index) {
                 return Ok(ReadEnd::Paused);
             }
         }
 
-        let rest = splitter.finish();
+        let rest = stream.finish();
         // A running container may be in the middle of a write, so more lines with the last timestamp may follow. In
         // that case, do not mark the cursor as caught up, so that the next read includes that timestamp again.
         let may_be_partial = !follow && !self.has_exited && rest.is_empty();
@@ -441,12 +419,11 @@ impl LogReader {
         max_lines: usize,
         newest: Option<&[u8]>,
     ) -> Result<Vec<Line>, Status> {
-        let mut batches = self.client.node.logs_batched(request).await?.into_inner();
-        let mut splitter = LineSplitter::default();
+        let mut stream = self.client.open(request, None).await?;
         let mut lines = Vec::<Line>::new();
         while lines.len() < max_lines {
-            let Some(batch) = batches.message().await? else { break };
-            lines.extend(batch.runs.iter().flat_map(|run| splitter.split(run)));
+            let Some(batch) = stream.next_lines().await? else { break };
+            lines.extend(batch);
             if newest.is_some_and(|newest| lines.last().is_some_and(|line| line.time() > newest)) {
                 break;
             }
@@ -454,7 +431,7 @@ impl LogReader {
 
         // An incomplete line of a running container is read again later.
         if self.has_exited {
-            lines.extend(splitter.finish());
+            lines.extend(stream.finish());
         }
         Ok(lines)
     }

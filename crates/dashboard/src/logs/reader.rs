@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::client::{retry, status_message};
-use api::node::{LogBatch, LogsRequest};
+use api::client::status_message;
+use api::node::LogsRequest;
 use client::clock;
-use client::log_mux::{Line, LineSplitter, LogSource};
+use client::log_mux::{Line, LineStream, LogSource};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
-use tonic::{Code, Status, Streaming};
+use tokio::time::sleep;
+use tonic::{Code, Status};
 
 use super::history::History;
 use super::outbox::{Outbox, ReadState};
@@ -120,7 +120,7 @@ impl Reader {
     /// Reports a failed read. Returns whether a retry may succeed.
     fn report_failure(&mut self, status: &Status) -> bool {
         let message = format!("{:.500}", status_message(status));
-        let is_permanent = self.source.is_origin_of(status) && !retry::is_transient(status);
+        let is_permanent = self.source.is_permanent(status);
         self.failures = self.failures.saturating_add(1);
         match is_permanent {
             true if status.code() == Code::NotFound => self.report(ReadState::Ended),
@@ -271,11 +271,9 @@ impl Reader {
         Ok(None)
     }
 
-    async fn open(&self, request: LogsRequest, skip_incomplete: bool) -> Result<LineStream, Status> {
-        let mut node = self.source.node.clone();
-        let reply = timeout(OPEN_TIMEOUT, node.logs_batched(request)).await;
-        let batches = reply.map_err(|_| Status::unavailable("the node does not respond"))??.into_inner();
-        Ok(LineStream { batches, splitter: Some(LineSplitter::default()), skip_incomplete })
+    async fn open(&self, request: LogsRequest, skip_incomplete: bool) -> Result<CheckedLines, Status> {
+        let stream = self.source.clone().open(request, Some(OPEN_TIMEOUT)).await?;
+        Ok(CheckedLines { stream: Some(stream), skip_incomplete })
     }
 }
 
@@ -289,26 +287,24 @@ async fn interruption(target: &mut watch::Receiver<Target>) -> Status {
     Status::unavailable("the node is down")
 }
 
-/// The lines of one response.
-struct LineStream {
-    batches: Streaming<LogBatch>,
+/// The lines of one response whose timestamps can serve as positions. Workers are untrusted.
+struct CheckedLines {
     /// `None` after the end.
-    splitter: Option<LineSplitter>,
+    stream: Option<LineStream>,
     /// Whether a last line without a newline is left for the next request.
     skip_incomplete: bool,
 }
 
-impl LineStream {
+impl CheckedLines {
     async fn next(&mut self) -> Result<Option<Vec<Line>>, Status> {
         // Searching a large log must not starve the other requests.
         tokio::task::yield_now().await;
-        let Some(splitter) = &mut self.splitter else { return Ok(None) };
-        // Workers are untrusted, and timestamps are kept as positions.
-        let has_time = |line: &Line| line.time().len() == TIME_LEN;
-        let Some(batch) = self.batches.message().await? else {
-            let rest = self.splitter.take().filter(|_| !self.skip_incomplete);
-            return Ok(rest.map(|rest| rest.finish().into_iter().filter(has_time).collect()));
+        let Some(stream) = &mut self.stream else { return Ok(None) };
+
+        let lines = match stream.next_lines().await? {
+            None => self.stream.take().filter(|_| !self.skip_incomplete).map(LineStream::finish),
+            lines => lines,
         };
-        Ok(Some(batch.runs.iter().flat_map(|run| splitter.split(run)).filter(has_time).collect()))
+        Ok(lines.map(|lines| lines.into_iter().filter(|line| line.time().len() == TIME_LEN).collect()))
     }
 }
