@@ -1,7 +1,7 @@
 //! Creates the containers of a project: prepares its images and volumes, and submits it to the managers.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, PlanAction, Recreate};
@@ -10,7 +10,7 @@ use client::containers::Holds;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
-use model::{NetworkSpec, ServiceSpec, Stack, Task, Timestamp};
+use model::{NetworkSpec, ServiceSpec, Stack, Task};
 
 use crate::build::services_to_build;
 use crate::deployment::Deployment;
@@ -352,7 +352,7 @@ async fn submit(
     // Until their replacements exist, only the old containers know which anonymous volumes hold the data.
     foreign.set_aside(session).await?;
     let foreign = if request.renew_volumes { foreign.discard_unless(session, |_| false).await? } else { foreign };
-    let submitted_at = now();
+    let submitted_at = client::clock::now();
     let no_start = request.no_start;
     let orphans = request.remove_orphans.then(|| request.orphans.clone());
     let since = client::services::apply_stack(session.connection(), request).await?.version;
@@ -365,11 +365,6 @@ async fn submit(
         holds.keep_stopped(session.connection()).await?;
     }
     Ok(Deployment { stack, submitted_at, progress, since, baseline, startup, removed: removed_ids, _holds: holds })
-}
-
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
 /// Returns whether `up` removes orphans: `flag`, or else `COMPOSE_REMOVE_ORPHANS`. As in Compose, `create` ignores that
