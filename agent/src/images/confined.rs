@@ -32,7 +32,7 @@ pub fn check_lookup(store: &Store, requester: &Requester, text: &str) -> image::
 
 #[cfg(test)]
 mod tests {
-    use image::catalog::Writer;
+    use image::catalog::{Origin, Writer};
     use model::access::Scope;
 
     use super::*;
@@ -42,7 +42,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let names = ["busybox", "private.example/app:1"].map(|name| name.parse::<Reference>().unwrap());
-        let (id, digest) = store.finish_build(Writer::Admin, &Default::default(), &[], &names, 0).unwrap();
+        let (id, digest) =
+            store.finish_build(Origin::User, Writer::Admin, &Default::default(), &[], &names, 0).unwrap();
         store.record_repo_digest(&names[1], digest, &id).unwrap();
         let shop = Requester::Confined(Scope(["shop".into()].into()));
 

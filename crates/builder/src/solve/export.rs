@@ -123,7 +123,7 @@ impl Builder {
 
         let is_of_project = self.start.labels.contains_key(model::compose_label::PROJECT);
         let origin = if is_of_project { image::catalog::Origin::Project } else { image::catalog::Origin::User };
-        let finish = move || Ok(store.finish_build_from(origin, writer, &config, &layers, &names, now)?);
+        let finish = move || Ok(store.finish_build(origin, writer, &config, &layers, &names, now)?);
         Ok(blocking("creating an image", finish).await?)
     }
 

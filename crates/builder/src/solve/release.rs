@@ -116,7 +116,7 @@ impl Builder {
         let stored = blocking("creating an image", move || {
             let now = agent::clock::wall().unix_seconds();
             let (id, digest) =
-                store.finish_build_from(image::catalog::Origin::Service, writer, &config, &layers, &[], now)?;
+                store.finish_build(image::catalog::Origin::Service, writer, &config, &layers, &[], now)?;
             store.add_untagged(&repository, digest, now)?;
             Ok((id, digest))
         });

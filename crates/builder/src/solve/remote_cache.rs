@@ -167,7 +167,7 @@ impl BuildJob {
 
         // No user has asked for this image, so the node deletes it like one that no release has claimed.
         let origin = image::catalog::Origin::Service;
-        let make = move || Ok(store.finish_build_from(origin, writer, &config, &layers, &[], now)?);
+        let make = move || Ok(store.finish_build(origin, writer, &config, &layers, &[], now)?);
         let made = blocking("creating the cache image", make);
         self.client.send(Output::Cache(made.await?.0.to_string())).await
     }

@@ -175,18 +175,6 @@ impl Store {
     /// Returns [`Error::TagNeeded`] if a name contains a digest, [`oci::Error::InvalidDocument`], or [`Error::Io`].
     pub fn finish_build(
         &self,
-        writer: Writer,
-        config: &ImageConfig,
-        layers: &[BuiltLayer],
-        names: &[Reference],
-        now: i64,
-    ) -> Result<(Digest, Digest)> {
-        self.finish_build_from(Origin::User, writer, config, layers, names, now)
-    }
-
-    /// Like [`Store::finish_build`], for a build of any `origin`.
-    pub fn finish_build_from(
-        &self,
         origin: Origin,
         writer: Writer,
         config: &ImageConfig,

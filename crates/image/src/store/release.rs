@@ -185,7 +185,7 @@ mod tests {
             history: vec![source_entry(&Digest::sha256(&[number]), None)],
             ..ImageConfig::default()
         };
-        let built = store.finish_build(Writer::Admin, &config, &[], &[], number.into()).unwrap();
+        let built = store.finish_build(Origin::User, Writer::Admin, &config, &[], &[], number.into()).unwrap();
         store.add_untagged(&name(), built.1, number.into()).unwrap();
         built
     }

@@ -11,7 +11,7 @@ fn build(store: &Store, writer: Writer, tag: &str, architecture: &str) -> Result
     let config = serde_json::json!({
         "os": "linux", "architecture": architecture, "rootfs": {"type": "layers", "diff_ids": []},
     });
-    store.finish_build(writer, &serde_json::from_value(config).unwrap(), &[], &[name(tag)], 1)
+    store.finish_build(Origin::User, writer, &serde_json::from_value(config).unwrap(), &[], &[name(tag)], 1)
 }
 
 fn index_of(store: &Store, tags: &[&str]) -> Digest {
@@ -44,7 +44,8 @@ fn pull_records_the_verified_layers_of_an_image_that_is_removed_meanwhile() {
         "os": "linux", "architecture": "amd64", "rootfs": {"type": "layers", "diff_ids": [layer.diff_id]},
     });
     let config: ImageConfig = serde_json::from_value(config).unwrap();
-    let (id, digest) = store.finish_build(Writer::Admin, &config, &[layer], &[name("base/os")], 1).unwrap();
+    let (id, digest) =
+        store.finish_build(Origin::User, Writer::Admin, &config, &[layer], &[name("base/os")], 1).unwrap();
 
     let (VerifiedImage { image, manifest, sizes }, _lease) = store.lease_image(&id).unwrap();
     store.remove("base/os", false, ImageUsers::new).unwrap();

@@ -4,7 +4,7 @@ use oci::manifest::{MEDIA_INDEX, MEDIA_LAYER_GZIP, Platform, RootFs, RunConfig};
 
 use super::*;
 use crate::builtin::import_static_binary;
-use crate::catalog::{ImageUser, ImageUsers, PruneOptions};
+use crate::catalog::{ImageUser, ImageUsers, Origin, PruneOptions};
 
 const NOW: i64 = 1_700_000_000;
 
@@ -579,11 +579,11 @@ fn build_cannot_store_a_config_that_is_too_large_to_read() {
     let entry = oci::manifest::History { created_by: Some("x".repeat(1 << 20)), ..Default::default() };
     let config = |entries| ImageConfig { history: vec![entry.clone(); entries], ..ImageConfig::default() };
     assert!(matches!(
-        store.finish_build(Writer::Admin, &config(8), &[], &[], NOW),
+        store.finish_build(Origin::User, Writer::Admin, &config(8), &[], &[], NOW),
         Err(Error::Oci(oci::Error::TooLarge { .. }))
     ));
     assert!(is_empty(&store));
-    store.finish_build(Writer::Admin, &config(1), &[], &[], NOW).unwrap();
+    store.finish_build(Origin::User, Writer::Admin, &config(1), &[], &[], NOW).unwrap();
 }
 
 #[test]
