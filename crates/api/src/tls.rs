@@ -10,7 +10,10 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore,
+    SignatureScheme, WantsVerifier,
+};
 
 pub use rustls::ServerConfig;
 pub use rustls::pki_types::CertificateDer;
@@ -55,10 +58,8 @@ pub enum ClientAuth {
 /// certificate and is only used to connect to a manager.
 #[expect(clippy::disallowed_methods, reason = "the CA is known only by its digest")]
 pub fn pinned_client(digest: [u8; 32]) -> Result<ClientConfig, Error> {
-    let provider = sys::tls::provider();
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
-    let verifier = Arc::new(PinnedCaVerifier { digest, provider });
+    let builder = client_builder()?;
+    let verifier = Arc::new(PinnedCaVerifier { digest, provider: sys::tls::provider() });
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     config.alpn_protocols = vec![ALPN_H2.to_vec()];
     Ok(config)
@@ -69,8 +70,7 @@ pub fn pinned_client(digest: [u8; 32]) -> Result<ClientConfig, Error> {
 /// # Errors
 /// Returns [`Error::Identity`] if `ca` is invalid.
 pub fn anonymous_client(ca: &str) -> Result<ClientConfig, Error> {
-    let builder = ClientConfig::builder_with_provider(sys::tls::provider());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
+    let builder = client_builder()?;
     let mut config = builder.with_root_certificates(roots(ca)?).with_no_client_auth();
     config.alpn_protocols = vec![ALPN_H2.to_vec()];
     Ok(config)
@@ -131,6 +131,11 @@ impl ServerCertVerifier for PinnedCaVerifier {
     }
 }
 
+fn client_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, Error> {
+    let builder = ClientConfig::builder_with_provider(sys::tls::provider());
+    builder.with_safe_default_protocol_versions().map_err(|error| identity_error("TLS")(error.to_string()))
+}
+
 fn identity_error(what: &'static str) -> impl FnOnce(String) -> Error {
     move |reason| Error::Identity { what, reason }
 }
@@ -177,9 +182,7 @@ impl Identity {
     /// # Errors
     /// Returns [`Error::Identity`] if the CA, certificate or key is invalid.
     pub fn client(&self) -> Result<ClientConfig, Error> {
-        let builder = ClientConfig::builder_with_provider(sys::tls::provider());
-        let builder =
-            builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
+        let builder = client_builder()?;
         let (chain, key) = self.chain_and_key()?;
         let config = builder.with_root_certificates(self.roots()?).with_client_auth_cert(chain, key);
         let mut config = config.map_err(|error| identity_error("certificate")(error.to_string()))?;

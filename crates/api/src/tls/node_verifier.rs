@@ -8,7 +8,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
 
-use super::{Identity, identity_error};
+use super::{Identity, client_builder, identity_error};
 use crate::Error;
 use crate::identity::{Peer, names, peer};
 
@@ -32,13 +32,12 @@ impl Identity {
 
     #[expect(clippy::disallowed_methods, reason = "a node is identified by its certificate, not its address")]
     fn client_expecting(&self, expected: ExpectedPeer) -> Result<ClientConfig, Error> {
-        let provider = sys::tls::provider();
         let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(self.roots()?), Arc::clone(&provider)).build();
+            WebPkiServerVerifier::builder_with_provider(Arc::new(self.roots()?), sys::tls::provider()).build();
         let chain = verifier.map_err(|error| identity_error("CA")(error.to_string()))?;
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder = builder.map_err(|error| identity_error("TLS")(error.to_string()))?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(NodeVerifier { expected, chain }));
+        let verifier = Arc::new(NodeVerifier { expected, chain });
+
+        let builder = client_builder()?.dangerous().with_custom_certificate_verifier(verifier);
         let (own, key) = self.chain_and_key()?;
         builder.with_client_auth_cert(own, key).map_err(|error| identity_error("certificate")(error.to_string()))
     }
