@@ -62,6 +62,7 @@ mod yaml;
 pub use typed::{ShellWordsError, shell_words};
 
 pub use config::hash::sha256_hex;
+pub use config::json::escape_dollars;
 pub use config::yaml::to_string as yaml;
 pub use content::{BASE64_ATTRIBUTE, WITHHELD_ATTRIBUTE};
 pub use error::{Error, Errors, Position, Warning};

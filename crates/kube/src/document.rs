@@ -118,7 +118,7 @@ impl Document {
             };
         }
 
-        escape_dollars(&mut document);
+        compose_spec::escape_dollars(&mut document);
         for (key, service) in &self.services {
             let routes = service["x-orca-routes"].as_array().into_iter().flatten();
             for (index, _) in routes.enumerate().filter(|(_, route)| route["host"] == STACK_HOST) {
@@ -132,15 +132,6 @@ impl Document {
             set(&mut document["volumes"][key], "name", name);
         }
         (document, files)
-    }
-}
-
-fn escape_dollars(value: &mut Value) {
-    match value {
-        Value::String(text) => *text = text.replace('$', "$$"),
-        Value::Array(items) => items.iter_mut().for_each(escape_dollars),
-        Value::Object(map) => map.values_mut().for_each(escape_dollars),
-        _ => {}
     }
 }
 
