@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::IpAddr;
 
+use libc::RT_SCOPE_LINK;
 use model::{IpSubnet, NetworkDriver as NetworkLink};
 
 use super::bridge::{attach_on_parent, enable_ipv6, find_bridge};
@@ -199,7 +200,7 @@ fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -
         if family == Family::V6 {
             let address = family.next_hop();
             let prefix = LINK_LOCAL_PREFIX;
-            let scope = rtnetlink::SCOPE_LINK;
+            let scope = RT_SCOPE_LINK;
             rtnetlink::add_address(
                 &mut batch,
                 &rtnetlink::Address { index, address, prefix, scope, mark: None, no_prefix_route: false },
@@ -226,7 +227,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
 
     for &address in &attachment.link_local {
         let prefix = if address.is_ipv6() { LINK_LOCAL_PREFIX } else { LINK_LOCAL_PREFIX_V4 };
-        let scope = rtnetlink::SCOPE_LINK;
+        let scope = RT_SCOPE_LINK;
         let mark = None;
         // A routed link has no other hosts, so it needs no prefix route.
         let no_prefix_route = is_routed;

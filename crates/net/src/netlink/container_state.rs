@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use libc::{RT_TABLE_MAIN, RTN_UNICAST};
 use model::Protocol;
 
 use super::dump::{addresses, devices, family_of, routes};
-use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN, TABLE_MAIN};
+use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN};
 use super::socket::Netlink;
 use crate::Error;
 use crate::plan::Family;
@@ -41,9 +42,8 @@ pub fn read_netns_state() -> Result<NetnsState, Error> {
     })?;
 
     routes(&socket, |payload| {
-        const UNICAST: u8 = 1;
         let header = payload.get(..ROUTE_HEADER_LEN);
-        let header = header.filter(|header| (header[1], header[4], header[7]) == (0, TABLE_MAIN, UNICAST));
+        let header = header.filter(|header| (header[1], header[4], header[7]) == (0, RT_TABLE_MAIN, RTN_UNICAST));
         state.default_routes.extend(header.and_then(family_of));
     })?;
 

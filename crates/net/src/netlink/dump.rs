@@ -3,22 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use libc::{
+    IFA_ADDRESS, IFA_LABEL, IFA_LOCAL, IFLA_IFALIAS, IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO, IFLA_MASTER, IFLA_MTU,
+    RT_TABLE_MAIN, RTA_DST, RTA_GATEWAY, RTA_MULTIPATH, RTA_OIF, RTA_PREFSRC, RTA_TABLE, RTM_GETADDR, RTM_GETLINK,
+    RTM_GETROUTE, RTM_GETRULE,
+};
 use model::IpSubnet;
 
 use super::message::{NLM_F_DUMP, attribute, read_ip, read_text, read_u32};
 use super::rtnetlink::{
-    ADDRESS_HEADER_LEN, FRA_FWMARK, FRA_PRIORITY, GETADDR, GETLINK, GETROUTE, GETRULE, IFF_UP, IFLA_IFALIAS,
-    IFLA_IFNAME, IFLA_MASTER, KERNEL_PROTOCOL, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL,
-    RULE_HEADER_LEN, TABLE_MAIN, family_number, link_header,
+    ADDRESS_HEADER_LEN, FRA_FWMARK, FRA_PRIORITY, IFF_UP, KERNEL_PROTOCOL, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN,
+    ROUTE_PROTOCOL, RULE_HEADER_LEN, family_number, link_header,
 };
 use super::socket::Netlink;
 use crate::Error;
 use crate::peers::{ANONYMOUS_SOURCE, ConntrackZone, TRANSIT_SOURCE};
 use crate::plan::{Family, NodeKey, Observed};
 
-const IFA_ADDRESS: u16 = 1;
-const IFA_LOCAL: u16 = 2;
-const IFA_LABEL: u16 = 3;
 const IFA_RT_PRIORITY: u16 = 9;
 const IFF_POINTOPOINT: u32 = 0x10;
 
@@ -114,7 +115,7 @@ fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Connt
         let header = header::<RULE_HEADER_LEN>(family);
         let listed = socket.query(
             "routing rules",
-            GETRULE,
+            RTM_GETRULE,
             NLM_F_DUMP,
             &header,
             |_| {},
@@ -236,13 +237,13 @@ pub fn mtu_for_address(address: IpAddr) -> Result<Option<u32>, Error> {
     // Query only this interface, because a node has two interfaces for each container.
     socket.query(
         "an interface",
-        GETLINK,
+        RTM_GETLINK,
         0,
         &link_header(index, 0, 0),
         |_| {},
         |payload| {
             let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
-            mtu = attribute(attributes, super::rtnetlink::IFLA_MTU).and_then(|value| read_u32(value, 0));
+            mtu = attribute(attributes, IFLA_MTU).and_then(|value| read_u32(value, 0));
         },
     )?;
     Ok(mtu)
@@ -297,7 +298,7 @@ pub(super) struct Device {
 pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<(), Error> {
     socket.query(
         "interfaces",
-        GETLINK,
+        RTM_GETLINK,
         NLM_F_DUMP,
         &link_header(0, 0, 0),
         |_| {},
@@ -315,8 +316,8 @@ pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<
                     alias: text(IFLA_IFALIAS),
                     is_up: flags & IFF_UP != 0,
                     is_point_to_point,
-                    is_virtual: attribute(attributes, libc::IFLA_LINKINFO)
-                        .is_some_and(|info| attribute(info, libc::IFLA_INFO_KIND).is_some()),
+                    is_virtual: attribute(attributes, IFLA_LINKINFO)
+                        .is_some_and(|info| attribute(info, IFLA_INFO_KIND).is_some()),
                     master,
                 });
             }
@@ -337,7 +338,7 @@ pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(InterfaceAddress)
     for family in Family::ALL {
         socket.query(
             "addresses",
-            GETADDR,
+            RTM_GETADDR,
             NLM_F_DUMP,
             &header::<ADDRESS_HEADER_LEN>(family),
             |_| {},
@@ -361,7 +362,7 @@ pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(InterfaceAddress)
 pub(super) fn routes(socket: &Netlink, mut each: impl FnMut(&[u8])) -> Result<(), Error> {
     for family in Family::ALL {
         let header = header::<ROUTE_HEADER_LEN>(family);
-        socket.query("routes", GETROUTE, NLM_F_DUMP, &header, |_| {}, &mut each)?;
+        socket.query("routes", RTM_GETROUTE, NLM_F_DUMP, &header, |_| {}, &mut each)?;
     }
     Ok(())
 }
@@ -390,22 +391,27 @@ impl ForeignRoute {
         let header = payload.get(..ROUTE_HEADER_LEN)?;
         let attributes = payload.get(ROUTE_HEADER_LEN..)?;
         // A multipath route lists its next hops in `RTA_MULTIPATH`. Use the first one.
-        let hops = attribute(attributes, 9);
-        let device = attribute(attributes, 4).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
+        let hops = attribute(attributes, RTA_MULTIPATH);
+        let device =
+            attribute(attributes, RTA_OIF).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
 
-        if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (KERNEL_PROTOCOL, LOOPBACK)
+        if header[4] != RT_TABLE_MAIN
+            || header[5] == ROUTE_PROTOCOL
+            || (header[5], device) == (KERNEL_PROTOCOL, LOOPBACK)
         {
             return None;
         }
 
-        let destination = attribute(attributes, 1).and_then(read_ip).unwrap_or(family_of(header)?.unspecified());
+        let destination = attribute(attributes, RTA_DST).and_then(read_ip).unwrap_or(family_of(header)?.unspecified());
         if matches!(destination, IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast()) {
             return None;
         }
 
         Some(Self {
             destination: IpSubnet::new(destination, header[1])?,
-            via: attribute(attributes, 5).or_else(|| attribute(hops?.get(8..)?, 5)).and_then(read_ip),
+            via: attribute(attributes, RTA_GATEWAY)
+                .or_else(|| attribute(hops?.get(8..)?, RTA_GATEWAY))
+                .and_then(read_ip),
             device,
         })
     }
@@ -436,7 +442,13 @@ impl OwnRoute {
         let family = family_of(header)?;
         let number = |kind| attribute(attributes, kind).and_then(|value| read_u32(value, 0));
         let address = |kind| attribute(attributes, kind).and_then(read_ip);
-        let destination = address(1).and_then(|address| IpSubnet::new(address, header[1]));
-        Some(Self { family, destination, source: address(7), device: number(4)?, table: number(15)? })
+        let destination = address(RTA_DST).and_then(|address| IpSubnet::new(address, header[1]));
+        Some(Self {
+            family,
+            destination,
+            source: address(RTA_PREFSRC),
+            device: number(RTA_OIF)?,
+            table: number(RTA_TABLE)?,
+        })
     }
 }

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use libc::{IFLA_AF_SPEC, IFLA_IFNAME, IFLA_MTU, NDA_DST, NUD_PERMANENT, RTM_GETLINK, RTM_GETNEIGH};
+
 use super::dump;
 use super::message::{NLM_F_DUMP, attribute, read_ip, read_text, read_u16, read_u32};
-use super::rtnetlink::{
-    GETLINK, IFF_UP, IFLA_AF_SPEC, IFLA_IFNAME, IFLA_MTU, LINK_HEADER_LEN, NDA_DST, NEIGHBOUR_HEADER_LEN,
-    NUD_PERMANENT, family_number, link_header, read_mac,
-};
+use super::rtnetlink::{IFF_UP, LINK_HEADER_LEN, NEIGHBOUR_HEADER_LEN, family_number, link_header, read_mac};
 use super::socket::Netlink;
 use crate::Error;
 use crate::plan::{Family, LinkProperties, LinkProperty};
@@ -86,7 +85,7 @@ pub fn read_link_properties(needed: &LinkProperties) -> Result<LinkProperties, E
             links.insert(index, (name, own_properties(attributes, &global)));
         }
     };
-    socket.query("interfaces", GETLINK, NLM_F_DUMP, &link_header(0, 0, 0), |_| {}, read_link)?;
+    socket.query("interfaces", RTM_GETLINK, NLM_F_DUMP, &link_header(0, 0, 0), |_| {}, read_link)?;
 
     let mut add = |index: u32, property| {
         if let Some((_, properties)) = links.get_mut(&index) {
@@ -123,8 +122,6 @@ fn own_properties(attributes: &[u8], global: &GlobalConf) -> BTreeSet<LinkProper
 }
 
 fn permanent_neighbours(socket: &Netlink, mut each: impl FnMut(u32, LinkProperty)) -> Result<(), Error> {
-    const GETNEIGH: u16 = 30;
-
     let read_entry = |payload: &[u8]| {
         let is_permanent = read_u16(payload, 8).is_some_and(|state| state & NUD_PERMANENT != 0);
         let address = payload.get(NEIGHBOUR_HEADER_LEN..).and_then(|it| attribute(it, NDA_DST)).and_then(read_ip);
@@ -132,5 +129,5 @@ fn permanent_neighbours(socket: &Netlink, mut each: impl FnMut(u32, LinkProperty
             each(index, LinkProperty::Neighbour(address));
         }
     };
-    socket.query("neighbours", GETNEIGH, NLM_F_DUMP, &[0; NEIGHBOUR_HEADER_LEN], |_| {}, read_entry)
+    socket.query("neighbours", RTM_GETNEIGH, NLM_F_DUMP, &[0; NEIGHBOUR_HEADER_LEN], |_| {}, read_entry)
 }

@@ -52,6 +52,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use libc::RT_SCOPE_LINK;
 use model::IpSubnet;
 
 use crate::Error;
@@ -70,7 +71,7 @@ pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error>
             index: rtnetlink::LOOPBACK,
             address,
             prefix: Family::of(address).width(),
-            scope: if address.is_ipv4() { rtnetlink::SCOPE_LINK } else { 0 },
+            scope: if address.is_ipv4() { RT_SCOPE_LINK } else { 0 },
             mark: Some(rtnetlink::Mark { label: &label, metric: key.address_metric() }),
             no_prefix_route: false,
         },

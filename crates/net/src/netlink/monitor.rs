@@ -1,21 +1,17 @@
 //! Detects external changes to interfaces, addresses, routes, rules and sysctls through rtnetlink notifications.
 
+use libc::{
+    IFLA_IFALIAS, IFLA_IFNAME, RTM_DELADDR, RTM_DELLINK, RTM_DELROUTE, RTM_DELRULE, RTM_NEWLINK, RTM_NEWNETCONF,
+};
+
 use super::message::{attribute, attributes, messages, read_text, read_u32};
 use super::reinject::RX_MAC;
-use super::rtnetlink::{
-    IFF_UP, IFLA_IFALIAS, IFLA_IFNAME, KERNEL_PROTOCOL, LINK_HEADER_LEN, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, read_mac,
-};
+use super::rtnetlink::{IFF_UP, KERNEL_PROTOCOL, LINK_HEADER_LEN, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, read_mac};
 use super::socket::Netlink;
 use crate::Error;
 use crate::peers::LOCAL_MAC;
 use crate::plan::NodeKey;
 
-const NEWLINK: u16 = 16;
-const DELLINK: u16 = 17;
-const DELADDR: u16 = 21;
-const DELROUTE: u16 = 25;
-const DELRULE: u16 = 33;
-const NEWNETCONF: u16 = 80;
 const NETCONFA_FORWARDING: u16 = 2;
 const NETCONFA_RP_FILTER: u16 = 3;
 /// The multicast groups to subscribe to: `RTNLGRP_LINK`, then addresses, routes, rules and sysctls for IPv4 and IPv6.
@@ -57,7 +53,7 @@ impl Monitor {
 
     fn is_relevant(&self, kind: u16, payload: &[u8]) -> bool {
         match kind {
-            NEWLINK | DELLINK => {
+            RTM_NEWLINK | RTM_DELLINK => {
                 let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
                 let text = |kind| attribute(attributes, kind).map(read_text).unwrap_or_default();
                 let name = text(IFLA_IFNAME);
@@ -69,13 +65,13 @@ impl Monitor {
                 let goes_down = read_u32(payload, 8).is_some_and(|flags| !flags & changed & IFF_UP != 0);
                 let has_other_mac =
                     self.fixed_macs.iter().any(|(of, mac)| *of == name && read_mac(attributes) != Some(*mac));
-                is_ours && (kind == DELLINK || changed != u32::MAX && (goes_down || has_other_mac))
+                is_ours && (kind == RTM_DELLINK || changed != u32::MAX && (goes_down || has_other_mac))
             }
-            DELROUTE => payload
+            RTM_DELROUTE => payload
                 .get(..ROUTE_HEADER_LEN)
                 .is_some_and(|header| [ROUTE_PROTOCOL, KERNEL_PROTOCOL].contains(&header[5])),
-            DELADDR | DELRULE => true,
-            NEWNETCONF => {
+            RTM_DELADDR | RTM_DELRULE => true,
+            RTM_NEWNETCONF => {
                 // A write reports the interface and one value. A new interface reports all of its values.
                 let values = attributes(payload.get(4..).unwrap_or_default()).skip(1);
                 let values: Vec<_> = values.map(|(kind, value)| (kind, read_u32(value, 0))).collect();

@@ -2,17 +2,17 @@
 
 use std::net::IpAddr;
 
+use libc::{
+    RT_SCOPE_LINK, RT_TABLE_MAIN, RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_PRIORITY, RTA_TABLE, RTM_DELROUTE,
+    RTM_NEWROUTE, RTN_LOCAL, RTN_UNICAST, RTN_UNREACHABLE, RTPROT_BOOT,
+};
 use model::IpSubnet;
 
 use super::message::{Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, octets};
-use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, SCOPE_LINK, TABLE_MAIN, family_number};
+use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, family_number};
 use super::socket::Netlink;
 use crate::Error;
 use crate::plan::Family;
-
-const NEWROUTE: u16 = 24;
-const DELROUTE: u16 = 25;
-const RTN_LOCAL: u8 = 2;
 
 /// A route to add or remove.
 pub(super) struct Route {
@@ -40,7 +40,7 @@ impl Route {
 /// Adds a route or replaces the one with the same destination and metric.
 pub(super) fn add_route(batch: &mut Batch, route: &Route) {
     let label = format!("add the route to {}", route.destination);
-    route_message(batch, label, NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, route);
+    route_message(batch, label, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, route);
 }
 
 /// Adds a route on the host, or replaces an Orca route with the same destination.
@@ -50,7 +50,7 @@ pub(super) fn add_route(batch: &mut Batch, route: &Route) {
 pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Error> {
     let mut batch = Batch::default();
     let label = format!("add the route to {}", route.destination);
-    route_message(&mut batch, label, NEWROUTE, NLM_F_CREATE | NLM_F_EXCL, route);
+    route_message(&mut batch, label, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_EXCL, route);
     match socket.execute(&batch, &[]) {
         Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::EEXIST) => {}
         result => return result,
@@ -69,25 +69,22 @@ pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Erro
 pub(super) fn add_local_default(batch: &mut Batch, family: Family, table: u32) {
     let mut header = [0; ROUTE_HEADER_LEN];
     header[..8].copy_from_slice(&[family_number(family), 0, 0, 0, 0, ROUTE_PROTOCOL, libc::RT_SCOPE_HOST, RTN_LOCAL]);
-    batch.message("add a local default route", NEWROUTE, NLM_F_CREATE | NLM_F_EXCL | NLM_F_ACK, &header, |a| {
-        a.number(4, LOOPBACK); // RTA_OIF
-        a.number(15, table); // RTA_TABLE
+    batch.message("add a local default route", RTM_NEWROUTE, NLM_F_CREATE | NLM_F_EXCL | NLM_F_ACK, &header, |a| {
+        a.number(RTA_OIF, LOOPBACK);
+        a.number(RTA_TABLE, table);
     });
 }
 
 /// Removes a route.
 pub(super) fn remove_route(batch: &mut Batch, route: &Route) {
-    route_message(batch, format!("remove the route to {}", route.destination), DELROUTE, 0, route);
+    route_message(batch, format!("remove the route to {}", route.destination), RTM_DELROUTE, 0, route);
 }
 
 fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route: &Route) {
     const RTNH_F_ONLINK: u32 = 4;
-    const RTPROT_BOOT: u8 = 3;
-    const RTN_UNICAST: u8 = 1;
-    const RTN_UNREACHABLE: u8 = 7;
 
     let family = Family::of(route.destination.network());
-    let scope = if route.via.is_some() { 0 } else { SCOPE_LINK };
+    let scope = if route.via.is_some() { 0 } else { RT_SCOPE_LINK };
     // An IPv6 next hop is link-local, so it is always on-link.
     let onlink = if route.via.is_some() && family == Family::V4 && !route.is_plain { RTNH_F_ONLINK } else { 0 };
 
@@ -105,7 +102,7 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
         route.destination.prefix(),
         0,
         0,
-        if route.table.is_some() { 0 } else { TABLE_MAIN },
+        if route.table.is_some() { 0 } else { RT_TABLE_MAIN },
         if route.is_plain { RTPROT_BOOT } else { ROUTE_PROTOCOL },
         scope,
         route_type,
@@ -113,19 +110,19 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
 
     header[8..].copy_from_slice(&onlink.to_ne_bytes());
     batch.message(label, kind, flags | NLM_F_ACK, &header, |a| {
-        a.bytes(1, &octets(route.destination.network())); // RTA_DST
-        a.number(4, route.device); // RTA_OIF
+        a.bytes(RTA_DST, &octets(route.destination.network()));
+        a.number(RTA_OIF, route.device);
         if let Some(via) = route.via {
-            a.bytes(5, &octets(via)); // RTA_GATEWAY
+            a.bytes(RTA_GATEWAY, &octets(via));
         }
         if route.metric != 0 {
-            a.number(6, route.metric); // RTA_PRIORITY
+            a.number(RTA_PRIORITY, route.metric);
         }
         if let Some(source) = route.source {
-            a.bytes(7, &octets(source)); // RTA_PREFSRC
+            a.bytes(RTA_PREFSRC, &octets(source));
         }
         if let Some(table) = route.table {
-            a.number(15, table); // RTA_TABLE
+            a.number(RTA_TABLE, table);
         }
     });
 }

@@ -3,6 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use libc::{
+    IFA_ADDRESS, IFA_BROADCAST, IFA_F_NODAD, IFA_F_NOPREFIXROUTE, IFA_FLAGS, IFA_LABEL, IFA_LOCAL, IFLA_ADDRESS,
+    IFLA_AF_SPEC, IFLA_GROUP, IFLA_IFALIAS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_INFO_SLAVE_DATA,
+    IFLA_INFO_SLAVE_KIND, IFLA_LINK, IFLA_LINKINFO, IFLA_MASTER, IFLA_MTU, IFLA_NET_NS_FD, NDA_DST, NDA_LLADDR,
+    NUD_PERMANENT, RT_SCOPE_LINK, RT_TABLE_MAIN, RTM_DELADDR, RTM_DELLINK, RTM_DELRULE, RTM_GETLINK, RTM_NEWADDR,
+    RTM_NEWLINK, RTM_NEWNEIGH, RTM_NEWRULE, RTM_SETLINK,
+};
 use model::{IpSubnet, IpvlanFlag, IpvlanMode, MacvlanMode};
 
 use super::message::{
@@ -13,25 +20,6 @@ use crate::Error;
 use crate::hash::stable_hash;
 use crate::plan::Family;
 
-pub(super) const NEWLINK: u16 = 16;
-pub(super) const DELLINK: u16 = 17;
-pub(super) const GETLINK: u16 = 18;
-const SETLINK: u16 = 19;
-const NEWADDR: u16 = 20;
-const DELADDR: u16 = 21;
-pub(super) const GETADDR: u16 = 22;
-pub(super) const GETROUTE: u16 = 26;
-
-pub(super) const IFLA_ADDRESS: u16 = 1;
-pub(super) const IFLA_IFNAME: u16 = 3;
-pub(super) const IFLA_MTU: u16 = 4;
-pub(super) const IFLA_LINK: u16 = 5;
-pub(super) const IFLA_MASTER: u16 = 10;
-const IFLA_LINKINFO: u16 = 18;
-pub(super) const IFLA_IFALIAS: u16 = 20;
-pub(super) const IFLA_AF_SPEC: u16 = 26;
-const IFLA_GROUP: u16 = 27;
-const IFLA_NET_NS_FD: u16 = 28;
 pub(super) const IFF_UP: u32 = 1;
 
 /// Sizes in bytes of `struct ifinfomsg`, `struct ifaddrmsg` and `struct rtmsg`.
@@ -41,7 +29,6 @@ pub(super) const ROUTE_HEADER_LEN: usize = 12;
 
 /// The index of the loopback interface in every namespace.
 pub(super) const LOOPBACK: u32 = 1;
-pub(super) const SCOPE_LINK: u8 = 253;
 /// The routing protocol number that marks routes as Orca's (`proto` in ip-route(8)). The kernel leaves numbers from 5
 /// upwards to userspace.
 pub(super) const ROUTE_PROTOCOL: u8 = 111;
@@ -49,7 +36,6 @@ pub(super) const ROUTE_PROTOCOL: u8 = 111;
 pub(super) const KERNEL_PROTOCOL: u8 = 2;
 const INET: u8 = libc::AF_INET as u8;
 const INET6: u8 = libc::AF_INET6 as u8;
-pub(super) const TABLE_MAIN: u8 = 254;
 
 /// Returns `AF_INET` or `AF_INET6`.
 pub(super) const fn family_number(family: Family) -> u8 {
@@ -94,14 +80,14 @@ pub(super) fn create_veth_with_index(batch: &mut Batch, name: &str, index: u32, 
     let label = format!("create veth {name} with peer {peer}");
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let set_mtu = |a: &mut Attributes| mtu.into_iter().for_each(|mtu| a.number(IFLA_MTU, mtu));
-    batch.message(label, NEWLINK, flags, &link_header(index, 0, 0), |a| {
+    batch.message(label, RTM_NEWLINK, flags, &link_header(index, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.bytes(IFLA_ADDRESS, &veth_mac(name));
         set_mtu(a);
         a.nest(IFLA_LINKINFO, |a| {
-            a.bytes(1, b"veth"); // IFLA_INFO_KIND
-            a.nest(2, |a| {
-                // IFLA_INFO_DATA, VETH_INFO_PEER
+            a.bytes(IFLA_INFO_KIND, b"veth");
+            a.nest(IFLA_INFO_DATA, |a| {
+                // VETH_INFO_PEER
                 a.nest(1, |a| {
                     a.raw(&link_header(0, 0, 0));
                     a.text(IFLA_IFNAME, peer);
@@ -119,31 +105,31 @@ pub(super) fn create_veth_with_index(batch: &mut Batch, name: &str, index: u32, 
 /// Creates a Linux bridge.
 pub(super) fn create_bridge(batch: &mut Batch, name: &str, mac: [u8; 6]) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create bridge {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create bridge {name}"), RTM_NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.bytes(IFLA_ADDRESS, &mac);
-        a.nest(IFLA_LINKINFO, |a| a.bytes(1, b"bridge"));
+        a.nest(IFLA_LINKINFO, |a| a.bytes(IFLA_INFO_KIND, b"bridge"));
     });
 }
 
 /// Creates a kernel WireGuard interface.
 pub(super) fn create_wireguard(batch: &mut Batch, name: &str) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create WireGuard interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create WireGuard interface {name}"), RTM_NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
-        a.nest(IFLA_LINKINFO, |a| a.bytes(1, b"wireguard"));
+        a.nest(IFLA_LINKINFO, |a| a.bytes(IFLA_INFO_KIND, b"wireguard"));
     });
 }
 
 /// Creates a VLAN sub-interface.
 pub(super) fn create_vlan(batch: &mut Batch, name: &str, parent: u32, id: u16) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create interface {name} for VLAN {id}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create interface {name} for VLAN {id}"), RTM_NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         a.nest(IFLA_LINKINFO, |a| {
-            a.bytes(1, b"vlan");
-            a.nest(2, |a| a.bytes(1, &id.to_ne_bytes())); // IFLA_VLAN_ID
+            a.bytes(IFLA_INFO_KIND, b"vlan");
+            a.nest(IFLA_INFO_DATA, |a| a.bytes(1, &id.to_ne_bytes())); // IFLA_VLAN_ID
         });
     });
 }
@@ -160,7 +146,7 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
     };
 
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create macvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create macvlan interface {name}"), RTM_NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         a.number(IFLA_NET_NS_FD, netns.as_raw_fd() as u32);
@@ -169,8 +155,8 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
             a.bytes(IFLA_ADDRESS, &mac);
         }
         a.nest(IFLA_LINKINFO, |a| {
-            a.bytes(1, b"macvlan");
-            a.nest(2, |a| a.number(1, mode)); // IFLA_MACVLAN_MODE
+            a.bytes(IFLA_INFO_KIND, b"macvlan");
+            a.nest(IFLA_INFO_DATA, |a| a.number(1, mode)); // IFLA_MACVLAN_MODE
         });
     });
 }
@@ -215,13 +201,13 @@ fn ipvlan(
     };
 
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    batch.message(format!("create ipvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
+    batch.message(format!("create ipvlan interface {name}"), RTM_NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_LINK, parent);
         more(a);
         a.nest(IFLA_LINKINFO, |a| {
-            a.bytes(1, b"ipvlan");
-            a.nest(2, |a| {
+            a.bytes(IFLA_INFO_KIND, b"ipvlan");
+            a.nest(IFLA_INFO_DATA, |a| {
                 a.bytes(1, &mode.to_ne_bytes()); // IFLA_IPVLAN_MODE
                 a.bytes(2, &flag.to_ne_bytes()); // IFLA_IPVLAN_FLAGS
             });
@@ -232,12 +218,12 @@ fn ipvlan(
 /// Renames an interface, which must be down.
 pub(super) fn rename(batch: &mut Batch, index: u32, name: &str) {
     let label = format!("rename an interface to {name}");
-    batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.text(IFLA_IFNAME, name));
+    batch.message(label, RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.text(IFLA_IFNAME, name));
 }
 
 /// Sets the alias of an interface, which Orca uses to mark the interfaces that it owns.
 pub(super) fn set_alias(batch: &mut Batch, index: u32, alias: &str) {
-    batch.message("set an interface alias", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("set an interface alias", RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.text(IFLA_IFALIAS, alias)
     });
 }
@@ -245,13 +231,13 @@ pub(super) fn set_alias(batch: &mut Batch, index: u32, alias: &str) {
 /// Adds an interface to a bridge. Hairpin mode (`IFLA_BRPORT_MODE`) lets a frame leave through the port on which it
 /// arrived.
 pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32, hairpin: bool) {
-    batch.message("add a port to a bridge", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("add a port to a bridge", RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.number(IFLA_MASTER, bridge);
     });
-    batch.message("configure a bridge port", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("configure a bridge port", RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_LINKINFO, |a| {
-            a.bytes(4, b"bridge"); // IFLA_INFO_SLAVE_KIND
-            a.nest(5, |a| a.bytes(4, &[hairpin.into()])); // IFLA_INFO_SLAVE_DATA
+            a.bytes(IFLA_INFO_SLAVE_KIND, b"bridge");
+            a.nest(IFLA_INFO_SLAVE_DATA, |a| a.bytes(4, &[hairpin.into()]));
         });
     });
 }
@@ -259,33 +245,32 @@ pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32, hairpin: bo
 /// Sets the MTU of an interface.
 pub(super) fn set_mtu(batch: &mut Batch, index: u32, mtu: u32) {
     let label = format!("set an interface MTU to {mtu}");
-    batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.number(IFLA_MTU, mtu));
+    batch.message(label, RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.number(IFLA_MTU, mtu));
 }
 
 /// Sets the MAC address of an interface, unless it has that address. The request deletes the interface's neighbours.
 pub(super) fn set_mac_address(batch: &mut Batch, link: &Link, address: [u8; 6]) {
     if link.mac != Some(address) {
         let label = "set an interface MAC address";
-        batch.message(label, NEWLINK, NLM_F_ACK, &link_header(link.index, 0, 0), |a| a.bytes(IFLA_ADDRESS, &address));
+        batch.message(label, RTM_NEWLINK, NLM_F_ACK, &link_header(link.index, 0, 0), |a| {
+            a.bytes(IFLA_ADDRESS, &address)
+        });
     }
 }
 
 /// Size of `struct ndmsg` in bytes.
 pub(super) const NEIGHBOUR_HEADER_LEN: usize = 12;
-pub(super) const NUD_PERMANENT: u16 = 0x80;
-pub(super) const NDA_DST: u16 = 1;
 
 /// Adds a permanent neighbour entry, so that `address` is never resolved by ARP or NDP.
 pub(super) fn add_neighbour(batch: &mut Batch, index: u32, address: IpAddr, link: [u8; 6]) {
-    const NEWNEIGH: u16 = 28;
     let mut header = [0; NEIGHBOUR_HEADER_LEN];
     header[0] = family_number(Family::of(address));
     header[4..8].copy_from_slice(&index.to_ne_bytes());
     header[8..10].copy_from_slice(&NUD_PERMANENT.to_ne_bytes());
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
-    batch.message(format!("add neighbour {address}"), NEWNEIGH, flags, &header, |a| {
+    batch.message(format!("add neighbour {address}"), RTM_NEWNEIGH, flags, &header, |a| {
         a.bytes(NDA_DST, &octets(address));
-        a.bytes(2, &link); // NDA_LLADDR
+        a.bytes(NDA_LLADDR, &link);
     });
 }
 
@@ -302,12 +287,10 @@ pub(super) const FRA_FWMARK: u16 = 10;
 /// Size of `struct fib_rule_hdr` in bytes.
 pub(super) const RULE_HEADER_LEN: usize = 12;
 const FRA_TABLE: u16 = 15;
-const NEWRULE: u16 = 32;
-pub(super) const GETRULE: u16 = 34;
 
 /// Adds an fwmark routing rule. systemd-networkd deletes the rules of every protocol except the kernel's.
 pub(super) fn add_rule(batch: &mut Batch, rule: MarkRule) {
-    rule_message(batch, "add", NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule, Some(KERNEL_PROTOCOL));
+    rule_message(batch, "add", RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, rule, Some(KERNEL_PROTOCOL));
 }
 
 /// Adds policy routing rules that send packets from `source` to `table`, unless the main table has a route more
@@ -318,14 +301,14 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     let mut header = [0; RULE_HEADER_LEN];
     (header[0], header[7]) = (family_number(family), 1); // FR_ACT_TO_TBL
-    batch.message("add the routing rule for non-default routes", NEWRULE, flags, &header, |a| {
+    batch.message("add the routing rule for non-default routes", RTM_NEWRULE, flags, &header, |a| {
         a.number(FRA_PRIORITY, PRIORITY);
-        a.number(FRA_TABLE, TABLE_MAIN.into());
+        a.number(FRA_TABLE, RT_TABLE_MAIN.into());
         a.number(14, 0); // FRA_SUPPRESS_PREFIXLEN
     });
 
     header[2] = family.width();
-    batch.message(format!("add the routing rule for source {source}"), NEWRULE, flags, &header, |a| {
+    batch.message(format!("add the routing rule for source {source}"), RTM_NEWRULE, flags, &header, |a| {
         a.number(FRA_PRIORITY, PRIORITY + 1);
         a.number(FRA_TABLE, table);
         a.bytes(2, &octets(source)); // FRA_SRC
@@ -334,7 +317,7 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
 
 /// Removes one fwmark routing rule of any protocol.
 pub(super) fn remove_rule(batch: &mut Batch, rule: MarkRule) {
-    rule_message(batch, "remove", 33, 0, rule, None);
+    rule_message(batch, "remove", RTM_DELRULE, 0, rule, None);
 }
 
 fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: MarkRule, protocol: Option<u8>) {
@@ -352,12 +335,12 @@ fn rule_message(batch: &mut Batch, verb: &str, kind: u16, flags: u16, rule: Mark
 
 /// Brings an interface up.
 pub(super) fn set_up(batch: &mut Batch, index: u32) {
-    batch.message("bring an interface up", NEWLINK, NLM_F_ACK, &link_header(index, IFF_UP, IFF_UP), |_| {});
+    batch.message("bring an interface up", RTM_NEWLINK, NLM_F_ACK, &link_header(index, IFF_UP, IFF_UP), |_| {});
 }
 
 /// Sets IPv4 parameters of an interface, identified by their numbers in `linux/ip.h`.
 pub(super) fn configure(batch: &mut Batch, index: u32, parameters: &[(u16, u32)]) {
-    batch.message("set the IPv4 parameters of an interface", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
+    batch.message("set the IPv4 parameters of an interface", RTM_NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_AF_SPEC, |a| {
             a.nest(u16::from(INET), |a| {
                 // IFLA_INET_CONF
@@ -373,7 +356,8 @@ pub(super) const PLACEHOLDER: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 4))
 
 /// Adds [`PLACEHOLDER`] to an interface.
 pub(super) fn add_placeholder_address(socket: &Netlink, index: u32) -> Result<(), Error> {
-    let own = Address { index, address: PLACEHOLDER, prefix: 32, scope: SCOPE_LINK, mark: None, no_prefix_route: true };
+    let own =
+        Address { index, address: PLACEHOLDER, prefix: 32, scope: RT_SCOPE_LINK, mark: None, no_prefix_route: true };
     let mut batch = Batch::default();
     add_address(&mut batch, &own);
     socket.execute(&batch, &[libc::EEXIST])
@@ -383,7 +367,7 @@ pub(super) fn add_placeholder_address(socket: &Netlink, index: u32) -> Result<()
 pub(super) fn disable_ipv6_addr_gen(batch: &mut Batch, index: u32) {
     batch.message(
         "disable IPv6 address generation on an interface",
-        NEWLINK,
+        RTM_NEWLINK,
         NLM_F_ACK,
         &link_header(index, 0, 0),
         |a| {
@@ -395,13 +379,13 @@ pub(super) fn disable_ipv6_addr_gen(batch: &mut Batch, index: u32) {
 /// Deletes an interface by name.
 pub(super) fn remove(batch: &mut Batch, name: &str) {
     let label = format!("delete interface {name}");
-    batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.text(IFLA_IFNAME, name));
+    batch.message(label, RTM_DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.text(IFLA_IFNAME, name));
 }
 
 /// Moves an interface to a group.
 pub(super) fn set_group(batch: &mut Batch, name: &str, group: u32) {
-    // If the name does not exist, older kernels would apply `NEWLINK` to all members of the group.
-    batch.message(format!("set the group of interface {name}"), SETLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| {
+    // If the name does not exist, older kernels would apply `RTM_NEWLINK` to all members of the group.
+    batch.message(format!("set the group of interface {name}"), RTM_SETLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
         a.number(IFLA_GROUP, group);
     });
@@ -410,7 +394,7 @@ pub(super) fn set_group(batch: &mut Batch, name: &str, group: u32) {
 /// Deletes all interfaces of a group.
 pub(super) fn remove_group(batch: &mut Batch, group: u32) {
     let label = "delete a group of interfaces";
-    batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.number(IFLA_GROUP, group));
+    batch.message(label, RTM_DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.number(IFLA_GROUP, group));
 }
 
 /// A network interface as reported by the kernel.
@@ -434,7 +418,7 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
     let header = link_header(0, 0, 0);
     let result = socket.query(
         "interfaces",
-        GETLINK,
+        RTM_GETLINK,
         0,
         &header,
         |a| a.text(IFLA_IFNAME, name),
@@ -471,8 +455,6 @@ pub(super) struct Mark<'a> {
 
 /// Adds an IP address to an interface. An IPv4 address whose subnet is on-link also gets a broadcast address.
 pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
-    const IFA_F_NODAD: u32 = 2;
-    const IFA_F_NOPREFIXROUTE: u32 = 0x200;
     let family = Family::of(address.address);
     let label = format!("add address {}/{}", address.address, address.prefix);
     let header = address_header(family, address.index, address.prefix, address.scope);
@@ -480,24 +462,24 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     // Orca allocates each address only once, so skip duplicate address detection and its delay.
     let own = if family == Family::V6 { IFA_F_NODAD } else { 0 };
     let flags = own | if address.no_prefix_route { IFA_F_NOPREFIXROUTE } else { 0 };
-    batch.message(label, NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, &header, |a| {
-        a.bytes(1, &octets(address.address)); // IFA_ADDRESS
-        a.bytes(2, &octets(address.address)); // IFA_LOCAL
+    batch.message(label, RTM_NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, &header, |a| {
+        a.bytes(IFA_ADDRESS, &octets(address.address));
+        a.bytes(IFA_LOCAL, &octets(address.address));
         if let IpAddr::V4(own) = address.address
             && address.prefix < 31
             && !address.no_prefix_route
         {
-            a.be32(4, u32::from(own) | u32::MAX >> address.prefix); // IFA_BROADCAST
+            a.be32(IFA_BROADCAST, u32::from(own) | u32::MAX >> address.prefix);
         }
 
         match (&address.mark, family) {
-            (Some(mark), Family::V4) => a.text(3, mark.label),    // IFA_LABEL
+            (Some(mark), Family::V4) => a.text(IFA_LABEL, mark.label),
             (Some(mark), Family::V6) => a.number(9, mark.metric), // IFA_RT_PRIORITY
             (None, _) => {}
         }
 
         if flags != 0 {
-            a.number(8, flags); // IFA_FLAGS
+            a.number(IFA_FLAGS, flags);
         }
     });
 }
@@ -505,10 +487,10 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
 /// Removes the address with this prefix length from an interface.
 pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr, prefix: u8) {
     let header = address_header(Family::of(address), index, prefix, 0);
-    batch.message(format!("remove address {address}"), DELADDR, NLM_F_ACK, &header, |a| {
+    batch.message(format!("remove address {address}"), RTM_DELADDR, NLM_F_ACK, &header, |a| {
         // Without `IFA_ADDRESS`, IPv4 ignores the prefix length.
-        a.bytes(1, &octets(address));
-        a.bytes(2, &octets(address)); // IFA_LOCAL
+        a.bytes(IFA_ADDRESS, &octets(address));
+        a.bytes(IFA_LOCAL, &octets(address));
     });
 }
 
@@ -559,6 +541,6 @@ mod tests {
         }
 
         assert_eq!(unmarked, expected);
-        assert_eq!(message.get(4..6), Some(&NEWLINK.to_ne_bytes()[..]));
+        assert_eq!(message.get(4..6), Some(&RTM_NEWLINK.to_ne_bytes()[..]));
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use libc::SOL_NETLINK;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockopt, recv, sendto, setsockopt,
     socket, sockopt,
@@ -17,7 +18,6 @@ const NLMSG_DONE: u16 = 3;
 const NLM_F_ACK_TLVS: u16 = 0x200;
 const NLM_F_CAPPED: u16 = 0x100;
 const NLMSGERR_ATTR_MSG: u16 = 1;
-const SOL_NETLINK: libc::c_int = 270;
 /// Maximum size in bytes of a datagram that the kernel sends for a dump.
 const RECEIVE_LEN: usize = 64 * 1024;
 
