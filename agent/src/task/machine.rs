@@ -1,11 +1,14 @@
 //! The transitions of the container state machine.
 
+pub(super) mod group;
+mod status;
+
 use std::time::Duration;
 
 use model::{ErrorText, Health, TaskState, Timestamp};
 
-use super::group::{MainEvent, MainState, MemberEvent};
-use super::interrupt::Interruption;
+use self::group::{MainEvent, MainState, MemberEvent};
+use super::interruption::Interruption;
 use super::policy::{BACKOFF_RESET_AFTER, PROBE_BACKOFF_RESET_AFTER};
 use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
 use crate::clock::Now;

@@ -10,29 +10,27 @@
 //! Every step ends in `reconcile`, which considers only the desired and current state. An action lost in a daemon crash
 //! is therefore repeated by the next daemon.
 
-mod boot;
 mod drain;
 mod event;
-mod group;
+mod health;
 mod hooks;
-mod interrupt;
+mod interruption;
 mod machine;
-mod passive;
 mod policy;
-mod probes;
 mod readiness;
-mod restart_window;
+mod recovery;
+mod restarts;
 mod state;
-mod status;
 mod stop;
+mod supervision;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use drain::Drain;
 pub use event::{Action, Event, StopOptions};
-pub use group::{MainEvent, MemberEvent, MemberSummary, Round};
 pub use hooks::{HookCounts, HookPhase, HookResult};
 pub use machine::StateMachine;
+pub use machine::group::{MainEvent, MemberEvent, MemberSummary, Round};
 pub use policy::Policy;
 pub use readiness::{LISTEN_TIMEOUT, awaited_ports, listen_message, must_open_port};
 pub use state::{ContainerState, DesiredState, Exit, PersistedState};

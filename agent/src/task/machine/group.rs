@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::{ErrorText, MemberStatuses, TaskState, Timestamp};
 
-use super::{Action, ContainerState, DesiredState, Exit, PersistedState, StateMachine, StopOptions};
 use crate::clock::Now;
+use crate::task::{Action, ContainerState, DesiredState, Exit, PersistedState, StateMachine, StopOptions};
 
 /// The time from the creation of a group's network namespace until all its containers have stopped. Each init step
 /// succeeds once per round.
@@ -37,8 +37,8 @@ pub struct MemberSummary {
 
 /// The additional state of a main container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct MainState {
-    pub(super) round: Round,
+pub(in crate::task) struct MainState {
+    pub(in crate::task) round: Round,
     /// `None` until this daemon has looked at the members.
     members: Option<MemberSummary>,
     /// The last run that has waited for the members.
@@ -50,7 +50,7 @@ pub(super) struct MainState {
 }
 
 impl MainState {
-    pub(super) fn resume(round: Round) -> Box<Self> {
+    pub(in crate::task) fn resume(round: Round) -> Box<Self> {
         Box::new(Self { round, ..Self::default() })
     }
 }
@@ -154,7 +154,7 @@ impl StateMachine {
     }
 
     /// Returns whether the main container has ended before a completing sidecar.
-    pub(super) fn awaits_completion(&self) -> bool {
+    pub(in crate::task) fn awaits_completion(&self) -> bool {
         self.unfinished_member().is_some() || self.working_member().is_some()
     }
 
@@ -209,18 +209,18 @@ impl StateMachine {
     }
 
     /// Returns whether a main container must outlast its members or its network.
-    pub(super) fn has_group_remains(&self) -> bool {
+    pub(in crate::task) fn has_group_remains(&self) -> bool {
         self.leads_group() && (self.round().is_some() || self.members().is_none_or(|it| !it.statuses.is_empty()))
     }
 
-    pub(super) fn mark_drained(&mut self) {
+    pub(in crate::task) fn mark_drained(&mut self) {
         if let Some(main) = &mut self.main {
             main.drained_run = self.generation;
         }
     }
 
     /// Returns whether the stop signal waits for the sidecars that started after this container.
-    pub(super) fn awaits_later_sidecars(&self) -> bool {
+    pub(in crate::task) fn awaits_later_sidecars(&self) -> bool {
         let is_urgent = self.is_killed()
             || matches!(self.desired_state, DesiredState::AwaitLease | DesiredState::Remove { force: true, .. });
         self.leads_group()
@@ -230,7 +230,7 @@ impl StateMachine {
     }
 
     /// Returns the action that continues a waiting start.
-    pub(super) fn admit(&mut self) -> Option<Action> {
+    pub(in crate::task) fn admit(&mut self) -> Option<Action> {
         if !self.awaits_members() {
             return None;
         }
@@ -243,7 +243,7 @@ impl StateMachine {
         Some(Action::Start { generation: self.generation })
     }
 
-    pub(super) fn on_main_event(&mut self, event: MainEvent, now: Now) {
+    pub(in crate::task) fn on_main_event(&mut self, event: MainEvent, now: Now) {
         let Some(main) = &mut self.main else { return };
         match event {
             MainEvent::Observed(members) => main.members = Some(*members),
@@ -306,7 +306,7 @@ impl StateMachine {
         self.state = ContainerState::Waiting { until: Duration::ZERO };
     }
 
-    pub(super) fn on_member_event(&mut self, event: MemberEvent, now: Now) {
+    pub(in crate::task) fn on_member_event(&mut self, event: MemberEvent, now: Now) {
         match event {
             MemberEvent::Begin => {
                 self.adopted(0);

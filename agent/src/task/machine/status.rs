@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::{ContainerPhase, ErrorText, Health, TaskState, Timestamp};
 
-use super::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
 use crate::health::Monitor;
+use crate::task::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
 
 impl StateMachine {
     /// Returns the monotonic time at which the next [`Event::Tick`] should be sent.
@@ -150,7 +150,7 @@ impl StateMachine {
     }
 
     /// Returns the exit status to record for a start that has just failed with `code`.
-    pub(super) fn failed_start_exit(&self, code: i32, now: Timestamp) -> Exit {
+    pub(in crate::task) fn failed_start_exit(&self, code: i32, now: Timestamp) -> Exit {
         // As in Docker, the time of the last exit stays. A task needs a new time to distinguish its failures.
         let last = self.last_exit.map_or(Timestamp::NEVER, |exit| exit.finished_at);
         let finished_at = if self.policy.standalone { last } else { now };
