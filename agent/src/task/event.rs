@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use model::{ErrorText, RunRequest, Timestamp};
+use model::{ErrorText, MemberStatuses, RunRequest, Timestamp};
 
-use super::{DesiredState, Exit, HookPhase, HookResult};
+use super::hooks::{HookPhase, HookResult};
+use super::state::{DesiredState, Exit};
 use crate::health::{Check, Probe};
 use crate::signal;
 
@@ -45,9 +46,9 @@ pub enum Event {
         restarts: u64,
     },
     /// An event for the main container of a group.
-    Main(super::MainEvent),
+    Main(MainEvent),
     /// An event for an init step or a sidecar.
-    Member(super::MemberEvent),
+    Member(MemberEvent),
     /// The container is ready to start.
     Prepared,
     /// Preparing the container failed with this error.
@@ -121,6 +122,60 @@ impl Event {
             (false, false) => None,
         }
     }
+}
+
+/// An event for the main container of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MainEvent {
+    /// The members have changed.
+    Observed(Box<MemberSummary>),
+    /// The group's network exists. The start in progress now waits for the members.
+    Opened,
+    /// The init step at this index has succeeded.
+    StepPassed(usize),
+    /// An init step has failed, which counts as an exit of the main container.
+    StepFailed { exit: Exit, error: ErrorText },
+    /// A member cannot be prepared or started on this node, or a completing sidecar will not succeed.
+    MemberFailed(ErrorText),
+    /// The waiting start continues.
+    Admit,
+    /// The waiting start is no longer wanted.
+    Cancel,
+    /// The container runs outside a round, and must restart to open one.
+    Rerun,
+    /// All containers have stopped, which ends the round.
+    Closed,
+}
+
+/// What a main container knows about its members.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MemberSummary {
+    pub statuses: MemberStatuses,
+    /// Whether all members exist and have been prepared.
+    pub are_prepared: bool,
+    /// Whether all sidecars may receive traffic.
+    pub are_ready: bool,
+    /// Whether a sidecar that starts after the main container has yet to stop, and must do so first.
+    pub has_later_sidecar: bool,
+    /// The member that keeps the task from serving, as in `init step migrate`.
+    pub awaited: Option<String>,
+    /// The first completing sidecar that has not succeeded.
+    pub unfinished: Option<String>,
+    /// The first completing sidecar that has begun and has not ended.
+    pub working: Option<String>,
+}
+
+/// An event for an init step or a sidecar.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberEvent {
+    /// It is the member's turn to start.
+    Begin,
+    /// The sidecar has ended, and starts again after a backoff.
+    Restart,
+    /// The sidecar runs its next `pre_stop` hook, although it is not yet its turn to stop.
+    RunStopHook,
+    /// The member stops until its next turn. The duration replaces its grace period.
+    Halt(Option<Duration>),
 }
 
 /// Options for stopping a run. A field that is `None` uses the value from the container's spec.

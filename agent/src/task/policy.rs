@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use model::{RestartCondition, RestartPolicy};
+use model::{ProbeKind, RestartCondition, RestartPolicy};
 
-use super::HookCounts;
 use crate::health::Check;
 use crate::signal;
 
@@ -15,6 +14,25 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 pub(super) const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 /// The same for a run that fails a probe, as in Kubernetes. Detecting the failure alone often takes half a minute.
 pub(super) const PROBE_BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);
+
+/// The number of hooks that a container has in each phase.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HookCounts {
+    /// The number of hooks that run after the start.
+    pub post_start: u32,
+    /// The number of hooks that run before the stop signal. Draining the container's connections counts as one extra,
+    /// final hook. It runs first if the whole group stops together.
+    pub pre_stop: u32,
+}
+
+impl HookCounts {
+    /// Counts the hooks in `spec`, plus the drain step if `drains` is set.
+    pub fn from_spec(spec: &model::ContainerSpec, drains: bool) -> Self {
+        let count = |hooks: &[model::Hook]| u32::try_from(hooks.len()).unwrap_or(u32::MAX);
+        let pre_stop = count(&spec.pre_stop).saturating_add(drains.into());
+        Self { post_start: count(&spec.post_start), pre_stop }
+    }
+}
 
 /// The settings that control how a container is restarted, stopped and health-checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +68,20 @@ impl Policy {
         condition && self.restart.max_attempts.is_none_or(|max| restarts < max)
     }
 
+    /// Returns whether a run that has failed a probe restarts in place. Only a swarm task needs a restart
+    /// condition for that, but the limit always applies.
+    pub(super) fn restarts_after_probe(&self, restarts: u64) -> bool {
+        if self.restart.ends_unhealthy {
+            return self.should_restart(true, restarts);
+        }
+        self.restart.max_attempts.is_none_or(|max| restarts < max)
+    }
+
+    /// Returns whether the container runs again after a shutdown, which uses up none of its attempts.
+    pub(super) fn survives_shutdown(&self) -> bool {
+        self.should_restart(true, 0)
+    }
+
     /// Returns whether `signal` asks the container to terminate. Unlike in Docker, other signals, such as a `SIGHUP` to
     /// reload configuration, do not affect the restart policy.
     pub fn is_termination_signal(&self, signal: i32) -> bool {
@@ -75,5 +107,14 @@ impl Policy {
     /// restarts count until a user starts the container again, as in Docker.
     pub fn window(&self) -> Option<Duration> {
         self.restart.max_attempts.and(self.restart.window).filter(|window| !window.is_zero())
+    }
+
+    /// Returns whether a health check or a probe decides when the container gets traffic.
+    pub(super) fn checks_readiness(&self) -> bool {
+        self.health.is_some() || self.probes.iter().any(|it| it.kind != Some(ProbeKind::Liveness))
+    }
+
+    pub(super) fn has_startup_probe(&self) -> bool {
+        self.probes.iter().any(|it| it.kind == Some(ProbeKind::Startup))
     }
 }

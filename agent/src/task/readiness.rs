@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use model::{EndpointMode, Health, Protocol, ServiceEndpoint, TaskStatus};
+use model::{EndpointMode, Protocol, ServiceEndpoint, TaskStatus};
 
-use super::{ContainerState, StateMachine};
-use crate::clock::Now;
 use crate::revisions;
 
 /// How long a task that need not listen is waited for. It then gets traffic anyway, as in Swarm.
@@ -53,44 +51,4 @@ pub fn listen_message(ports: &BTreeSet<u16>, conjunction: &str, listens: &BTreeS
 
     let found = Vec::from_iter(listens.iter().take(NAMED_PORTS_MAX).map(SocketAddr::to_string));
     format!("{message}{}{}", TaskStatus::LISTENS_ELSEWHERE, found.join(", "))
-}
-
-impl StateMachine {
-    /// Makes the run whose `Started` event comes next wait for a `Listening` event, for at most [`LISTEN_TIMEOUT`].
-    /// Returns `false` if the container has a health check or a probe that decides instead.
-    pub fn await_listener(&mut self, now: Now) -> bool {
-        let deadline = Some(now.monotonic + LISTEN_TIMEOUT);
-        self.listen_wait = (!self.policy.checks_readiness()).then_some(ListenWait { deadline, diagnosis: None });
-        self.listen_wait.is_some()
-    }
-
-    /// Makes the run whose `Started` event comes next wait for a `Listening` event without a time limit, even if its
-    /// health check passes.
-    pub fn require_listener(&mut self) {
-        self.listen_wait = Some(ListenWait::default());
-    }
-
-    /// Returns whether the container is running, but gets no traffic because it does not listen yet.
-    pub fn is_awaiting_listener(&self) -> bool {
-        self.listen_wait.is_some() && matches!(self.state, ContainerState::Running { .. })
-    }
-
-    /// Returns whether the run with this number has started, and has not exited.
-    pub fn is_running(&self, generation: u64) -> bool {
-        generation == self.generation && matches!(self.state, ContainerState::Running { .. })
-    }
-
-    /// Returns why the current run gets no traffic, once the node has looked into that. A server whose health check has
-    /// not passed may still be opening its ports.
-    pub fn listen_diagnosis(&self) -> Option<&str> {
-        self.listen_wait.as_ref()?.diagnosis.as_deref().filter(|_| self.health() != Health::Starting)
-    }
-
-    /// Returns the health to report to the managers. It is also `Starting` while the task does not listen yet.
-    pub fn task_health(&self) -> Health {
-        match self.health() {
-            Health::None | Health::Healthy if self.is_awaiting_listener() => Health::Starting,
-            health => health,
-        }
-    }
 }

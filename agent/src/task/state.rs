@@ -32,6 +32,12 @@ pub enum DesiredState {
     },
 }
 
+impl DesiredState {
+    pub(super) fn is_forced_removal(self) -> bool {
+        matches!(self, Self::Remove { force: true, .. })
+    }
+}
+
 /// The current lifecycle state of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ContainerState {
@@ -65,6 +71,12 @@ pub enum ContainerState {
     Removed,
 }
 
+impl ContainerState {
+    pub(super) fn is_running(self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+}
+
 /// The exit status of a container run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Exit {
@@ -76,12 +88,22 @@ pub struct Exit {
     pub finished_at: Timestamp,
 }
 
+/// The time from the creation of a group's network namespace until all its containers have stopped. Each init step
+/// succeeds once per round.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Round {
+    /// The run of the main container that opened the round, or 0 between rounds.
+    pub number: u64,
+    /// The number of members up to and including the last init step that has succeeded.
+    pub passed: usize,
+}
+
 /// The part of the state machine that is persisted across daemon restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PersistedState {
     pub desired_state: DesiredState,
     /// Set for the main container of a group.
-    pub round: Option<super::Round>,
+    pub round: Option<Round>,
     /// Whether the container has been prepared.
     pub prepared: bool,
     /// Whether preparing the container failed.
@@ -125,4 +147,15 @@ pub struct PersistedState {
     pub interrupted: bool,
     /// Whether a user has sent a termination signal to the current run.
     pub user_signaled: bool,
+}
+
+impl PersistedState {
+    /// Ends the round of a group's container, because the host has rebooted.
+    pub fn end_round(&mut self) {
+        match &mut self.round {
+            Some(round) => *round = Round::default(),
+            None if self.desired_state == DesiredState::Run => self.desired_state = DesiredState::Shutdown,
+            None => {}
+        }
+    }
 }

@@ -1,78 +1,117 @@
-//! Handles a user's requests to stop or kill a container.
+//! Stops a run: sends its stop signal, and `SIGKILL` after the grace period.
 
 use std::time::Duration;
 
-use model::TaskState;
-
-use super::{ContainerState, DesiredState, StateMachine, StopOptions};
+use super::event::{Action, StopOptions};
+use super::policy::Policy;
 use crate::clock::Now;
 
-/// How long a hold lasts unless it is renewed.
-pub(super) const HOLD_TIME: Duration = Duration::from_secs(10);
+/// Delay before `SIGKILL` is resent, in case the first one was lost.
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-impl StateMachine {
-    /// Handles a user's request to stop the container or to kill its current run.
-    pub(super) fn stop(&mut self, options: StopOptions) {
-        let runs = matches!(self.state, ContainerState::Starting | ContainerState::Running { .. });
-        if options.is_kill() && !runs {
-            return self.on_user_signal();
+/// The progress of a stop, after the `pre_stop` hooks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    NotSignaled,
+    /// The run has had its stop signal, or gets none. It is sent `SIGKILL` at this monotonic time.
+    Signaled { kill_at: Duration },
+}
+
+/// Which daemon has asked for the stop. Many programs quit immediately on a second signal, so a stop that this daemon
+/// only resumes does not repeat it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Origin {
+    #[default]
+    Unknown,
+    /// A previous daemon has delivered the stop signal of this run.
+    PreviousDaemon { generation: u64 },
+    /// This daemon has had a request to stop or restart the container.
+    ThisDaemon,
+}
+
+/// The current or next stop of a container. None of it is saved.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Stop {
+    options: StopOptions,
+    phase: Phase,
+    origin: Origin,
+}
+
+impl Stop {
+    pub fn options(&self) -> StopOptions {
+        self.options
+    }
+
+    pub fn set_options(&mut self, options: StopOptions) {
+        self.options = options;
+    }
+
+    pub fn set_grace(&mut self, grace: Duration) {
+        self.options.grace = Some(grace);
+    }
+
+    /// Returns to the stop signal and the grace period of the policy.
+    pub fn clear_options(&mut self) {
+        self.options = StopOptions::default();
+    }
+
+    /// Returns the time between the stop signal and `SIGKILL`.
+    pub fn grace(&self, policy: &Policy) -> Duration {
+        self.options.grace.unwrap_or(policy.grace)
+    }
+
+    /// Returns the monotonic time at which the run is sent `SIGKILL`, once it has had its stop signal.
+    pub fn kill_at(&self) -> Option<Duration> {
+        match self.phase {
+            Phase::NotSignaled => None,
+            Phase::Signaled { kill_at } => Some(kill_at),
+        }
+    }
+
+    pub fn is_signaled(&self) -> bool {
+        self.kill_at().is_some()
+    }
+
+    /// Records that a previous daemon delivered the stop signal of a run.
+    pub fn adopt_signal(&mut self, generation: u64) {
+        if self.origin != Origin::ThisDaemon {
+            self.origin = Origin::PreviousDaemon { generation };
+        }
+    }
+
+    /// Records that this daemon has had a request to stop or restart the container.
+    pub fn on_request(&mut self) {
+        self.origin = Origin::ThisDaemon;
+    }
+
+    /// Forgets the stop signal, so that the next stop begins with a new one.
+    pub fn clear_signal(&mut self) {
+        self.phase = Phase::NotSignaled;
+    }
+
+    /// Begins the grace period of run `generation`. Returns its stop signal, unless that has been delivered. If the
+    /// run `is_killed`, the signal is `SIGKILL` already, and only needs repeating.
+    pub fn signal(&mut self, generation: u64, is_killed: bool, policy: &Policy, now: Now) -> Option<Action> {
+        let grace = if is_killed { KILL_RETRY_INTERVAL } else { self.grace(policy) };
+        self.phase = Phase::Signaled { kill_at: now.monotonic.saturating_add(grace) };
+
+        let signal = self.options.signal.unwrap_or(policy.stop_signal);
+        (self.origin != Origin::PreviousDaemon { generation }).then_some(Action::Signal(signal))
+    }
+
+    /// Skips the stop signal and the grace period.
+    pub fn force(&mut self, now: Now) {
+        self.phase = Phase::Signaled { kill_at: now.monotonic };
+    }
+
+    /// Returns the action that kills the run if that is due, and schedules its repetition.
+    pub fn kill_if_due(&mut self, now: Now) -> Option<Action> {
+        if self.kill_at()? > now.monotonic {
+            return None;
         }
 
-        // As in Docker, a kill does not cancel a restart in progress. It only makes the restart happen sooner.
-        if !(options.is_kill() && self.rerun) {
-            let was_stopped = std::mem::replace(&mut self.stopped, true) && !self.user_signaled;
-            self.rerun = false;
-            self.user_signaled = options.is_kill() && !was_stopped;
-        }
-
-        // Every request sends a new signal, as a second `docker stop` does.
-        (self.options, self.stopping) = (options, None);
-    }
-
-    /// Begins a restart whose new run waits until the hold ends. A container that would not run anyway is not held.
-    pub(super) fn hold(&mut self, options: StopOptions, now: Now) {
-        if self.is_active() && self.should_run() {
-            self.rerun = true;
-            self.options = options;
-            self.held_until = Some(now.monotonic + HOLD_TIME);
-        }
-    }
-
-    pub(super) fn renew_hold(&mut self, now: Now) {
-        self.held_until = self.held_until.map(|_| now.monotonic + HOLD_TIME);
-    }
-
-    /// Handles a termination signal from a user. Does nothing if the container is neither running nor about to run.
-    pub(super) fn on_user_signal(&mut self) {
-        match self.state {
-            ContainerState::Waiting { .. } if self.policy.stops_on_user_signal() => {
-                (self.state, self.stopped) = (ContainerState::Exited, self.policy.standalone);
-                if !self.stopped {
-                    self.advance(TaskState::Failed);
-                }
-            }
-            ContainerState::Starting | ContainerState::Running { .. } => {
-                self.user_signaled = self.user_signaled || !self.stopped && !self.rerun;
-            }
-            _ => {}
-        }
-    }
-
-    /// Ends a task that should stop and whose processes are gone, although its exit cannot be recorded. A start in
-    /// progress must then check [`is_shut_down`](Self::is_shut_down).
-    pub fn confirm_shutdown(&mut self) {
-        if self.is_ending() {
-            self.advance(TaskState::Shutdown);
-        }
-    }
-
-    /// Returns whether the task has ended as ordered, so that its replacement may be running.
-    pub fn is_shut_down(&self) -> bool {
-        self.is_ending() && self.task_state == TaskState::Shutdown
-    }
-
-    /// Returns whether the container should be shut down or removed.
-    pub fn is_ending(&self) -> bool {
-        matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. })
+        self.phase = Phase::Signaled { kill_at: now.monotonic + KILL_RETRY_INTERVAL };
+        Some(Action::Kill)
     }
 }

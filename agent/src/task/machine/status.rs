@@ -2,54 +2,43 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, ErrorText, Health, TaskState, Timestamp};
+use model::{ContainerPhase, ErrorText, Health, TaskState};
 
-use crate::health::Monitor;
-use crate::task::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
+use super::StateMachine;
+use crate::task::interruption::Interruption;
+use crate::task::policy::Policy;
+use crate::task::state::{ContainerState, DesiredState, Exit};
 
 impl StateMachine {
-    /// Returns the monotonic time at which the next [`Event::Tick`] should be sent.
+    /// Returns the monotonic time at which the next [`Event::Tick`](crate::task::Event::Tick) should be sent.
     pub fn deadline(&self) -> Option<Duration> {
         match self.state {
-            ContainerState::Waiting { .. } if self.starts_suspended => None,
+            ContainerState::Waiting { .. } if self.are_starts_suspended() => None,
             ContainerState::Waiting { until } => Some(until),
-            ContainerState::Running { .. } => match self.stopping {
-                Some(ending) => Some(ending.kill_at),
+            ContainerState::Running { .. } => match self.stop.kill_at() {
+                Some(kill_at) => Some(kill_at),
                 None if self.awaits_later_sidecars() => None,
-                None if self.must_stop_unhealthy() => self.pre_stop_deadline,
+                None if self.must_stop_unhealthy() => self.hooks.pre_stop_deadline(),
                 // No health probes run in these states.
-                None if self.paused || self.is_in_pre_stop() => None,
-                None if self.is_passive() => self.listen_wait.as_ref()?.deadline,
+                None if self.paused || self.hooks.is_in_pre_stop() => None,
+                None if self.supervision.is_passive() => self.listen_wait.as_ref()?.deadline,
                 None => {
-                    let probe = self.monitor.as_ref().filter(|_| self.may_probe()).and_then(Monitor::deadline);
+                    let probe = self.health.deadline().filter(|_| self.may_probe());
                     probe.into_iter().chain(self.listen_wait.as_ref().and_then(|wait| wait.deadline)).min()
                 }
             },
-            _ => self.remove_retry_at.or(self.held_until),
+            _ => self.remove_retry_at.or(self.intent.held_until()),
         }
-    }
-
-    /// Returns whether the current run must be stopped because it is unhealthy. A user's stop or restart request takes
-    /// precedence.
-    pub fn must_stop_unhealthy(&self) -> bool {
-        let health = self.monitor.as_ref().map_or(self.restored_health, Monitor::health);
-        let stays = self.should_run() && !self.rerun && self.interruption.is_none() && !self.is_passive();
-        (self.policy.restart.ends_unhealthy || !self.policy.probes.is_empty()) && health == Health::Unhealthy && stays
     }
 
     /// Returns whether the current run is being stopped.
     pub fn is_stopping(&self) -> bool {
-        self.stopping.is_some() || self.pre_stop_finished > 0 || self.is_in_pre_stop()
-    }
-
-    /// Returns the phase and zero-based index of the running hook.
-    pub fn hook(&self) -> Option<(HookPhase, u32)> {
-        self.hook
+        self.stop.is_signaled() || self.hooks.has_begun_pre_stop()
     }
 
     /// Returns whether the container should be running.
     pub fn should_run(&self) -> bool {
-        matches!(self.desired_state, DesiredState::Run) && !self.stopped
+        matches!(self.desired_state, DesiredState::Run) && !self.is_stopped()
     }
 
     /// Returns the task's state, which only moves forward.
@@ -69,22 +58,22 @@ impl StateMachine {
 
     /// Returns whether a user has stopped the container.
     pub fn is_stopped(&self) -> bool {
-        self.stopped
+        self.intent.is_stopped()
     }
 
     /// Returns whether the container starts again as soon as the current run has exited.
     pub fn is_restarting(&self) -> bool {
-        self.rerun
+        self.intent.wants_rerun()
     }
 
     /// Returns whether a client keeps the container stopped for the duration of a command.
     pub fn is_held(&self) -> bool {
-        self.held_until.is_some()
+        self.intent.held_until().is_some()
     }
 
     /// Returns whether the restart policy, and not a user, made the latest start.
     pub fn is_policy_restart(&self) -> bool {
-        self.attempts > 0
+        self.restarts.attempts() > 0
     }
 
     /// Returns whether the container is paused.
@@ -94,12 +83,12 @@ impl StateMachine {
 
     /// Returns whether a user is killing the container with `SIGKILL` instead of stopping it.
     pub fn is_killed(&self) -> bool {
-        (self.stopped || self.rerun) && self.options.is_kill()
+        (self.is_stopped() || self.is_restarting()) && self.stop.options().is_kill()
     }
 
     /// Returns whether a user has sent a termination signal to the current run.
     pub fn is_user_signaled(&self) -> bool {
-        self.user_signaled
+        self.intent.is_signaled()
     }
 
     /// Returns whether the container is running or about to run. A main container stays active as long as its members.
@@ -149,25 +138,6 @@ impl StateMachine {
         self.last_exit.is_none_or(|exit| exit.started_at.is_set() || ran_before(exit))
     }
 
-    /// Returns the exit status to record for a start that has just failed with `code`.
-    pub(in crate::task) fn failed_start_exit(&self, code: i32, now: Timestamp) -> Exit {
-        // As in Docker, the time of the last exit stays. A task needs a new time to distinguish its failures.
-        let last = self.last_exit.map_or(Timestamp::NEVER, |exit| exit.finished_at);
-        let finished_at = if self.policy.standalone { last } else { now };
-        Exit { code, oom_killed: false, started_at: Timestamp::NEVER, finished_at }
-    }
-
-    /// Returns the health of the current run, or `Unhealthy` if the last run was stopped for failing its health check.
-    pub fn health(&self) -> Health {
-        let last = if self.stopped_unhealthy { Health::Unhealthy } else { Health::None };
-        self.monitor.as_ref().map_or(last, Monitor::health)
-    }
-
-    /// Returns the health monitor of the current run.
-    pub fn monitor(&self) -> Option<&Monitor> {
-        self.monitor.as_ref()
-    }
-
     /// Returns the number of the current or last run, or 0 before the first.
     pub fn generation(&self) -> u64 {
         self.generation
@@ -175,12 +145,12 @@ impl StateMachine {
 
     /// Returns how many times the restart policy has restarted the container.
     pub fn restart_count(&self) -> u32 {
-        self.restart_count
+        self.restarts.count()
     }
 
     /// Returns the number of user-requested restarts that have been performed.
     pub fn restarts_done(&self) -> u64 {
-        self.restarts_done
+        self.intent.restarts_done()
     }
 
     /// Returns the exit status of the last run.
@@ -193,13 +163,70 @@ impl StateMachine {
         self.error.as_ref()
     }
 
-    /// Replaces the container's policy. The new policy applies from the next [`step`](Self::step).
-    pub fn set_policy(&mut self, policy: Policy) {
-        self.policy = policy;
-    }
-
     /// Returns the container's restart, stop and health check settings.
     pub fn policy(&self) -> &Policy {
         &self.policy
+    }
+
+    /// Returns whether the run with this number has started, and has not exited.
+    pub fn is_running(&self, generation: u64) -> bool {
+        generation == self.generation && self.state.is_running()
+    }
+
+    /// Returns whether the container has a process, or is getting one.
+    pub fn has_process(&self) -> bool {
+        matches!(self.state, ContainerState::Starting | ContainerState::Running { .. })
+    }
+
+    /// Returns whether the container should be shut down or removed.
+    pub fn is_ending(&self) -> bool {
+        matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. })
+    }
+
+    /// Returns whether the task has ended as ordered, so that its replacement may be running.
+    pub fn is_shut_down(&self) -> bool {
+        self.is_ending() && self.task_state == TaskState::Shutdown
+    }
+
+    /// Returns whether starts are left to the next daemon.
+    pub fn are_starts_suspended(&self) -> bool {
+        self.supervision.are_starts_suspended()
+    }
+
+    /// Returns whether a shutdown of the node is stopping the current run.
+    pub fn is_interrupted(&self) -> bool {
+        self.interruption == Interruption::Saved
+    }
+
+    /// Returns whether the exit of this Compose container is left for the next daemon to report, as after a power cut.
+    /// At boot, the managers run a migration again only if they last saw it running.
+    pub fn defers_exit_report(&self) -> bool {
+        let has_failed_task = self.interruption == Interruption::FailedTask;
+        has_failed_task && self.should_run() && !self.policy.standalone && self.policy.stops_on_user_signal()
+    }
+
+    /// Returns why the container is left alone, if it is.
+    pub fn passive_reason(&self) -> Option<&'static str> {
+        self.supervision.passive_reason()
+    }
+
+    /// Returns whether this Compose container should run, and has not started since the daemon did.
+    pub fn is_starting_at_boot(&self) -> bool {
+        self.recovery.is_restoring() && self.should_run() && self.policy.stops_on_user_signal()
+    }
+
+    /// Returns whether this Compose container starts at boot, and could use up its attempts without its dependencies.
+    pub fn needs_dependencies_at_boot(&self) -> bool {
+        self.is_starting_at_boot() && self.policy.restart.max_attempts.is_some()
+    }
+
+    /// Returns whether the container is about to run or, if it `must_be_healthy`, has yet to pass its health check.
+    pub fn is_pending_dependency(&self, must_be_healthy: bool) -> bool {
+        match self.state {
+            ContainerState::Running { .. } => {
+                must_be_healthy && matches!(self.health(), Health::Starting | Health::Unhealthy | Health::Unready)
+            }
+            _ => self.is_active(),
+        }
     }
 }

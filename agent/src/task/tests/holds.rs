@@ -1,7 +1,7 @@
 //! Tests for containers that wait for their next run: held ones, and those that a new task has adopted.
 
 use super::*;
-use crate::task::stop::HOLD_TIME;
+use crate::task::intent::HOLD_TIME;
 
 const NEXT_RUN: Action = Action::Start { generation: 2 };
 
