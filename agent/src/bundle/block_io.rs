@@ -8,7 +8,7 @@ use oci_spec::runtime::{
     LinuxWeightDeviceBuilder,
 };
 
-use super::validate::invalid_spec;
+use super::invalid_spec;
 use crate::Result;
 
 /// The major and minor numbers of block devices, keyed by path.

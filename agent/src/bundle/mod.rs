@@ -39,7 +39,7 @@ use std::sync::Arc;
 
 use model::shim::IdMap;
 use model::user::ExecUser;
-use model::{CgroupnsMode, ContainerId, ContainerSpec, IpcMode, NamespaceMode, PidMode, SeccompProfile};
+use model::{CgroupnsMode, ContainerId, ContainerSpec, IpcMode, NamespaceMode, PidMode, SeccompProfile, Setting};
 use oci::manifest::RunConfig;
 use oci_spec::runtime::{
     Capabilities, Capability, Hook, HookBuilder, Hooks, LinuxBuilder, LinuxCapabilitiesBuilder, LinuxNamespace,
@@ -56,7 +56,7 @@ pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment, has_implicit_term, working_dir};
 pub use keep_id::{KeepId, user};
-pub use mounts::{MountPoint, RECURSIVE_READ_ONLY};
+pub use mounts::RECURSIVE_READ_ONLY;
 pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
 
 /// The name of Orca's built-in OCI runtime.
@@ -162,6 +162,19 @@ pub struct NamespaceOwner {
     pub process: u32,
     /// The container that the process belongs to.
     pub container: ContainerId,
+}
+
+/// A mount whose source has been prepared on the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountPoint {
+    /// The absolute path in the container.
+    pub target: String,
+    /// The mount type: `bind` or `tmpfs`.
+    pub kind: &'static str,
+    /// The path on the host, or `tmpfs`.
+    pub source: PathBuf,
+    /// Mount options, as in mount(8).
+    pub options: Vec<String>,
 }
 
 /// The inputs for building a container's OCI configuration.
@@ -507,4 +520,8 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
         list.push(LinuxNamespaceBuilder::default().typ(LinuxNamespaceType::Network).path(path).build()?);
     }
     Ok(list)
+}
+
+fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into<String>) -> Error {
+    Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }

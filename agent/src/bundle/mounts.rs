@@ -6,7 +6,7 @@ use model::cgroup::ROOT as CGROUP_DIR;
 use model::{IpcMode, PidMode};
 use oci_spec::runtime::{Mount, MountBuilder};
 
-use super::{BundleInput, CgroupAccess, HostDevice, has_private_cgroupns, systemd};
+use super::{BundleInput, CgroupAccess, HostDevice, MountPoint, has_private_cgroupns, systemd};
 use crate::Result;
 
 const DEV_DIR: &str = "/dev";
@@ -16,19 +16,6 @@ const STANDARD_DEVICES: [&str; 6] = ["/dev/full", "/dev/null", "/dev/random", "/
 pub const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
 /// Docker's default size of `/dev/shm`, in bytes.
 const SHM_SIZE: u64 = 64 << 20;
-
-/// A mount whose source has been prepared on the host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MountPoint {
-    /// The absolute path in the container.
-    pub target: String,
-    /// The mount type: `bind` or `tmpfs`.
-    pub kind: &'static str,
-    /// The path on the host, or `tmpfs`.
-    pub source: PathBuf,
-    /// Mount options, as in mount(8).
-    pub options: Vec<String>,
-}
 
 /// Returns the kernel paths to mask in a container and those to make read-only. If `visible` is true, nothing is
 /// restricted and both lists are empty.

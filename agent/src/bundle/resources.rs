@@ -9,8 +9,7 @@ use oci_spec::runtime::{
     PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
 };
 
-use super::validate::invalid_spec;
-use super::{DeviceNumbers, HostInfo, block_io};
+use super::{DeviceNumbers, HostInfo, block_io, invalid_spec};
 use crate::{Error, Result};
 
 /// Docker's default CPU quota period, in microseconds.

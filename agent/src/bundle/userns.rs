@@ -7,8 +7,7 @@ use model::shim::{IdMap, IdRange, StagedBind};
 use model::{ContainerSpec, IpcMode, MountSource, NetworkMode, PidMode, Propagation, Setting, UsernsMode};
 use oci_spec::runtime::{LinuxIdMapping, LinuxIdMappingBuilder, LinuxNamespaceType, Spec};
 
-use super::validate::invalid_spec;
-use super::{HostInfo, KeepId};
+use super::{HostInfo, KeepId, invalid_spec};
 use crate::{Error, Result};
 
 /// The user whose subordinate IDs `--userns-remap default` uses, as in Docker.

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use model::{CgroupnsMode, ContainerSpec, IpcMode, NetworkMode, PidMode, SeccompProfile, Setting};
 
-use super::{CgroupAccess, EffectiveSpec, HostInfo, block_io, capabilities, logging, resources, seccomp, userns};
+use super::{
+    CgroupAccess, EffectiveSpec, HostInfo, block_io, capabilities, invalid_spec, logging, resources, seccomp, userns,
+};
 use crate::{Error, Result};
-
-pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into<String>) -> Error {
-    Error::Spec { key, value: value.to_string(), reason: reason.into() }
-}
 
 /// Validates a container spec against the host before anything is created.
 ///

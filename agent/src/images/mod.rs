@@ -1,6 +1,7 @@
 //! Image distribution. The image store itself is in the `image` crate.
 //!
-//! - `peers`: pulls images from other nodes and registries, and serves images to other nodes
+//! - `peers`: pulls images from other nodes and registries
+//! - `server`: serves images to other nodes
 //! - `cluster_registry`: the built-in registry `registry.orca`, which the managers replicate
 //! - `distribution`: stores all platforms of a built image on every manager
 //! - `auth`: decodes registry credentials
@@ -13,10 +14,12 @@ mod confined;
 mod distribution;
 mod peers;
 mod pull_progress;
+mod server;
 
 pub use auth::credentials;
 pub(crate) use auth::decode_credentials;
 pub(crate) use cluster_registry::TagReplicator;
 pub use cluster_registry::is_cluster_image;
 pub use confined::{check_lookup, may_use_tag};
-pub use peers::{ImagePeers, ImageSources, PeerImageServer};
+pub use peers::{ImagePeers, ImageSources};
+pub use server::PeerImageServer;

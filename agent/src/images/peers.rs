@@ -1,5 +1,4 @@
-//! Peer-to-peer image distribution: finds the other nodes in the cluster, serves images to them, and pulls images from
-//! them.
+//! Peer-to-peer image distribution: finds the other nodes in the cluster, and pulls images from them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::listener::Caller;
-use http::{Request, StatusCode};
 use image::catalog::Origin;
 use image::store::TagInfo;
 use image::{Store, Unpacker};
@@ -15,11 +13,9 @@ use model::{NodeId, NodeRole, WireGuardEndpoint};
 use oci::Reference;
 use oci::manifest::Platform;
 use registry::server::peer::CallerRole;
-use registry::server::{HttpResponse, PeerServer, response};
 use registry::{Credentials, Peer, PullRequest, Registries, Requester, Settings};
 use tokio::sync::watch;
 
-use super::cluster_registry::TagReplicator;
 use super::pull_progress::ActivePulls;
 use crate::managers::{ManagerEndpoints, SessionStatus};
 use crate::network::NetworkController;
@@ -121,7 +117,7 @@ impl ImagePeers {
     }
 
     /// Authorizes a caller and returns its role. The error message is meant for the caller.
-    fn authorize(&self, caller: &Caller) -> Result<CallerRole, &'static str> {
+    pub(super) fn authorize(&self, caller: &Caller) -> Result<CallerRole, &'static str> {
         let certificate = caller.certificate.as_ref().ok_or("a cluster node certificate is required")?;
         let peer = api::identity::peer(certificate).ok_or("the certificate does not identify a cluster node")?;
         // The certificate was issued by this cluster's CA, but only the managers know whether the node is still a
@@ -239,36 +235,6 @@ impl ImageSources {
 fn request(reference: Reference) -> PullRequest {
     let now = clock::wall().0.div_euclid(1_000_000_000);
     PullRequest { reference, all_tags: false, platform: Platform::host(), credentials: None, now }
-}
-
-/// Serves this node's images to other nodes.
-pub struct PeerImageServer {
-    replicator: TagReplicator,
-    images: PeerServer,
-}
-
-impl PeerImageServer {
-    /// Creates a server for this node's images.
-    pub(crate) fn new(replicator: TagReplicator) -> Self {
-        let images = PeerServer::new(Arc::clone(&replicator.store));
-        Self { replicator, images }
-    }
-
-    /// Handles a registry API request from `caller`.
-    pub async fn handle<B>(&self, caller: &Caller, request: Request<B>) -> HttpResponse {
-        let (parts, _) = request.into_parts();
-        match self.replicator.sources.peers().authorize(caller) {
-            Ok(role) => {
-                if let Some(response) = self.replicator.handle_replication(role, &parts.method, &parts.uri).await {
-                    return response;
-                }
-                let path = parts.uri.path();
-                let query = parts.uri.query();
-                self.images.handle(role, parts.method, path, query, parts.headers).await
-            }
-            Err(reason) => response::error(StatusCode::FORBIDDEN, "DENIED", reason),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! RPC handlers for the container lifecycle and for listing containers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::node as wire;
@@ -9,7 +8,7 @@ use model::event::EventType;
 use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData, Timestamp};
 use tonic::Status;
 
-use super::{NodeService, convert, disk_usage, terminal_size};
+use super::{NodeService, convert, disk_usage, has_labels, terminal_size};
 use crate::containers::{ContainerManager, CreateContainer, LimitChange, check_labels};
 use crate::mounts::SecretPayloads;
 use crate::network::mode_network;
@@ -224,11 +223,6 @@ fn container_page(
     Ok(Page::fill(keys, request.page_token.is_some(), token, encode))
 }
 
-/// Returns whether `labels` contains all `wanted` labels. An empty wanted value matches any value.
-pub fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
-    wanted.iter().all(|(key, value)| labels.get(key).is_some_and(|found| value.is_empty() || found == value))
-}
-
 pub async fn inspect_container(
     service: &NodeService,
     request: wire::InspectContainerRequest,
@@ -290,21 +284,4 @@ pub async fn resize_container(
 /// Emits a `resize` event for a container's terminal.
 pub fn emit_resize_event(containers: &ContainerManager, id: ContainerId, size: wire::TerminalSize) {
     containers.emit_event(id, "resize", &[("height", size.rows.to_string()), ("width", size.columns.to_string())]);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_label_filters_must_match() {
-        let map = |pairs: &[(&str, &str)]| {
-            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect::<BTreeMap<_, _>>()
-        };
-        let labels = map(&[("a", "1"), ("b", "")]);
-        assert!(has_labels(&labels, &map(&[])));
-        assert!(has_labels(&labels, &map(&[("a", ""), ("b", "")])));
-        assert!(!has_labels(&labels, &map(&[("a", "2")])));
-        assert!(!has_labels(&labels, &map(&[("a", "1"), ("c", "")])));
-    }
 }

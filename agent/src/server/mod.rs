@@ -43,6 +43,7 @@ mod wait;
 
 pub use images::{ImageAccess, ImagesService, StoredCredentials, TenantSource, credentials};
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -262,4 +263,26 @@ delegate! {
     volume_backup::remove_volume_snapshot(wire::VolumeSnapshotRequest) -> wire::RemoveVolumeResponse;
     volume_backup::export_volume(wire::ExportVolumeRequest) -> ResponseStream<wire::VolumeChunk>;
     volume_backup::import_volume(Streaming<wire::ImportVolumeRequest>) -> wire::ReplaceVolumeResponse;
+}
+
+/// Returns whether `labels` contains all `wanted` labels. An empty wanted value matches any value.
+fn has_labels(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
+    wanted.iter().all(|(key, value)| labels.get(key).is_some_and(|found| value.is_empty() || found == value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_label_filters_must_match() {
+        let map = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect::<BTreeMap<_, _>>()
+        };
+        let labels = map(&[("a", "1"), ("b", "")]);
+        assert!(has_labels(&labels, &map(&[])));
+        assert!(has_labels(&labels, &map(&[("a", ""), ("b", "")])));
+        assert!(!has_labels(&labels, &map(&[("a", "2")])));
+        assert!(!has_labels(&labels, &map(&[("a", "1"), ("c", "")])));
+    }
 }

@@ -6,8 +6,7 @@ use api::node as wire;
 use model::event::EventType;
 use tonic::Status;
 
-use super::containers::has_labels;
-use super::{NodeService, blocking};
+use super::{NodeService, blocking, has_labels};
 use crate::Error;
 use crate::mounts::plugins::PluginVolume;
 use crate::mounts::{VolumeRecord, Volumes};

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{CDI, DeviceRequest, Setting};
 
-use super::validate::invalid_spec;
+use super::invalid_spec;
 use crate::Result;
 
 pub use document::{DeviceNode, Document, Hook, HookKind, Mount};

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::server::{ImagesService, ResponseStream};
+use super::service::{ImagesService, ResponseStream};
 use crate::images::is_cluster_image;
 use crate::offload::blocking;
 

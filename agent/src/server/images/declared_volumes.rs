@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::blocking;
 use super::registry::{config_in_registry, tag_on_managers};
-use super::server::ImagesService;
+use super::service::ImagesService;
 use crate::images::{credentials, is_cluster_image};
 
 /// Returns the paths, or none if neither this node nor a registry has the image.

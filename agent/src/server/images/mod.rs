@@ -10,6 +10,7 @@ mod registry_tunnel;
 mod remote;
 mod save;
 mod server;
+mod service;
 mod visible;
 
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use tonic::{Status, Streaming};
 
 pub use crate::images::credentials;
 pub use access::{ImageAccess, StoredCredentials, TenantSource};
-pub use server::ImagesService;
+pub use service::ImagesService;
 
 use super::upload;
 use super::{NodeService, blocking};

@@ -9,7 +9,7 @@ use model::rfc3339;
 use oci::Reference;
 use tonic::Status;
 
-use super::server::ImagesService;
+use super::service::ImagesService;
 use super::{blocking, now_seconds, platform};
 use crate::{Error, Result};
 

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::server::{ImagesService, ResponseStream};
+use super::service::{ImagesService, ResponseStream};
 use super::{blocking, now_seconds, platform};
 use crate::Error;
 use crate::images::{credentials, is_cluster_image, may_use_tag};

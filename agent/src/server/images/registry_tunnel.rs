@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::now_seconds;
-use super::server::{ImagesService, ResponseStream};
+use super::service::{ImagesService, ResponseStream};
 
 pub async fn registry_tunnel(
     service: &ImagesService,

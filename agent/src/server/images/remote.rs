@@ -11,7 +11,7 @@ use registry::{Registries, RemoteRef, SearchResult};
 use tonic::Status;
 use url::Url;
 
-use super::server::ImagesService;
+use super::service::ImagesService;
 use crate::images::credentials;
 use crate::images::is_cluster_image;
 use crate::{Error, Result};

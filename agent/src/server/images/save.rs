@@ -7,7 +7,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::platform;
-use super::server::{ImagesService, ResponseStream};
+use super::service::{ImagesService, ResponseStream};
 use crate::Error;
 
 /// Number of chunks buffered for a slow client.

@@ -1,58 +1,17 @@
 //! The `orca.image.v1.Images` service: registry operations, tags, archives and image copies.
 
-use std::sync::Arc;
-
-use ::registry::server::LocalServer;
-use ::registry::{Registries, Requester};
 use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::ImageAccess;
-use super::visible::VisibleImages;
+use super::service::{ImagesService, ResponseStream};
 use super::{cluster_backup, declared_volumes, names, registry, registry_tunnel, remote, save};
-use crate::node::Node;
-use crate::space::{self, Reader};
-
-/// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
-pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
-
-/// The implementation of the `orca.image.v1.Images` gRPC service.
-#[derive(Clone)]
-pub struct ImagesService {
-    node: Arc<Node>,
-    copies: Arc<LocalServer>,
-    /// The client of the call in progress. Each call has its own copy of the service.
-    access: ImageAccess,
-}
 
 impl ImagesService {
-    /// Creates the service for the image store of `node`.
-    pub fn new(node: Arc<Node>) -> Self {
-        let copies = Arc::new(LocalServer::new(Arc::clone(&node.images)));
-        Self { access: ImageAccess::new(&node, &Request::new(())), node, copies }
-    }
-
     /// Wraps the service in a tonic server with the same message size limit as clients use.
     pub fn into_server(self) -> ImagesServer<Self> {
         ImagesServer::new(self).max_decoding_message_size(api::client::MESSAGE_MAX)
-    }
-
-    /// Returns the components of the node that this service runs on.
-    pub fn node(&self) -> &Arc<Node> {
-        &self.node
-    }
-
-    /// Returns a copy of the service that acts for the client of `request`.
-    pub fn for_request<T>(&self, request: &Request<T>) -> Self {
-        Self { access: ImageAccess::new(&self.node, request), ..self.clone() }
-    }
-
-    /// Returns the rights of the client.
-    pub fn access(&self) -> &ImageAccess {
-        &self.access
     }
 
     /// Starts to pull a base image for the client's build, which has checked the name.
@@ -72,29 +31,6 @@ impl ImagesService {
         options: ::registry::PushOptions,
     ) -> Result<ResponseStream<wire::Progress>, Status> {
         registry::start_push(self, request, options)
-    }
-
-    pub(super) fn visible(&self) -> VisibleImages {
-        self.access.visible()
-    }
-
-    pub(super) fn copies(&self) -> &Arc<LocalServer> {
-        &self.copies
-    }
-
-    pub(super) fn requester(&self) -> Requester {
-        self.access.requester().clone()
-    }
-
-    /// Adds what takes the disk space to an error about space.
-    pub async fn explain_space(&self, status: Status) -> Status {
-        let reader = if self.requester() == Requester::Operator { Reader::Node } else { Reader::Stack };
-        space::explain_status(self.node.containers.paths().data(), reader, status).await
-    }
-
-    /// Returns a registry client that acts on behalf of the client.
-    pub fn registries(&self) -> Registries {
-        self.node.image_sources.registries().on_behalf_of(self.requester())
     }
 }
 
