@@ -6,7 +6,8 @@ use std::sync::Arc;
 use model::{ContainerId, IpcMode, Mount, MountSource, NetworkMode, PidMode, RestartCondition, Task, compose_label};
 
 use super::create::volumes_pending_removal;
-use super::state::{Entry, State};
+use super::entry::Entry;
+use super::state::State;
 use super::{ContainerManagerInner, volumes_from};
 use crate::mounts::{Volumes, is_anonymous_name};
 use crate::record::{ContainerRecord, GroupRole, TaskRef};

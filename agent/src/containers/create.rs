@@ -15,9 +15,10 @@ use model::{
 };
 use oci::manifest::RunConfig;
 
+use super::entry::Entry;
 use super::index::IndexKey;
-use super::links::resolve_links;
-use super::state::{Entry, State};
+use super::links::{resolve_links, with_protocol};
+use super::state::State;
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes, image_volume_warnings, image_volumes};
@@ -466,11 +467,6 @@ fn healthcheck(image: &oci::manifest::Healthcheck) -> Healthcheck {
         start_period: duration(image.start_period),
         start_interval: duration(image.start_interval),
     }
-}
-
-/// Appends `/tcp` to a port that has no protocol.
-pub(super) fn with_protocol(port: &str) -> String {
-    if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
 
 /// Treats empty settings as absent, as Docker does. An unset variable in `--user "$USER"` must select the image's

@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ContainerManager;
-use super::shared_namespaces::{RunId, current_run, runs_once};
-use super::state::Entry;
+use super::entry::{Entry, RunId};
+use super::shared_namespaces::{current_run, runs_once};
 use crate::mounts::plugins::is_dead_in_container;
 use crate::offload::on_dedicated_thread;
 use crate::task::Event;

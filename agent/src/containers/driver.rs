@@ -9,10 +9,11 @@ use registry::Requester;
 use tracing::Instrument;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
+use super::entry::{Boot, Entry};
 use super::ports::has_dynamic_ports;
 use super::shared_volumes::Sharers;
-use super::start_order::{Boot, boot_grace};
-use super::state::{Entry, State};
+use super::start_order::boot_grace;
+use super::state::State;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};

@@ -7,7 +7,8 @@ use model::ContainerId;
 use model::shim::TerminalSize;
 use tokio::sync::mpsc;
 
-use super::state::{Follower, State};
+use super::entry::Follower;
+use super::state::State;
 use super::{AttachHook, ContainerManager, ContainerManagerInner};
 use crate::Result;
 use crate::shim_client::{self, Session};

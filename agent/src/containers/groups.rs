@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use model::{ContainerId, ContainerSpec, GroupMember, Mount, NetworkMode, Setting, TaskStatus};
 
+use super::entry::{Boot, Entry};
 use super::index::IndexKey;
-use super::start_order::Boot;
-use super::state::{Entry, State};
+use super::state::State;
 use super::{ContainerManagerInner, create};
 use crate::bundle::userns::id_map;
 use crate::record::{ContainerRecord, GroupRole, round_sandbox};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::{ContainerId, NetworkId};
 
-use super::state::Entry;
+use super::entry::Entry;
 use crate::bundle;
 use crate::network::HeldAddresses;
 use crate::task::DesiredState;

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use model::{ContainerId, HostAddress, HostEntry, NetworkMode, Protocol};
 use oci::manifest::RunConfig;
 
-use super::create::with_protocol;
-use super::state::{Entry, State};
+use super::entry::Entry;
+use super::state::State;
 use super::{ContainerManager, ContainerManagerInner};
 use crate::mounts::etc_files;
 use crate::network::BRIDGE;
@@ -222,4 +222,9 @@ fn port_variables(address: IpAddr, ports: &BTreeSet<(Protocol, u16)>) -> Vec<(St
         variables.extend(values.map(|(suffix, value)| (key(first, suffix), value)));
     }
     variables
+}
+
+/// Appends `/tcp` to a port that has no protocol.
+pub(super) fn with_protocol(port: &str) -> String {
+    if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }

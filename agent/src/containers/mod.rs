@@ -1,7 +1,7 @@
 //! Container management: the operations that callers can perform on the node's containers.
 //!
 //! [`ContainerManager`] is a handle to a map of container records and their state machines
-//! ([`StateMachine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions
+//! ([`StateMachine`](crate::task::StateMachine)). Each request becomes an event for one machine. The resulting actions
 //! run as separate async tasks ([`driver`]) and report back as events.
 
 mod address_templates;
@@ -12,6 +12,7 @@ mod data_locations;
 mod dead_mounts;
 mod drain;
 mod driver;
+mod entry;
 pub(crate) mod failed_disk;
 mod fallback_networks;
 mod files;
@@ -602,7 +603,7 @@ impl ContainerManager {
         self.shared.db.flush().await
     }
 
-    fn view(&self, state: &State, entry: &state::Entry) -> ContainerView {
+    fn view(&self, state: &State, entry: &entry::Entry) -> ContainerView {
         let executor = &self.shared.executor;
         view::view(state, entry, executor.paths(), executor.networks(), executor.volumes())
     }

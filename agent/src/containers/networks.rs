@@ -6,8 +6,8 @@ use model::event::EventType;
 use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkMode};
 
+use super::entry::Entry;
 use super::links::resolve_links;
-use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cgroup::members::Members;
 use model::{ContainerId, Limits, NetworkMode, TaskId, check_object_name};
 
-use super::state::Entry;
+use super::entry::Entry;
 use super::{ContainerManager, wait};
 use crate::offload::blocking;
 use crate::record::{BUILD_LABEL, Owner};

@@ -5,7 +5,8 @@ use std::time::Duration;
 use model::{ContainerId, PortSpec, Protocol};
 
 use super::ContainerManagerInner;
-use super::state::{Entry, State};
+use super::entry::Entry;
+use super::state::State;
 use crate::Result;
 use crate::network::port_allocated_error;
 use crate::record::ContainerRecord;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use model::{Assignments, ServiceId, Task};
 
+use super::entry::Entry;
 use super::index::IndexKey;
-use super::state::Entry;
 use super::{ContainerManagerInner, State};
 use crate::record::VolumeOwner;
 use crate::task::DesiredState;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, ContainerSpec, IpcMode, PidMode, Setting, Timestamp};
+use model::{ContainerId, ContainerSpec, IpcMode, PidMode, Setting};
 
+use super::entry::{Entry, RunId};
 use super::index::IndexKey;
-use super::state::Entry;
 use super::{ContainerManagerInner, State};
 use crate::bundle::{self, NamespaceOwner, NamespaceOwners};
 use crate::record::ContainerRecord;
@@ -17,9 +17,6 @@ use crate::{Error, Result};
 
 /// How long a task's container waits for another container to start before joining that container's namespaces.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Identifies one run of a container by its init PID and start time.
-pub type RunId = (u32, Timestamp);
 
 /// A running container that has joined another container's namespace.
 #[derive(Debug, PartialEq, Eq)]

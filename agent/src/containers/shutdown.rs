@@ -7,9 +7,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::ContainerId;
 
+use super::entry::Entry;
 use super::shared_volumes::dependencies;
 use super::start_order::peer_names;
-use super::state::Entry;
 use super::{ContainerManager, State};
 use crate::record::ContainerRecord;
 use crate::task::Event;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::ContainerId;
 
+use super::entry::{Boot, Entry};
 use super::shared_volumes::dependency_conditions;
-use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::record::ContainerRecord;
 use crate::task::ContainerState;
@@ -22,17 +22,6 @@ const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(300);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a swarm task is retried at boot if its replacement would lose data or use up an attempt.
 const BOOT_GRACE: Duration = Duration::from_secs(300);
-
-/// How far a container of the previous daemon has got since this daemon started.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Boot {
-    /// It is not known yet whether the container runs or has to start.
-    Recovering,
-    /// The container has not started yet. Its restart policy may be about to start it.
-    Recovered,
-    /// The container has started or failed to start, or was created later.
-    Done,
-}
 
 impl ContainerManager {
     /// Records that the containers follow a manager's assignments, and no longer the stored ones.

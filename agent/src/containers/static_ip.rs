@@ -9,8 +9,9 @@ use model::compose_label::PROJECT;
 use model::{AddressClaim, AttachmentSpec, ContainerId, NetworkId, NetworkMode, ReservationStatus};
 use tokio::time::{Instant, timeout_at};
 
+use super::entry::Entry;
 use super::index::IndexKey;
-use super::state::Entry;
+use super::state::Claims;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::HeldAddresses;
 use crate::network::claims::{needs_claim, responses, status};
@@ -24,16 +25,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 const GRANT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often running containers ask again for static addresses that they did not get.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The static addresses that this node claims.
-#[derive(Debug, Default)]
-pub struct Claims {
-    /// The claims as last reported to the managers. A claim that is dropped and added again gets a new `ticket`, which
-    /// makes the managers decide on it again.
-    reported: Vec<AddressClaim>,
-    /// The records that containers will have once their pending `network connect` succeeds.
-    connecting: Vec<Weak<ContainerRecord>>,
-}
 
 /// Keeps static addresses claimed during a `network connect`, until they are stored in the container's record or the
 /// attempt fails.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use model::{Assignments, ContainerId, Mount, StorageCheck, Task, TaskId, TaskStatus, Timestamp};
 
-use super::state::Entry;
+use super::entry::Entry;
+use super::state::Walk;
 use super::{ContainerManagerInner, State};
 use crate::docker_files::bind_source;
 use crate::executor::Executor;
@@ -14,14 +15,6 @@ use crate::offload::on_dedicated_thread;
 use crate::task::DesiredState;
 use crate::worker::{first_revision, storage_check};
 use crate::{Result, clock};
-
-/// A walk over the storage of a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Walk {
-    Running,
-    /// It has answered [`Task::storage_check_since`] with this value.
-    Done(Timestamp),
-}
 
 impl ContainerManagerInner {
     /// Finds out which host paths of a swarm task's container are sockets or devices.

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use model::{Assignments, ContainerId, ErrorText, Task, TaskId, TaskState, TaskStatus, TemplateContext, VolumeClaims};
 
+use super::entry::Entry;
 use super::index::IndexKey;
-use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, quarantine};
 use crate::logs::retained::LogRecord;
 use crate::mounts::{Volumes, payloads_exist};

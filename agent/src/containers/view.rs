@@ -2,7 +2,8 @@
 
 use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource, NetworkMode};
 
-use super::state::{Entry, State};
+use super::entry::Entry;
+use super::state::State;
 use super::volumes_from;
 use crate::health::Monitor;
 use crate::mounts::Volumes;

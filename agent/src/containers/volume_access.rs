@@ -9,9 +9,9 @@ use model::{ContainerId, MoveId};
 use registry::Requester;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 
-use super::state::Entry;
-use super::volume_writes::{Writes, writable_volumes};
+use super::entry::Entry;
 use super::{ContainerManager, ContainerManagerInner};
+use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
 /// How often the node looks for the missing data of a service.
@@ -26,6 +26,17 @@ pub(super) struct Gate {
     /// How often the lock has been shared.
     uses: AtomicU64,
     pub(super) writes: watch::Sender<Writes>,
+}
+
+/// Counts the changes to one volume.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Writes {
+    /// The starts of containers that mount it writable, and the copies into such containers.
+    pub writers: u64,
+    /// The imports, restores, moves and removals.
+    pub replacements: u64,
+    /// The copies that have not ended.
+    pub active_copies: usize,
 }
 
 /// Keeps the containers of a volume from starting, until it is dropped.
@@ -82,7 +93,7 @@ impl ContainerManager {
 
     /// Returns the running containers that can write to a volume.
     pub(crate) fn writers_of_volume(&self, name: &str) -> BTreeSet<ContainerId> {
-        let writes = |record: &crate::record::ContainerRecord| writable_volumes(record).any(|own| own == name);
+        let writes = |record: &ContainerRecord| writable_volumes(record).any(|own| own == name);
         let running = self.users_of_volume(name).into_iter().filter(|id| self.pid(*id).is_some());
         running.filter_map(|id| self.shared.record(id)).filter(writes).map(|record| record.id).collect()
     }
@@ -225,4 +236,10 @@ impl ContainerManager {
         self.on_volumes_changed();
         self.shared.db.flush().await
     }
+}
+
+/// Returns the names of the volumes that a container can write to.
+pub(super) fn writable_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
+    let is_read_only = |target: &str| record.spec.mounts.iter().any(|it| it.target == target && it.read_only);
+    record.volumes.iter().filter(move |used| !is_read_only(&used.target)).map(|used| used.name.as_str())
 }

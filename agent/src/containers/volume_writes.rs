@@ -4,20 +4,9 @@
 
 use std::sync::Arc;
 
-use super::volume_access::Gate;
+use super::volume_access::{Gate, Writes, writable_volumes};
 use super::{ContainerManagerInner, ExclusiveVolume};
 use crate::record::ContainerRecord;
-
-/// Counts the changes to one volume.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Writes {
-    /// The starts of containers that mount it writable, and the copies into such containers.
-    writers: u64,
-    /// The imports, restores, moves and removals.
-    replacements: u64,
-    /// The copies that have not ended.
-    active_copies: usize,
-}
 
 /// What has happened to the files of a volume, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,10 +81,4 @@ impl Drop for ActiveCopy {
             gate.writes.send_modify(|writes| writes.active_copies -= 1);
         }
     }
-}
-
-/// Returns the names of the volumes that a container can write to.
-pub(super) fn writable_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
-    let is_read_only = |target: &str| record.spec.mounts.iter().any(|it| it.target == target && it.read_only);
-    record.volumes.iter().filter(move |used| !is_read_only(&used.target)).map(|used| used.name.as_str())
 }

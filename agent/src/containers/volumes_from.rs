@@ -150,7 +150,7 @@ pub fn warnings(mounts: &[Mount], has_selinux: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{create, state::Entry};
+    use super::super::{create, entry::Entry};
     use super::*;
     use crate::db::tests::record;
     use crate::task::{DesiredState, StateMachine};

@@ -3,7 +3,7 @@
 use model::ErrorText;
 use tokio::sync::watch;
 
-use super::state::Progress;
+use super::entry::Progress;
 use crate::{Error, Result};
 
 /// The condition that a container wait blocks on.
