@@ -13,14 +13,14 @@ use net::ruleset::Protected;
 use tokio::time::Instant;
 
 use super::blocked::BlockedTraffic;
-use super::closed_ports::{self, Ports, ServerSearch};
+use super::closed_ports::{self, ServerSearch};
 use super::conflicts::containers_on_excluded_networks;
 use super::doctor::check_conntrack;
 use super::host_ports::{self, FailedPorts};
 use super::incremental::incremental_plan;
 use super::names::dns_tables;
 use super::rejected::describe_rejections;
-use super::state::Phase;
+use super::state::{Phase, Ports};
 use super::status::{ApplyResult, NetworkStatus};
 use super::{InputsSnapshot, NetworkController, plan};
 use crate::offload::blocking;

@@ -12,8 +12,8 @@ use net::plan::Family;
 
 use super::claims::remote_claims;
 use super::config_only::configure;
+use super::inputs::{Sandbox, SandboxAttachment};
 use super::ip_allocator;
-use super::plan::{Sandbox, SandboxAttachment};
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController};
 use crate::record::ContainerRecord;

@@ -5,24 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::grants::command;
-use model::{Assignments, PortRange, PortSpec, Protocol, ServiceEndpoint, ServiceId};
+use model::{PortRange, PortSpec, Protocol, ServiceEndpoint, ServiceId};
 use net::netd::ServerSocket;
 use sys::fs::{Durability, write_atomic};
 
 use super::host_ports::FailedPorts;
 use super::plan::service_ports;
-use super::state::State;
+use super::state::{Ports, State, ungranted};
 
 /// How long a UDP socket must keep an ephemeral port to count as a server, such as WireGuard. The socket of a DNS
 /// lookup looks the same.
 const UDP_SERVER_AGE: Duration = Duration::from_secs(20);
-
-/// Host ports on any address. The number of ports bounds the set, so nothing has to be evicted.
-pub type Ports = BTreeSet<(Protocol, u16)>;
 
 /// Reads the closed ports. A damaged file must not stop the node, which closes the ports again while they are in use.
 pub fn load(path: &Path) -> Ports {
@@ -41,27 +37,6 @@ pub fn save(path: &Path, ports: &Ports) -> bool {
     let Err(error) = write() else { return true };
     tracing::error!(path = %path.display(), %error, "failed to store the ports that are closed to deployers");
     false
-}
-
-/// Returns the host port if the service is confined and has no grant for it.
-fn ungranted(service: &ServiceEndpoint, port: &PortSpec) -> Option<(Protocol, u16)> {
-    let number = port.published.filter(|_| service.confined_to().is_some())?;
-    let is_granted = service.granted_ports.iter().any(|range| range.covers(PortRange::single(number)));
-    (!is_granted).then_some((port.protocol, number))
-}
-
-/// Returns the assignments without the ports that are closed to their services.
-pub fn permitted(assigned: &Arc<Assignments>, closed: &Ports) -> Arc<Assignments> {
-    let mut result = assigned.clone();
-    for (id, service) in &assigned.endpoints {
-        let is_open = |port: &PortSpec| ungranted(service, port).is_none_or(|port| !closed.contains(&port));
-        if !service.ports.iter().all(is_open)
-            && let Some(copy) = Arc::make_mut(&mut result).endpoints.get_mut(id)
-        {
-            copy.ports.retain(is_open);
-        }
-    }
-    result
 }
 
 impl State {
@@ -139,10 +114,12 @@ impl ServerSearch {
 
 #[cfg(test)]
 mod tests {
-    use model::confinement::CONFINED_LABEL;
-    use model::{ContainerId, EndpointMode, NodeId, PublishMode};
+    use std::sync::Arc;
 
-    use super::super::plan::Sandbox;
+    use model::confinement::CONFINED_LABEL;
+    use model::{Assignments, ContainerId, EndpointMode, NodeId, PublishMode};
+
+    use super::super::inputs::Sandbox;
     use super::super::tests::{endpoint, port, sandbox};
     use super::*;
 

@@ -10,7 +10,8 @@ use net::Overlap;
 use net::plan::{MAX_BACKENDS, NetworkPlan};
 
 use super::address_space::host_address_in;
-use super::plan::{self, Inputs};
+use super::inputs::{Inputs, Sandbox};
+use super::plan;
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController};
 use crate::Result;
@@ -76,7 +77,7 @@ pub fn overlapping_local(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
 
 /// Returns the containers attached to an excluded network, each with the reason for the exclusion.
 pub fn containers_on_excluded_networks(inputs: &Inputs<'_>) -> BTreeMap<ContainerId, String> {
-    let reason = |(id, active): (&ContainerId, &Arc<plan::Sandbox>)| {
+    let reason = |(id, active): (&ContainerId, &Arc<Sandbox>)| {
         let reason = active.attachments.iter().find_map(|on| inputs.excluded.get(&on.network))?;
         Some((*id, reason.clone()))
     };

@@ -10,7 +10,8 @@ use registry::NodeNetwork;
 
 use super::NetworkController;
 use super::host_ports::FailedPorts;
-use super::plan::{Inputs, service_ports};
+use super::inputs::Inputs;
+use super::plan::service_ports;
 use super::resolved::ResolvedNetwork;
 
 impl NodeNetwork for NetworkController {
@@ -74,7 +75,7 @@ fn has_confined_route(inputs: &Inputs<'_>, address: SocketAddr) -> bool {
 mod tests {
     use model::{EndpointMode, PublishMode};
 
-    use super::super::plan::Sandbox;
+    use super::super::inputs::Sandbox;
     use super::super::tests::{endpoint, port, sandbox, with_inputs};
     use super::*;
 

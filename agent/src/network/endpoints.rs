@@ -7,8 +7,7 @@ use model::{Attachment, Backend, EndpointMode, EndpointNetwork, NamedEndpoint, N
 use net::plan::{Family, MAX_BACKENDS, NodePlan, VipPlan, VipPort};
 use net::resolve::{EndpointRecords, Tables, Zone, replica_name};
 
-use super::names::{only_node, short_name, stack_of};
-use super::plan::{Inputs, Sandbox, address_on, addresses_on, backend_filter};
+use super::inputs::{Inputs, Sandbox, address_on, addresses_on, backend_filter, only_node, short_name, stack_of};
 
 /// Adds the records of all replicas and endpoints.
 pub(super) fn add_records(tables: &mut Tables, inputs: &Inputs<'_>) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use model::{AttachmentSpec, NetworkDriver, NetworkId};
 
-use super::plan::SandboxAttachment;
+use super::inputs::SandboxAttachment;
 use super::resolved::ResolvedNetwork;
 
 /// Sorts a container's attachments so that the preferred one comes first. `networks` has the request for each.

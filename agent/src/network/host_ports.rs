@@ -8,7 +8,8 @@ use model::{PortSpec, ServiceEndpoint, ServiceId};
 use net::netd::Reservation;
 use net::plan::{NodePlan, is_public};
 
-use super::plan::{Inputs, service_ports};
+use super::inputs::Inputs;
+use super::plan::service_ports;
 
 /// The reservations that netd could not make, each with the reason.
 pub type FailedPorts = BTreeMap<Reservation, String>;

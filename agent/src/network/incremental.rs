@@ -8,8 +8,9 @@ use model::PortSpec;
 use net::plan::{NetworkPlan, NodePlan};
 use net::resolve::Tables;
 
+use super::inputs::{Inputs, Sandbox, Sandboxes};
 use super::names::{add_containers, empty_zones};
-use super::plan::{Inputs, Sandbox, Sandboxes, attach, hidden_addresses, route_targets, standalone_ports};
+use super::plan::{attach, hidden_addresses, route_targets, standalone_ports};
 
 /// Returns the attachments, ports and DNS records of the containers added between `before` and `now`. `networks` are
 /// the networks of the previous plan. Returns `None` if anything else has changed.

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::address_space::{address_space, check_bridge_name, host_address_in, minimal_network, used_by};
 use super::config_only::complete_request;
-use super::plan::{Sandbox, SandboxAttachment};
+use super::inputs::{Sandbox, SandboxAttachment};
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, clock, random};

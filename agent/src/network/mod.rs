@@ -19,11 +19,12 @@ mod endpoints;
 mod gateway;
 mod host_ports;
 mod incremental;
+pub mod inputs;
 pub mod ip_allocator;
 mod local;
 mod mesh;
 mod names;
-pub mod plan;
+mod plan;
 pub(crate) mod ports;
 mod recent_backends;
 mod rejected;
@@ -64,9 +65,10 @@ pub use conflicts::{firewall_remedy, overlap_remedy};
 pub use doctor::{Diagnosis, Finding, check_conntrack};
 pub use drift::DriftReporter;
 use gateway::{sort_by_preference, takes_default_route};
+use inputs::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names};
 pub use local::{NetworkView, mode_network};
 pub use names::dns_tables;
-use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, service_ports};
+use plan::service_ports;
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;
 use state::State;
@@ -522,7 +524,7 @@ impl NetworkController {
             has_embedded_dns: self.needs_embedded_dns(record),
             has_ndots: etc_files::has_ndots(&dns),
             dns: dns.servers,
-            host_access: plan::host_access(&record.spec.extra_hosts),
+            host_access: inputs::host_access(&record.spec.extra_hosts),
         }
     }
 

@@ -7,7 +7,7 @@ use model::{ContainerId, EndpointMode, EndpointNetwork, NodeId, ServiceEndpoint,
 use net::plan::{Family, NetworkPlan};
 use net::resolve::{CLUSTER_DOMAIN, DnsClient, Tables, Zone};
 
-use super::plan::{Inputs, Sandbox, SandboxAttachment, addresses_on};
+use super::inputs::{Inputs, Sandbox, SandboxAttachment, addresses_on, only_node, short_name, stack_of};
 use super::remote_names::{remote_containers, unreserved_names};
 
 impl Sandbox {
@@ -53,13 +53,6 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
     tables
 }
 
-/// Returns this node if only its own tasks have names on the network. The bridges of other nodes are unreachable, and
-/// the managers cannot verify addresses that come from a worker's config-only network.
-pub(super) fn only_node(inputs: &Inputs<'_>, on: &EndpointNetwork) -> Option<NodeId> {
-    let network = inputs.assigned.networks.get(&on.network)?;
-    (network.driver == "bridge" || network.config_from.is_some()).then_some(inputs.node)
-}
-
 /// Returns DNS tables with an empty zone for each network. As in Docker, the default bridge has no names.
 pub(super) fn empty_zones(inputs: &Inputs<'_>, networks: &[NetworkPlan]) -> Tables {
     let named = networks.iter().filter(|network| network.id != inputs.bridge.id);
@@ -71,15 +64,6 @@ pub(super) fn empty_zones(inputs: &Inputs<'_>, networks: &[NetworkPlan]) -> Tabl
 fn add_host(zone: &mut Zone, name: &str, address: IpAddr) {
     zone.add(name, address);
     zone.set_reverse(address, &format!("{name}.{}", zone.network));
-}
-
-pub(super) fn short_name(endpoint: &ServiceEndpoint) -> &String {
-    endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key)
-}
-
-/// Returns the stack or project that a service is a member of.
-pub(super) fn stack_of(endpoint: &ServiceEndpoint) -> Option<&str> {
-    endpoint.stack.as_ref().map(|member| member.stack.as_str())
 }
 
 /// Returns the stack or project in which a container's names come first. A balanced task follows its service.

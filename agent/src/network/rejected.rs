@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{ContainerId, PortSpec, PublishMode, ServiceEndpoint, ServiceId};
 use net::plan::{PlanItem, Rejection};
 
-use super::plan::{Inputs, Sandbox, conflicting_container, standalone_port_owners};
+use super::inputs::{Inputs, Sandbox};
+use super::plan::{conflicting_container, standalone_port_owners};
 
 /// The containers affected by a dropped item, and the reason it was dropped.
 type RejectionReport = (Vec<ContainerId>, String);

@@ -5,13 +5,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use model::{Assignments, ContainerId, LocalNetwork, NetworkId, NodeId};
+use model::{
+    Assignments, ContainerId, LocalNetwork, NetworkId, NodeId, PortRange, PortSpec, Protocol, ServiceEndpoint,
+};
 
 use super::NetnsOwner;
-use super::closed_ports::{Ports, permitted};
 use super::config_only::{Configs, configure_all};
-use super::plan::Sandboxes;
+use super::inputs::Sandboxes;
 use super::recent_backends::RecentBackends;
+
+/// Host ports on any address. The number of ports bounds the set, so nothing has to be evicted.
+pub type Ports = BTreeSet<(Protocol, u16)>;
 
 /// The controller's lifecycle. It only moves forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,4 +131,25 @@ impl State {
         self.assigned = Arc::new(assigned);
         self.refresh_permitted();
     }
+}
+
+/// Returns the host port if the service is confined and has no grant for it.
+pub fn ungranted(service: &ServiceEndpoint, port: &PortSpec) -> Option<(Protocol, u16)> {
+    let number = port.published.filter(|_| service.confined_to().is_some())?;
+    let is_granted = service.granted_ports.iter().any(|range| range.covers(PortRange::single(number)));
+    (!is_granted).then_some((port.protocol, number))
+}
+
+/// Returns the assignments without the ports that are closed to their services.
+fn permitted(assigned: &Arc<Assignments>, closed: &Ports) -> Arc<Assignments> {
+    let mut result = assigned.clone();
+    for (id, service) in &assigned.endpoints {
+        let is_open = |port: &PortSpec| ungranted(service, port).is_none_or(|port| !closed.contains(&port));
+        if !service.ports.iter().all(is_open)
+            && let Some(copy) = Arc::make_mut(&mut result).endpoints.get_mut(id)
+        {
+            copy.ports.retain(is_open);
+        }
+    }
+    result
 }

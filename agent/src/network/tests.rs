@@ -11,8 +11,9 @@ use net::resolve::{LookupResult, QueryType, lookup};
 use super::attachments::remote_conflict;
 use super::claims;
 use super::conflicts::{containers_on_excluded_networks, overlapping_local};
+use super::inputs::{Inputs, Sandbox, SandboxAttachment, interface_names};
 use super::names::dns_tables;
-use super::plan::{Inputs, Sandbox, SandboxAttachment, interface_names, plan, service_ports};
+use super::plan::{plan, service_ports};
 use super::rejected::describe_rejections;
 use super::resolved::ResolvedNetwork;
 

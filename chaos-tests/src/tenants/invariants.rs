@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::network::dns_tables;
-use agent::network::plan::Inputs;
+use agent::network::inputs::Inputs;
 use agent::network::resolved::ResolvedNetwork;
 use model::{Assignments, Attachment, IpSubnet, NetworkId, host_covers};
 use net::plan::NodeKey;

@@ -20,7 +20,8 @@ use net::probe::{self, Echo};
 use net::resolve::{self, LookupResult, QueryType, Tables};
 
 use super::NetworkController;
-use super::plan::{self, Sandbox};
+use super::inputs::{Sandbox, SandboxAttachment, Sandboxes};
+use super::plan;
 use crate::Result;
 use crate::offload::blocking;
 use crate::record::ContainerView;
@@ -187,17 +188,16 @@ fn inspect_container(
 
 fn containers_of<'a>(
     endpoint: &'a ServiceEndpoint,
-    active: &'a plan::Sandboxes,
+    active: &'a Sandboxes,
 ) -> impl Iterator<Item = &'a Sandbox> + Clone {
     active.values().map(|container| &**container).filter(move |container| container.service == Some(endpoint.service))
 }
 
 /// Returns the endpoint, with the local backends of a Compose service taken from its containers, as DNS does.
-fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::Sandboxes) -> ServiceEndpoint {
+fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &Sandboxes) -> ServiceEndpoint {
     let mut complete = endpoint.clone();
     if endpoint.mode == EndpointMode::Container {
-        let attachment =
-            |on: &plan::SandboxAttachment| Attachment { network: on.network, addresses: on.addresses.clone() };
+        let attachment = |on: &SandboxAttachment| Attachment { network: on.network, addresses: on.addresses.clone() };
         let backend = |container: &Sandbox| {
             let attachments = container.attachments.iter().map(attachment).collect();
             Some(Backend {
@@ -222,7 +222,7 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
 }
 
 /// Returns the networks on which the service has a DNS name. The managers do not know the local ones.
-fn named_networks(endpoint: &ServiceEndpoint, active: &plan::Sandboxes, tables: &Tables) -> BTreeSet<NetworkId> {
+fn named_networks(endpoint: &ServiceEndpoint, active: &Sandboxes, tables: &Tables) -> BTreeSet<NetworkId> {
     let replicas = containers_of(endpoint, active).filter(|container| !container.is_balanced);
     let local = replicas.flat_map(|container| &container.attachments).map(|on| on.network);
     let all = endpoint.networks.iter().map(|on| on.network).chain(local);
@@ -235,7 +235,7 @@ fn prepare_probe(
     endpoint: &ServiceEndpoint,
     on: NetworkId,
     node: NodeId,
-    active: &plan::Sandboxes,
+    active: &Sandboxes,
     plan: &NodePlan,
     tables: &Tables,
 ) -> Option<ServiceProbe> {
