@@ -465,7 +465,15 @@ fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
 pub fn stop_signal(spec: &ContainerSpec, image: Option<&RunConfig>) -> Result<i32> {
     let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
     let signal = signal.or((spec.systemd == model::SystemdMode::Always).then_some(systemd::STOP_SIGNAL));
-    signal.map_or(Ok(crate::signal::TERM), crate::signal::parse)
+    signal.map_or(Ok(model::signal::TERM), parse_signal)
+}
+
+/// Parses a signal name or number.
+///
+/// # Errors
+/// Returns [`Error::Signal`] if `text` is not a valid signal.
+pub fn parse_signal(text: &str) -> Result<i32> {
+    model::signal::parse(text).ok_or_else(|| Error::Signal { text: text.chars().take(40).collect() })
 }
 
 /// Returns whether the container has its own cgroup namespace.

@@ -62,6 +62,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinSet;
 
+use crate::bundle::parse_signal;
 use crate::db::Db;
 use crate::events::Events;
 use crate::executor::Executor;
@@ -70,7 +71,7 @@ use crate::mounts::SecretPayloads;
 use crate::proxy::ProxySupervisor;
 use crate::record::{ContainerRecord, ContainerView, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
-use crate::{Error, Result, clock, signal};
+use crate::{Error, Result, clock};
 
 pub(crate) use confinement::mount_obstacle;
 pub use create::check_labels;
@@ -284,7 +285,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::Signal`] or [`Error::NoSuchContainer`].
     pub async fn stop(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
-        let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
+        let options = StopOptions { signal: signal.map(parse_signal).transpose()?, grace: timeout };
         let progress = self.shared.state.lock().get(id)?.progress.subscribe();
         let is_member = self.shared.state.lock().get(id)?.record.is_member();
         self.shared.dispatch(id, Event::Stop(options));
@@ -324,7 +325,7 @@ impl ContainerManager {
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         self.check_may_start()?;
         self.shared.check_quarantine(id)?;
-        let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
+        let options = StopOptions { signal: signal.map(parse_signal).transpose()?, grace: timeout };
         let progress = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;

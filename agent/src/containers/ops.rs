@@ -8,10 +8,11 @@ use model::{ContainerId, Limits, NetworkMode, TaskId, check_object_name};
 
 use super::entry::Entry;
 use super::{ContainerManager, wait};
+use crate::bundle::parse_signal;
 use crate::offload::blocking;
 use crate::record::{BUILD_LABEL, Owner};
 use crate::task::{ContainerState, Event, StopOptions};
-use crate::{Error, Result, docker_files, signal, top};
+use crate::{Error, Result, docker_files, top};
 
 /// How long to wait for a killed container to exit, as in Docker.
 const KILL_TIMEOUT: Duration = Duration::from_secs(12);
@@ -27,7 +28,7 @@ impl ContainerManager {
     /// Records a signal that an attached client forwarded to a container. The restart policy treats it like a signal
     /// from [`kill`](Self::kill).
     pub fn record_signal(&self, id: ContainerId, signal: &str) {
-        let Ok(signal) = signal::parse(signal) else { return };
+        let Ok(signal) = parse_signal(signal) else { return };
         self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
         let terminates =
             self.shared.state.lock().get(id).is_ok_and(|entry| entry.machine.policy().is_termination_signal(signal));
@@ -44,7 +45,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::NotRunning`] or [`Error::Signal`], or fails if the shim rejects the request.
     pub async fn kill(&self, id: ContainerId, signal: &str) -> Result<()> {
-        let signal = signal::parse(signal)?;
+        let signal = parse_signal(signal)?;
         let (terminates, waits, thaws, progress, before) = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
@@ -55,7 +56,7 @@ impl ContainerManager {
                 && matches!(entry.machine.state(), ContainerState::Waiting { .. });
 
             // A container that is starting is killed as soon as it has a process.
-            let begins = signal == signal::KILL && matches!(entry.machine.state(), ContainerState::Starting);
+            let begins = signal == model::signal::KILL && matches!(entry.machine.state(), ContainerState::Starting);
             if !waits && !begins {
                 ensure_running(entry)?;
             }
@@ -66,7 +67,7 @@ impl ContainerManager {
         };
 
         // The state may have changed since the check above. The state machine handles that.
-        if signal == signal::KILL {
+        if signal == model::signal::KILL {
             self.shared.dispatch(id, Event::Stop(StopOptions::KILL));
             let exited = tokio::time::timeout(KILL_TIMEOUT, wait::exited(progress, before));
             let (ended, ()) = tokio::join!(exited, self.shared.db.checkpoint());

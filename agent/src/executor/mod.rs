@@ -346,7 +346,7 @@ impl Executor {
 
     /// Sends `SIGKILL` to every process in the container.
     pub async fn kill(&self, id: ContainerId) {
-        match shim_client::kill(&self.paths.bundle(id), crate::signal::KILL, true).await {
+        match shim_client::kill(&self.paths.bundle(id), model::signal::KILL, true).await {
             // The container is already exiting.
             Ok(()) | Err(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_)) => {}
             Err(error) => {

@@ -128,7 +128,7 @@ impl Executor {
         let (created, connected) = tokio::join!(self.create(record.id), connect);
         let mut child = created?;
         if let Err(error) = connected {
-            let _ = shim_client::kill(&self.paths.bundle(record.id), crate::signal::KILL, true).await;
+            let _ = shim_client::kill(&self.paths.bundle(record.id), model::signal::KILL, true).await;
             tokio::spawn(async move { child.wait().await });
             return Err(error.into());
         }
@@ -162,7 +162,7 @@ impl Executor {
 
         if started.is_err() {
             // The container must not run without its attaching client, or after its start has timed out.
-            let _ = shim_client::kill(&bundle, crate::signal::KILL, true).await;
+            let _ = shim_client::kill(&bundle, model::signal::KILL, true).await;
         }
         Ok(started?)
     }

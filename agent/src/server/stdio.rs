@@ -12,8 +12,9 @@ use tokio::task::JoinHandle;
 use tonic::{Status, Streaming};
 
 use super::terminal_size;
+use crate::Error;
+use crate::bundle::parse_signal;
 use crate::shim_client::{Event, SessionInput, SessionOutput};
-use crate::{Error, signal};
 
 /// How often to check whether the process of a slow client has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -181,7 +182,7 @@ async fn send_input(session: &mut SessionInput, input: Input, stall_timeout: Opt
             Input::Stdin(bytes) => session.stdin(&bytes).await,
             Input::CloseStdin => session.close_stdin().await,
             Input::Resize(size) => session.resize(terminal_size(size)?).await,
-            Input::Signal(name) => session.kill(signal::parse(&name)?).await,
+            Input::Signal(name) => session.kill(parse_signal(&name)?).await,
             Input::Detach => Ok(()),
         };
         Ok::<_, Status>(sent.is_ok())

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use model::{ErrorText, MemberStatuses, RunRequest, Timestamp};
+use model::{ErrorText, MemberStatuses, RunRequest, Timestamp, signal};
 
 use super::hooks::{HookPhase, HookResult};
 use super::state::{DesiredState, Exit};
 use crate::health::{Check, Probe};
-use crate::signal;
 
 /// An input to the state machine: a request, or the result of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use model::{ProbeKind, RestartCondition, RestartPolicy};
+use model::{ProbeKind, RestartCondition, RestartPolicy, signal};
 
 use crate::health::Check;
-use crate::signal;
 
 /// Docker's initial delay before a restart. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
