@@ -301,7 +301,7 @@ fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), HelperError> {
 
 fn open_in_root(root: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
     let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    image::lookup::resolve_at(root, path.as_bytes(), OFlags::PATH, rules)
+    image_io::lookup::resolve_at(root, path.as_bytes(), OFlags::PATH, rules)
 }
 
 /// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would,

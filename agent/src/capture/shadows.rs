@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use image::fs_archive::exact::{Omissions, Shadow, Writers};
-use image::fs_archive::remove_directory;
+use image_io::tree::remove::remove_directory;
 use model::dockerignore::IgnoreRules;
 use model::{BackupPolicy, Timestamp};
 use parking_lot::Mutex;

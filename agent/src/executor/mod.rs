@@ -480,5 +480,5 @@ fn create_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
 }
 
 fn remove_tree(dir: &Path) -> Result<()> {
-    Ok(image::fs_archive::remove_directory(dir)?)
+    Ok(image_io::tree::remove::remove_directory(dir)?)
 }

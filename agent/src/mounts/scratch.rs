@@ -73,14 +73,14 @@ pub fn remove(paths: &Paths, owner: ContainerId) -> Result<()> {
         let parent = paths.scratch_volumes(owner, memory);
         let removed = parent.with_extension("removed");
         if removed.exists() {
-            image::fs_archive::remove_directory(&removed)?;
+            image_io::tree::remove::remove_directory(&removed)?;
         }
 
         if parent.exists() {
             unmount_all(&parent)?;
             // If the daemon is killed, a later run must not find half of the files. A full disk may refuse the rename.
             let doomed = if sys::fs::rename(&parent, &removed).is_ok() { &removed } else { &parent };
-            image::fs_archive::remove_directory(doomed)?;
+            image_io::tree::remove::remove_directory(doomed)?;
         }
     }
     Ok(())

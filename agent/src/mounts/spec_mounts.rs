@@ -253,7 +253,7 @@ fn mount_subpath(
 pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
     let base = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    image::lookup::resolve_at(&base, subpath.as_bytes(), OFlags::PATH, rules)
+    image_io::lookup::resolve_at(&base, subpath.as_bytes(), OFlags::PATH, rules)
 }
 
 #[cfg(test)]

@@ -480,7 +480,7 @@ pub(super) fn sync_dir(dir: &Path) -> Result<()> {
 }
 
 pub(super) fn remove_tree(dir: &Path) -> Result<()> {
-    Ok(image::fs_archive::remove_directory(dir)?)
+    Ok(image_io::tree::remove::remove_directory(dir)?)
 }
 
 fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {

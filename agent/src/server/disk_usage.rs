@@ -1,7 +1,7 @@
 //! Measures the disk usage of containers, and of the whole data directory.
 
 use api::node as wire;
-use image::fs_archive::dir_size;
+use image_io::tree::size::dir_size;
 use tonic::Status;
 
 use super::{NodeService, blocking};

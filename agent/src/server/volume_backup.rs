@@ -8,7 +8,8 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 
 use api::node as wire;
-use image::fs_archive::{dir_size, exact};
+use image::fs_archive::exact;
+use image_io::tree::size::dir_size;
 use model::VolumeSpec;
 use model::event::EventType;
 use tokio::sync::mpsc;

@@ -108,7 +108,7 @@ pub(super) async fn announce_changes(node: &Node, before: &BTreeSet<String>) -> 
 
 /// Returns the size of a volume in bytes, or `None` if Orca does not store its data.
 fn size(volumes: &Volumes, name: &str) -> Option<u64> {
-    volumes.directory(name).map(|directory| image::fs_archive::dir_size(&directory))
+    volumes.directory(name).map(|directory| image_io::tree::size::dir_size(&directory))
 }
 
 /// Returns whether an unused anonymous volume must be kept for the next container in its service slot.

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use image::fs_archive::allocated_size;
+use image_io::tree::size::allocated_size;
 use sys::mountinfo::MountTable;
 
 /// A use of disk space.

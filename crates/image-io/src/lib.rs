@@ -5,6 +5,7 @@
 //! | [`archive`] | reads untrusted tar archives and compressed streams within limits |
 //! | [`content`] | content-addressed blobs, verified on write and read |
 //! | [`layout`] | OCI layouts in directories and archives |
+//! | `lookup` | path lookups that the kernel confines to a directory; only on Linux |
 //! | [`tree`] | archives and extracts file trees |
 //! | [`create`], [`remove`], [`entry_path`], [`ids`], [`xattr`] | the steps that all writers of file trees share |
 #![forbid(unsafe_code)]
@@ -18,6 +19,8 @@ pub mod error;
 pub mod hashing;
 pub mod ids;
 pub mod layout;
+#[cfg(target_os = "linux")]
+pub mod lookup;
 pub mod remove;
 pub mod tree;
 pub mod xattr;

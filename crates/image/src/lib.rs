@@ -36,7 +36,6 @@ pub mod fs_archive;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod gc;
-pub mod lookup;
 pub mod permissions;
 pub mod rootfs;
 pub mod snapshot;

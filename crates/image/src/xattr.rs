@@ -1,8 +1,9 @@
-//! Reads the extended attributes (xattrs) of a file that is opened with `O_PATH`.
+//! The extended attributes (xattrs) that mark opaque directories and replaced devices in unpacked layers.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use image_io::xattr::{Attribute, read_value};
+use image_io::tree::node::read_xattrs;
+use image_io::xattr::read_value;
 pub use image_io::xattr::{belongs_to_file, is_on_fuse, is_overlay, read_with};
 use rustix::io::Errno;
 pub use sys::overlay::opaque_xattr;
@@ -23,25 +24,11 @@ pub fn replace_device(entry: &mut Entry) {
 
 /// Returns the device that an empty file in an unpacked layer stands for, if any.
 pub fn replaced_device(node: &OwnedFd) -> Result<Option<Kind>, Errno> {
-    let found = read(node, |name| name == DEVICE_XATTR.as_bytes())?;
+    let found = read_xattrs(node, |name| name == DEVICE_XATTR.as_bytes())?;
     Ok(found.first().and_then(|(_, value)| {
         let (major, minor) = std::str::from_utf8(value).ok()?.split_once(':')?;
         Some(Kind::CharDevice(major.parse().ok()?, minor.parse().ok()?))
     }))
-}
-
-/// Reads the wanted xattrs of a file opened with `O_PATH`, sorted by name.
-pub fn read(node: &OwnedFd, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<Attribute>, Errno> {
-    // xattr calls do not work on an `O_PATH` descriptor, but its link in `/proc` refers to exactly the same file.
-    let path = format!("/proc/self/fd/{}", node.as_raw_fd());
-    read_with(
-        |buffer| match rustix::fs::listxattr(path.as_str(), buffer) {
-            Err(Errno::IO) if is_on_fuse(node) => Ok(0),
-            listed => listed,
-        },
-        |name, buffer| rustix::fs::getxattr(path.as_str(), name, buffer),
-        is_wanted,
-    )
 }
 
 /// Returns whether a directory is opaque, so that overlayfs hides its contents in lower layers.

@@ -22,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("migrate", &["model", "docker-types", "image", "sys"]),
-    ("agent", &["model", "api", "backup", "cgroup", "net", "registry", "image", "oci", "template", "sys"]),
+    ("agent", &["model", "api", "backup", "cgroup", "net", "registry", "image", "oci", "template", "sys", "image-io"]),
     (
         "builder",
         &[

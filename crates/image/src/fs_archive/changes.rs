@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use image_io::tree::node::{Node, read_xattrs};
 use rustix::fs::{FileType, Stat};
 
 use super::Root;
 use super::layer::is_mount_point;
-use super::node::Node;
 use super::pack::{check_depth, read_error};
 use crate::error::Result;
 use crate::rootfs::{MergedDir, MergedEntry, MergedRoot, is_whiteout};
@@ -168,7 +168,7 @@ fn differs(old: &MergedEntry, new: &Node, path: &str) -> Result<bool> {
     }
 
     let read =
-        |fd: &OwnedFd| xattr::read(fd, xattr::belongs_to_file).map_err(|error| read_error(path.as_bytes(), error));
+        |fd: &OwnedFd| read_xattrs(fd, xattr::belongs_to_file).map_err(|error| read_error(path.as_bytes(), error));
     Ok(read(&fd)? != read(&new.fd)?)
 }
 

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use image_io::tree::cursor::{Cursor, PATH_MAX};
+use image_io::tree::node::Node;
 use rustix::fs::{AtFlags, FileType, Gid, Mode};
 use rustix::io::Errno;
 
-use super::cursor::{Cursor, PATH_MAX};
-use super::node::Node;
 use crate::create::open_dir;
 
 /// The setgid bit, and all permissions for the group.
@@ -27,7 +27,7 @@ pub fn share_with_group(directory: &Path, gid: u32) -> std::io::Result<()> {
         return Ok(());
     }
 
-    let mut cursor = Cursor::new();
+    let mut cursor = Cursor::default();
     cursor.enter(root.try_clone()?);
     while let Some((_, node)) = cursor.next_file()? {
         if node.stat.st_dev != root.stat.st_dev {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use image_io::tree::node::Node;
 use rustix::fs::FileType;
 
-use super::node::Node;
 use super::pack::{Packer, check_depth, read_error};
 use super::{IdMap, MOUNT_POINTS, PackStats, Root};
 use crate::archive::{Entry, Kind};

@@ -10,19 +10,14 @@
 //! - [`extract`]: extracts an archive into a tree
 //! - [`layer`]: converts an overlayfs upper directory to an image layer
 //! - [`changes`]: lists the differences from the lower layers
-//! - [`dir_size`]: computes the size of a directory
 //! - [`share_with_group`]: gives a group access to a tree
 //! - [`exact`]: copies, synchronizes and archives a tree without losing anything, for volumes
 
 mod changes;
-mod cursor;
 pub mod exact;
 mod group;
 mod layer;
-mod node;
-mod remove;
 mod root;
-mod size;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +25,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 
+use image_io::tree::node::Node;
 use image_io::tree::pack;
 
 use crate::archive::{Entry, Kind};
@@ -39,9 +35,7 @@ pub use changes::{Change, ChangeKind, changes};
 pub use group::share_with_group;
 pub use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, PackStats, extract};
 pub use layer::{LayerOptions, pack_layer};
-pub use remove::{remove, remove_directory};
-pub use root::{PathStat, Root};
-pub use size::{allocated_size, dir_size};
+pub use root::{PathStat, Root, remove};
 
 /// Writes the file or directory at `path` under `root` to an archive, as an entry called `name`.
 ///
@@ -52,7 +46,7 @@ pub use size::{allocated_size, dir_size};
 /// # Errors
 /// Returns an error if `path` does not exist, cannot be read or exceeds a limit.
 pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write) -> Result<PackStats> {
-    let node = node::Node::new(root.node(path)?).map_err(|error| pack::read_error(path, error))?;
+    let node = Node::new(root.node(path)?).map_err(|error| pack::read_error(path, error))?;
     pack::pack_tree(&node, name, ids, out)
 }
 
@@ -60,7 +54,7 @@ pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write)
 /// socket.
 pub fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
     let failed = |error| pack::read_error(path, error);
-    let node = node::Node::new(fd).map_err(failed)?;
+    let node = Node::new(fd).map_err(failed)?;
     let Some(mut entry) = node.entry(path, &IdMap::default()).map_err(failed)? else { return Ok(None) };
 
     if entry.kind == Kind::File(0)
@@ -74,7 +68,7 @@ pub fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
 /// Reopens a regular file for reading, given its `O_PATH` descriptor.
 pub fn open_content(fd: OwnedFd, path: &[u8]) -> Result<File> {
     let failed = |error| pack::read_error(path, error);
-    node::Node::new(fd).and_then(|node| node.content()).map_err(failed)
+    Node::new(fd).and_then(|node| node.content()).map_err(failed)
 }
 
 /// Mount points that the runtime creates in every container's writable layer. They do not count as changes.

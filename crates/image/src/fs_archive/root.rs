@@ -6,13 +6,14 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use image_io::lookup::resolve_at;
 use image_io::tree::Destination;
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
+use image_io::tree::node::{Node, link_target};
+use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use super::node::Node;
 use crate::error::{Error, Result};
-use crate::lookup::resolve_at;
+use crate::snapshot::{c_string, components, remove_at};
 use crate::symlink;
 
 /// An open directory that serves as the root for path lookups.
@@ -105,19 +106,26 @@ impl Destination for Root {
     }
 }
 
-/// Returns the target of a symlink opened with `O_PATH`, or `None` if the file is not a symlink.
-pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
-    let stat: Stat = rustix::fs::fstat(node)?;
-    if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
-        return Ok(None);
-    }
-    rustix::fs::readlinkat(node, c"", Vec::new()).map(|target| Some(target.into_bytes()))
-}
-
 fn failed(action: &'static str, path: &[u8], error: Errno) -> Error {
     let text = String::from_utf8_lossy(path).into_owned();
     match error {
         Errno::NOENT => Error::NoSuchPath { path: text },
         other => Error::io(action, text, other),
+    }
+}
+
+/// Recursively removes `path` under `root`. Symlinks are followed as a process chrooted into the root would follow
+/// them, except in the last component. A missing path is not an error, and the root itself is never removed.
+///
+/// # Errors
+/// Returns [`Error::InvalidEntry`] for an invalid path, or [`Error::Io`].
+pub fn remove(root: &Root, path: &[u8]) -> Result<()> {
+    let failed = |error: Errno| Error::io("remove", String::from_utf8_lossy(path), error);
+    let parts = components(path)?;
+    let Some((name, dirs)) = parts.split_last() else { return Ok(()) };
+    match root.resolve(&dirs.join(&b'/'), OFlags::PATH | OFlags::DIRECTORY) {
+        Ok(parent) => remove_at(parent, &c_string(name)?).map_err(failed),
+        Err(Errno::NOENT | Errno::NOTDIR) => Ok(()),
+        Err(error) => Err(failed(error)),
     }
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
+use image_io::lookup::proc_path;
 use rustix::fs::{
     AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Timespec, Timestamps, Uid, XattrFlags,
 };
@@ -17,7 +18,6 @@ use super::merged::{Leaf, MergedDir, MergedEntry};
 use crate::archive::Kind;
 use crate::create::{self, open_dir, set_owner_and_mode};
 use crate::error::{Error, Result};
-use crate::lookup::proc_path;
 use crate::xattr;
 
 /// Maximum directory depth that is copied.

@@ -6,13 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use image_io::create::stat_at;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::is_whiteout;
 use crate::create::open_dir;
 use crate::error::{Error, Result};
-use crate::lookup::stat_at;
 use crate::symlink::SYMLINK_LIMIT;
 use crate::xattr::opaque_xattr;
 

@@ -81,7 +81,7 @@ impl DirOpener {
     }
 
     fn open(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
-        crate::lookup::resolve_at(
+        image_io::lookup::resolve_at(
             &self.root,
             path,
             OFlags::RDONLY | OFlags::DIRECTORY,

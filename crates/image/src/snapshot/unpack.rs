@@ -6,7 +6,9 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use image_io::create::stat_at;
 use image_io::ids::{check_acl, check_owner, is_foreign_capability};
+use image_io::lookup::proc_path;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
@@ -18,7 +20,6 @@ use crate::content::{DiskBudget, VerifiedReader};
 use crate::create::{self, open_dir, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
-use crate::lookup::{proc_path, stat_at};
 use crate::rootfs::is_whiteout;
 use crate::xattr::{belongs_to_file, is_overlay, opaque_xattr, replace_device};
 

@@ -227,7 +227,7 @@ impl Store {
     pub fn cache_entries(&self) -> Result<Vec<CacheEntry>> {
         let mut entries = self.cache_records()?;
         for entry in entries.iter_mut().filter(|entry| entry.record.is_mount()) {
-            entry.size = crate::fs_archive::dir_size(&self.cache_mounts().join(entry.key.hex()));
+            entry.size = image_io::tree::size::dir_size(&self.cache_mounts().join(entry.key.hex()));
         }
         Ok(entries)
     }

@@ -8,6 +8,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use image_io::entry_path::split;
+use image_io::tree::cursor::PATH_MAX;
+use image_io::tree::node::Node;
 use oci::Hasher;
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
@@ -19,9 +21,7 @@ use super::walk::walk;
 use crate::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
-use crate::fs_archive::cursor::PATH_MAX;
 use crate::fs_archive::extract::{parent_error, write_error};
-use crate::fs_archive::node::Node;
 use crate::snapshot::{c_string, remove_at};
 
 const BLOCK: usize = 512;

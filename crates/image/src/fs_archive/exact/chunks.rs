@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 
+use image_io::tree::node::Node;
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
-use crate::fs_archive::node::Node;
 
 /// The maximum size of a chunk in bytes.
 pub(super) const CHUNK: usize = 256 << 10;

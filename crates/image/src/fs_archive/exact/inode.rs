@@ -5,6 +5,7 @@ use std::ffi::CStr;
 use std::path::Path;
 
 use image_io::ids::check_owner;
+use image_io::tree::node::Node;
 use image_io::xattr::Attribute;
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, SeekFrom, Uid, XattrFlags};
 use rustix::io::Errno;
@@ -14,7 +15,6 @@ use crate::archive::{Entry, Kind};
 use crate::create::{special, times};
 use crate::error::{Error, Result};
 use crate::fs_archive::extract::write_error;
-use crate::fs_archive::node::Node;
 use crate::fs_archive::{IdMap, Root, pack};
 use crate::xattr;
 

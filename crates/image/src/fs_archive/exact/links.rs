@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use image_io::tree::node::Node;
+
 use super::omissions::Omissions;
-use crate::fs_archive::node::Node;
 
 /// Maximum memory for the paths, in bytes.
 const MEMORY_MAX: usize = 256 << 20;

@@ -6,6 +6,9 @@ use std::io::Read;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use image_io::tree::cursor::{Cursor, PATH_MAX};
+use image_io::tree::node::Node;
+use image_io::tree::remove::{force_remove_at, unlock};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -17,10 +20,7 @@ use super::walk::walk;
 use crate::archive::{Entry, Kind};
 use crate::content::{DiskBudget, Writeback};
 use crate::error::{Error, Result};
-use crate::fs_archive::cursor::{Cursor, PATH_MAX};
 use crate::fs_archive::extract::write_error;
-use crate::fs_archive::node::Node;
-use crate::fs_archive::remove::{force_remove_at, unlock};
 use crate::snapshot::c_string;
 
 /// Copies the tree at `from` into the empty directory `to`. Files share their blocks if the filesystem has reflinks
@@ -95,7 +95,7 @@ impl Mirror {
         Ok(Self {
             root,
             disk,
-            cursor: Cursor::new(),
+            cursor: Cursor::default(),
             mtimes: Vec::new(),
             matched: HashMap::new(),
             writeback: Writeback::default(),

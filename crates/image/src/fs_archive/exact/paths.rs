@@ -3,6 +3,8 @@
 use std::ffi::{CStr, CString};
 use std::path::Path;
 
+use image_io::tree::node::Node;
+use image_io::tree::remove::force_remove_at;
 use rustix::fs::FileType;
 use rustix::io::Errno;
 
@@ -13,8 +15,6 @@ use super::omissions::Omissions;
 use crate::archive::Kind;
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
-use crate::fs_archive::node::Node;
-use crate::fs_archive::remove::force_remove_at;
 use crate::snapshot::c_string;
 
 /// Makes each of the relative `paths` in the tree `to` what it is in the tree `from`, and deletes it if `from` lacks

@@ -9,6 +9,7 @@ use std::io::{Read, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
+use image_io::tree::node::Node;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{Advice, FileType, OFlags};
 use rustix::io::Errno;
@@ -24,7 +25,6 @@ use super::wire::{BATCH, Connection, Stamp, malformed};
 use crate::archive::Entry;
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
-use crate::fs_archive::node::Node;
 
 /// Maximum number of stamps that are remembered, which take 13 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 900_000;

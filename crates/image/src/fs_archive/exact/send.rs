@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
+use image_io::tree::cursor::Cursor;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{FileType, OFlags, Stat};
 use rustix::time::{ClockId, clock_gettime};
@@ -15,7 +16,6 @@ use super::walk::{Walk, walk};
 use super::wire::{BATCH, Connection, Stamp};
 use crate::archive::Kind;
 use crate::error::Result;
-use crate::fs_archive::cursor::Cursor;
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
 /// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
@@ -94,7 +94,7 @@ pub fn fingerprint_of_copy(root: &Path) -> Option<Fingerprint> {
 /// labels or is copied to another disk.
 pub fn listing_digest(root: &Path) -> Option<Fingerprint> {
     let mut hash = Context::new(&SHA256);
-    let mut cursor = Cursor::new();
+    let mut cursor = Cursor::default();
     cursor.enter(open_root(root).ok()?);
 
     while let Some((name, node)) = cursor.next_file().ok()? {

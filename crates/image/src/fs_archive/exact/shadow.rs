@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use image_io::tree::node::Node;
 use model::dockerignore::IgnoreRules;
 use rustix::fs::{Mode, OFlags, SeekFrom, Stat};
 use rustix::io::Errno;
@@ -21,7 +22,6 @@ use super::walk::Walk;
 use crate::archive::{Entry, Kind};
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
-use crate::fs_archive::node::Node;
 
 /// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 1_800_000;

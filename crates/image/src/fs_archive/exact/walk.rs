@@ -6,6 +6,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use image_io::tree::cursor::{Cursor, PATH_MAX, for_each_regular_file};
+use image_io::tree::node::Node;
 use model::dockerignore::IgnoreRules;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
@@ -18,8 +20,6 @@ use super::omissions::Omissions;
 use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES};
 use crate::archive::{Entry, Kind};
 use crate::error::Result;
-use crate::fs_archive::cursor::{Cursor, PATH_MAX, for_each_regular_file};
-use crate::fs_archive::node::Node;
 use crate::fs_archive::pack::read_error;
 
 /// The total wait for leases (fcntl(2)) after which leased files are left out. By default, the kernel revokes a lease
@@ -97,7 +97,7 @@ impl Walk {
         Ok(Self {
             root: open_root(root)?,
             has_started: false,
-            cursor: Cursor::new(),
+            cursor: Cursor::default(),
             is_included: |_| true,
             exclusions: IgnoreRules::default(),
             links: Links::default(),

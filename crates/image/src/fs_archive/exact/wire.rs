@@ -18,11 +18,12 @@
 
 use std::io::{self, BufReader, Read, Write};
 
+use image_io::tree::cursor::PATH_MAX;
+
 use super::inode::{XATTRS_MAX, xattr_size};
 use super::omissions::Omissions;
 use crate::archive::{Entry, Kind, PATH_LIMIT};
 use crate::error::{Error, Result};
-use crate::fs_archive::cursor::PATH_MAX;
 
 const END: u64 = 0;
 const ITEM: u64 = 1;

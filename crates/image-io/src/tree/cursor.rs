@@ -9,14 +9,14 @@ use rustix::io::Errno;
 use super::node::Node;
 
 /// Maximum length of a path in bytes. Linux has no limit, but one is needed to bound memory.
-pub(super) const PATH_MAX: usize = 128 << 10;
+pub const PATH_MAX: usize = 128 << 10;
 /// The number of outer directories that stay open. Deeper ones are opened again on the way up.
 const OPEN_MAX: usize = 32;
 /// Maximum memory for the names of one directory in bytes. A larger directory is read several times.
 const WINDOW: usize = 32 << 20;
 
 /// A current directory and its ancestors, each with a position among its sorted names.
-pub(super) struct Cursor {
+pub struct Cursor {
     /// The directories, outermost first.
     levels: Vec<Level>,
     path: Vec<u8>,
@@ -82,29 +82,31 @@ impl Level {
     }
 }
 
-impl Cursor {
+impl Default for Cursor {
     /// Creates a cursor that has yet to [`enter`](Self::enter) its root.
-    pub(super) fn new() -> Self {
+    fn default() -> Self {
         Self { levels: Vec::new(), path: Vec::new(), window: WINDOW, names_size: 0 }
     }
+}
 
+impl Cursor {
     /// Returns the path of the current directory, which is empty for the root.
-    pub(super) fn path(&self) -> &[u8] {
+    pub fn path(&self) -> &[u8] {
         &self.path
     }
 
     /// Returns the current directory.
-    pub(super) fn directory(&self) -> Result<&Node, Errno> {
+    pub fn directory(&self) -> Result<&Node, Errno> {
         self.levels.last().and_then(|level| level.node.as_ref()).ok_or(Errno::NOENT)
     }
 
     /// Returns the name that was last passed in the current directory, or `None` outside the root.
-    pub(super) fn position(&self) -> Option<&CStr> {
+    pub fn position(&self) -> Option<&CStr> {
         self.levels.last().map(|level| level.position.as_c_str())
     }
 
     /// Descends into `directory`, which must be the root or the file at the current position.
-    pub(super) fn enter(&mut self, directory: Node) {
+    pub fn enter(&mut self, directory: Node) {
         let depth = self.levels.len();
         if let Some(parent) = self.levels.last_mut() {
             if depth > 1 {
@@ -121,7 +123,7 @@ impl Cursor {
     }
 
     /// Returns to the parent of the current directory.
-    pub(super) fn leave(&mut self) -> Result<(), Errno> {
+    pub fn leave(&mut self) -> Result<(), Errno> {
         let Some(child) = self.levels.pop() else { return Ok(()) };
         self.names_size -= child.names_size;
         self.path.truncate(self.levels.last().map_or(0, |parent| parent.path_length));
@@ -141,7 +143,7 @@ impl Cursor {
 
     /// Passes the next name in the current directory and returns it. If no name is left before `end`, passes `end`,
     /// whether or not it exists, and returns `None`.
-    pub(super) fn next_name(&mut self, end: Option<&CStr>) -> Result<Option<CString>, Errno> {
+    pub fn next_name(&mut self, end: Option<&CStr>) -> Result<Option<CString>, Errno> {
         self.read_names()?;
         let Some(level) = self.levels.last_mut() else { return Ok(None) };
         let name = level.names.pop_if(|name| end.is_none_or(|end| name.as_c_str() <= end));
@@ -173,15 +175,12 @@ impl Cursor {
 
     /// Opens the next file, and leaves the directories that have no more. After an error, it continues behind the file
     /// or directory that caused it.
-    pub(super) fn next_file(&mut self) -> Result<Option<(CString, Node)>, Errno> {
+    pub fn next_file(&mut self) -> Result<Option<(CString, Node)>, Errno> {
         self.next_file_if(|_, _| true)
     }
 
     /// Like [`next_file`](Self::next_file), but opens only the files whose directory and name `is_wanted` accepts.
-    pub(super) fn next_file_if(
-        &mut self,
-        is_wanted: impl Fn(&[u8], &CStr) -> bool,
-    ) -> Result<Option<(CString, Node)>, Errno> {
+    pub fn next_file_if(&mut self, is_wanted: impl Fn(&[u8], &CStr) -> bool) -> Result<Option<(CString, Node)>, Errno> {
         while !self.levels.is_empty() {
             let Some(name) = self.next_name(None)? else {
                 self.leave()?;
@@ -199,7 +198,7 @@ impl Cursor {
 }
 
 /// Visits the regular files below `root`. Skips unreadable directories and other filesystems.
-pub(super) fn for_each_regular_file(root: Node, mut visit: impl FnMut(&Node)) {
+pub fn for_each_regular_file(root: Node, mut visit: impl FnMut(&Node)) {
     for_each_file(root, |node| {
         if node.kind() == FileType::RegularFile {
             visit(node);
@@ -208,9 +207,9 @@ pub(super) fn for_each_regular_file(root: Node, mut visit: impl FnMut(&Node)) {
 }
 
 /// Visits the files of all types below `root`. Skips unreadable directories and other filesystems.
-pub(super) fn for_each_file(root: Node, mut visit: impl FnMut(&Node)) {
+pub fn for_each_file(root: Node, mut visit: impl FnMut(&Node)) {
     let device = root.stat.st_dev;
-    let mut cursor = Cursor::new();
+    let mut cursor = Cursor::default();
     cursor.enter(root);
 
     while let Some(found) = cursor.next_file().transpose() {
@@ -235,7 +234,7 @@ mod tests {
 
     /// Returns the paths below `root`, and calls `visit` for each.
     fn paths(root: &Path, window: usize, visit: impl Fn(&Cursor, &CStr)) -> Vec<String> {
-        let mut cursor = Cursor { window, ..Cursor::new() };
+        let mut cursor = Cursor { window, ..Cursor::default() };
         cursor.enter(Node::new(fs::File::open(root).unwrap().into()).unwrap());
 
         let mut paths = Vec::new();

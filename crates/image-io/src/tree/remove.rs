@@ -4,30 +4,13 @@ use std::ffi::CStr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use image_io::remove::remove_unlocking;
 use rustix::fs::{CWD, FileType, IFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::Root;
 use super::node::Node;
+use crate::entry_path::c_string;
 use crate::error::{Error, Result};
-use crate::snapshot::{c_string, components, remove_at};
-
-/// Recursively removes `path` under `root`. Symlinks are followed as a process chrooted into the root would follow
-/// them, except in the last component. A missing path is not an error, and the root itself is never removed.
-///
-/// # Errors
-/// Returns [`Error::InvalidEntry`] for an invalid path, or [`Error::Io`].
-pub fn remove(root: &Root, path: &[u8]) -> Result<()> {
-    let failed = |error: Errno| Error::io("remove", String::from_utf8_lossy(path), error);
-    let parts = components(path)?;
-    let Some((name, dirs)) = parts.split_last() else { return Ok(()) };
-    match root.resolve(&dirs.join(&b'/'), OFlags::PATH | OFlags::DIRECTORY) {
-        Ok(parent) => remove_at(parent, &c_string(name)?).map_err(failed),
-        Err(Errno::NOENT | Errno::NOTDIR) => Ok(()),
-        Err(error) => Err(failed(error)),
-    }
-}
+use crate::remove::remove_unlocking;
 
 /// Removes a directory that a container has written to, even with immutable files. A missing directory is not an error.
 ///
@@ -46,12 +29,12 @@ pub fn remove_directory(path: &Path) -> Result<()> {
 }
 
 /// Recursively removes `name` in `parent`, including immutable and append-only files.
-pub(super) fn force_remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
+pub fn force_remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
     remove_unlocking(parent.as_fd(), name, unlock)
 }
 
 /// Clears the immutable and append-only flags, which a container with `CAP_LINUX_IMMUTABLE` can set.
-pub(super) fn unlock(parent: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+pub fn unlock(parent: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
     let access = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let node = Node::new(rustix::fs::openat(parent, name, access, Mode::empty())?)?;
     if !matches!(node.kind(), FileType::RegularFile | FileType::Directory) {

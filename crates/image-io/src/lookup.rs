@@ -3,7 +3,6 @@
 use std::ffi::CStr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-pub(crate) use image_io::create::stat_at;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
@@ -27,7 +26,7 @@ pub fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFla
 }
 
 /// Returns a path to `name` for lsetxattr(2) and its relatives, which take no directory descriptor.
-pub(crate) fn proc_path(parent: &OwnedFd, name: &CStr) -> Vec<u8> {
+pub fn proc_path(parent: &OwnedFd, name: &CStr) -> Vec<u8> {
     let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
     path.extend_from_slice(name.to_bytes());
     path
