@@ -18,11 +18,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use image::fs_archive::exact::Omissions;
 use model::dockerignore::IgnoreRules;
 use model::{BackupHeadroom, BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use volume::exact::Omissions;
 
 use crate::containers::{ContainerManager, ExclusiveVolume};
 use crate::mounts::Volumes;

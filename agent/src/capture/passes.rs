@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
-use image::fs_archive::exact::{MAX_PASSES, Omissions, Shadow, Writers};
 use model::{ContainerId, Timestamp};
 use parking_lot::Mutex;
+use volume::exact::{MAX_PASSES, Omissions, Shadow, Writers};
 
 use super::failure;
 use crate::containers::{ContainerManager, ExclusiveVolume};

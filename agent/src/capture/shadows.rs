@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use image::fs_archive::exact::{Omissions, Shadow, Writers};
 use image_io::tree::remove::remove_directory;
 use model::dockerignore::IgnoreRules;
 use model::{BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
+use volume::exact::{Omissions, Shadow, Writers};
 
 use super::Purpose;
 use crate::mounts::Volumes;

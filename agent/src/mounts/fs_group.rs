@@ -42,7 +42,7 @@ fn share_once(root: &Path, gid: u32, context: &MountContext<'_>) -> Result<()> {
         return Ok(());
     }
 
-    image::fs_archive::share_with_group(root, gid).map_err(Error::io("apply x-orca-fs-group to", root))?;
+    volume::fs_group::share_with_group(root, gid).map_err(Error::io("apply x-orca-fs-group to", root))?;
 
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     created.and_then(|()| fs::write(&marker, "")).map_err(Error::io("create", &marker))

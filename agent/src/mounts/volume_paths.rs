@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::Path;
 
-use image::fs_archive::exact::copy_paths;
 use sys::fs::{Durability, write_atomic};
+use volume::exact::copy_paths;
 
 use super::volume_sets::MARKER;
 use super::{BEFORE_RESTORE, Snapshot, Volumes};

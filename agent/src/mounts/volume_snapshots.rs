@@ -7,10 +7,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use image::fs_archive::exact::Omissions;
 use model::{Timestamp, check_object_name};
 use rustix::fs::{CWD, RenameFlags};
 use sys::fs::{Durability, write_atomic};
+use volume::exact::Omissions;
 
 use super::volume_disk::is_blank;
 use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
@@ -141,7 +141,7 @@ impl Volumes {
     /// Fails if the files cannot be read or the disk is full.
     pub fn stage_copy(&self, data: &Path) -> Result<Staging> {
         let mut staging = self.staging()?;
-        staging.omissions = image::fs_archive::exact::copy(data, &staging.data())?;
+        staging.omissions = volume::exact::copy(data, &staging.data())?;
         Ok(staging)
     }
 
@@ -254,8 +254,8 @@ impl Volumes {
         let fill = |from: &Path| {
             let disk = fs::File::open(&data).map_err(Error::io("open", &data))?;
             // Mirroring an empty directory deletes all files.
-            image::fs_archive::exact::copy(&empty.data(), &data)?;
-            image::fs_archive::exact::copy(from, &data)?;
+            volume::exact::copy(&empty.data(), &data)?;
+            volume::exact::copy(from, &data)?;
             rustix::fs::syncfs(disk).map_err(Error::io("sync", &data))?;
 
             fs::remove_file(&marker).map_err(Error::io("remove", &marker))?;

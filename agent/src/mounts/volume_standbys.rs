@@ -8,10 +8,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use image::fs_archive::exact::{Fingerprint, listing_digest};
 use model::{MoveId, StandbyId, Timestamp, VolumeClaims, VolumeSpec};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
+use volume::exact::{Fingerprint, listing_digest};
 
 use super::volume_aside::{has_marker, new_record, write_marker};
 use super::volume_disk::is_blank;

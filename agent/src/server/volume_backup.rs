@@ -8,12 +8,12 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 
 use api::node as wire;
-use image::fs_archive::exact;
 use image_io::tree::size::dir_size;
 use model::VolumeSpec;
 use model::event::EventType;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
+use volume::exact;
 
 use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::listener::Client;
-use image::fs_archive::exact::{self, Connection, Writers};
 use model::{MoveId, MovePhase, NodeId, StandbyId, VolumeMove};
 use tokio::io::AsyncReadExt;
 use tonic::transport::server::Connected;
+use volume::exact::{self, Connection, Writers};
 
 use super::stream::{BlockingStream, STANDBY_STEP};
 use super::{Assigned, VolumeMover};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use image::fs_archive::exact::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
+use volume::exact::Connection;
 
 use crate::offload::block_on;
 use crate::{Error, Result};

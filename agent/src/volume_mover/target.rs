@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use image::fs_archive::exact::{MAX_PASSES, Omissions, Receiver, Writers};
 use model::access::Scope;
 use model::{MoveOutcome, MovePhase, MoveReport, NodeId, PortSpec, VolumeMove};
 use parking_lot::Mutex;
 use registry::Requester;
 use tokio::io::{AsyncRead, AsyncWrite};
+use volume::exact::{MAX_PASSES, Omissions, Receiver, Writers};
 
 use super::stream::{BlockingStream, request};
 use super::{Setback, VolumeMover};

@@ -87,8 +87,8 @@ impl Error {
     }
 }
 
-impl From<image::Error> for Error {
-    fn from(error: image::Error) -> Self {
+impl From<image_io::Error> for Error {
+    fn from(error: image_io::Error) -> Self {
         // `Full` would blame the target for the node's disk.
         Self::failed(error)
     }

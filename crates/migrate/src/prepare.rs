@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use image::fs_archive::exact::Writers;
 use serde_json::{Value, json};
+use volume::exact::Writers;
 
 use crate::Reporter;
 use crate::document::{items, name, text};

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use image::fs_archive::exact::{self, Connection, MAX_PASSES, Pass, Receiver, Writers};
+use volume::exact::{self, Connection, MAX_PASSES, Pass, Receiver, Writers};
 
 use crate::error::{Error, Result};
 
@@ -71,7 +71,7 @@ impl TreeCopy {
             // Closing this end stops the sender after a failure.
             let mut connection = Connection::new(near);
             self.receiver.receive(&mut connection).map_err(|error| match error {
-                image::Error::Peer(reason) => reason,
+                image_io::Error::Peer(reason) => reason,
                 error => error.to_string(),
             })
         })

@@ -21,8 +21,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("format1", &[]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
-    ("migrate", &["model", "docker-types", "image", "sys"]),
-    ("agent", &["model", "api", "backup", "cgroup", "net", "registry", "image", "oci", "template", "sys", "image-io"]),
+    ("migrate", &["model", "docker-types", "sys", "image-io", "volume"]),
+    (
+        "agent",
+        &[
+            "model", "api", "backup", "cgroup", "net", "registry", "image", "oci", "template", "sys", "image-io",
+            "volume",
+        ],
+    ),
     (
         "builder",
         &[
@@ -40,7 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("build-client", &["model", "api", "client", "docker-types", "image-io", "oci", "registry", "sys"]),
-    ("backup", &["api", "image", "registry", "sys"]),
+    ("backup", &["api", "registry", "sys", "image-io", "volume"]),
     ("net", &["model", "sys"]),
     ("proxy", &["model", "request-target", "sys"]),
     ("request-target", &[]),
@@ -48,6 +54,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("registry", &["model", "image", "image-io", "oci", "sys"]),
     ("image", &["model", "image-io", "oci", "sys"]),
     ("image-io", &["oci", "sys"]),
+    ("volume", &["model", "image-io", "oci", "sys"]),
     ("oci", &[]),
     ("cgroup", &["model", "sys"]),
     ("runtime", &["model", "cgroup", "sys"]),

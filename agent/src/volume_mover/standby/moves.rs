@@ -1,7 +1,7 @@
 //! Uses a standby copy in a move to its holder.
 
-use image::fs_archive::exact::Receiver;
 use model::{MoveId, VolumeMove};
+use volume::exact::Receiver;
 
 use super::is_disk_full;
 use super::transfer::Cache;

@@ -7,9 +7,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use api::listener::Client;
-use image::fs_archive::exact::{self, Connection};
 use model::{NodeId, StandbyAssignment, StandbyId};
 use tokio::task::JoinSet;
+use volume::exact::{self, Connection};
 
 use super::continues;
 use super::transfer::{self, Offer, OfferedVolume, Reply};

@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use image::fs_archive::exact::{Connection, Fingerprint};
 use model::{MoveId, Timestamp, VolumeClaims, VolumeId, VolumeMove, VolumeSpec};
+use volume::exact::{Connection, Fingerprint};
 
 use super::transfer::{Offer, OfferedVolume, Pull};
 use super::*;
@@ -228,7 +228,7 @@ fn copy_with_new_inodes_is_not_damaged() {
     let former = pair.dir.path().join("former");
     sys::fs::rename(&data, &former).unwrap();
     fs::create_dir(&data).unwrap();
-    image::fs_archive::exact::copy(&former, &data).unwrap();
+    volume::exact::copy(&former, &data).unwrap();
 
     assert_eq!(pair.holder().standby(ID).unwrap().damage(), None);
 }

@@ -10,9 +10,9 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use image::fs_archive::exact::{self, Connection, Fingerprint, Receiver, Writers};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use volume::exact::{self, Connection, Fingerprint, Receiver, Writers};
 
 use super::is_disk_full;
 use crate::mounts::{StandbyFiles, StandbyState, StandbyVolume};

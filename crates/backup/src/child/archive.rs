@@ -11,13 +11,13 @@ use std::ops::Range;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::Bytes;
-use image::archive::{Entry, Kind};
-use image::fs_archive::exact::{IgnoreRules, Inode, Omissions, Walk};
+use image_io::archive::{Entry, Kind};
 use rustic_core::Id;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
+use volume::exact::{IgnoreRules, Inode, Omissions, Walk};
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::Error;

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::fs::File;
 
-use image::archive::{Entry, Kind};
-use image::fs_archive::exact::Mirror;
+use image_io::archive::{Entry, Kind};
 use rustic_core::Id;
+use volume::exact::Mirror;
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::{Error, ErrorKind};
@@ -304,7 +304,7 @@ fn fill(
     files: &Files,
     steps: &mut Steps<'_>,
     size: u64,
-    mut write: impl FnMut(u64, &[u8]) -> image::Result<()>,
+    mut write: impl FnMut(u64, &[u8]) -> image_io::Result<()>,
 ) -> Result<(), Error> {
     let mut offset = 0;
     while offset < size {

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use image::archive::{Entry, Kind};
+use image_io::archive::{Entry, Kind};
 use rustic_core::jiff::Timestamp;
 use rustic_core::{Id, repofile};
 use rustix::fs::{major, makedev, minor};

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use api::store::{StoreRequest, StoreResponse};
 use bytes::Bytes;
 use futures::StreamExt;
-use image::archive::Kind;
-use image::fs_archive::exact::Walk;
+use image_io::archive::Kind;
 use rustic_core::Id;
 use rustic_core::repofile::SnapshotFile;
+use volume::exact::Walk;
 
 use super::noise;
 use crate::job::*;
@@ -49,7 +49,7 @@ fn prune(keep: &[&Saved]) -> Prune {
     Prune { password: password(), keep: ids(keep) }
 }
 
-fn entries(root: &Path) -> Vec<image::archive::Entry> {
+fn entries(root: &Path) -> Vec<image_io::archive::Entry> {
     Walk::new(root).unwrap().map(|item| item.unwrap().0).collect()
 }
 

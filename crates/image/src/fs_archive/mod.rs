@@ -10,12 +10,8 @@
 //! - [`extract`]: extracts an archive into a tree
 //! - [`layer`]: converts an overlayfs upper directory to an image layer
 //! - [`changes`]: lists the differences from the lower layers
-//! - [`share_with_group`]: gives a group access to a tree
-//! - [`exact`]: copies, synchronizes and archives a tree without losing anything, for volumes
 
 mod changes;
-pub mod exact;
-mod group;
 mod layer;
 mod root;
 #[cfg(test)]
@@ -32,7 +28,6 @@ use crate::archive::{Entry, Kind};
 use crate::error::Result;
 
 pub use changes::{Change, ChangeKind, changes};
-pub use group::share_with_group;
 pub use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, PackStats, extract};
 pub use layer::{LayerOptions, pack_layer};
 pub use root::{PathStat, Root, remove};

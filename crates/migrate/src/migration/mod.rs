@@ -7,8 +7,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use image::fs_archive::exact::Writers;
 use sys::fs::Durability;
+use volume::exact::Writers;
 
 use crate::document::{Container, Disks, Inventory, name, text};
 use crate::engine::Engine;

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use image::archive::Kind;
+use image_io::archive::Kind;
 
 use super::{Archiver, Content, Input, MAX_FILE_PIECES, snapshot};
 use crate::error::Error;

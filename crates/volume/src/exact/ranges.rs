@@ -3,8 +3,9 @@
 use std::io::{Read, Write};
 use std::ops::Range;
 
+use image_io::Result;
+
 use super::wire::{BATCH, Connection, malformed};
-use crate::error::Result;
 
 /// The number of ranges in a request from which each file gets only one more. They take 16 MiB.
 pub(super) const RANGES_MAX: usize = 1 << 20;

@@ -18,12 +18,12 @@
 
 use std::io::{self, BufReader, Read, Write};
 
+use image_io::archive::{Entry, Kind, PATH_LIMIT};
 use image_io::tree::cursor::PATH_MAX;
+use image_io::{Error, Result};
 
 use super::inode::{XATTRS_MAX, xattr_size};
 use super::omissions::Omissions;
-use crate::archive::{Entry, Kind, PATH_LIMIT};
-use crate::error::{Error, Result};
 
 const END: u64 = 0;
 const ITEM: u64 = 1;

@@ -3,13 +3,13 @@
 use std::os::fd::OwnedFd;
 use std::process::{Child, Stdio};
 
+use image_io::create::{self, open_dir};
 use image_io::tree::remove::remove_directory;
 use image_io::tree::size::dir_size;
 use rustix::fs::{AtFlags, CWD, IFlags, Mode, XattrFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 
 use super::*;
-use crate::create::{self, open_dir};
 
 /// A filesystem in memory. Unmounting it deletes trees that [`TempDir`] cannot.
 struct Disk(TempDir);

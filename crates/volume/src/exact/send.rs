@@ -3,6 +3,8 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
+use image_io::Result;
+use image_io::archive::Kind;
 use image_io::tree::cursor::Cursor;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{FileType, OFlags, Stat};
@@ -14,8 +16,6 @@ use super::ranges::Ranges;
 use super::shadow::BLOCK;
 use super::walk::{Walk, walk};
 use super::wire::{BATCH, Connection, Stamp};
-use crate::archive::Kind;
-use crate::error::Result;
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
 /// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.

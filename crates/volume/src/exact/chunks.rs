@@ -7,12 +7,11 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 
+use image_io::content::DiskBudget;
 use image_io::tree::node::Node;
+use image_io::{Error, Result};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::Errno;
-
-use crate::content::DiskBudget;
-use crate::error::{Error, Result};
 
 /// The maximum size of a chunk in bytes.
 pub(super) const CHUNK: usize = 256 << 10;

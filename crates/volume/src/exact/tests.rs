@@ -7,12 +7,12 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
+use image_io::archive::{Entry, Kind, TarWriter};
+use image_io::{Error, Result};
 use proptest::prelude::*;
 use tempfile::{TempDir, tempdir};
 
 use super::*;
-use crate::archive::{Entry, Kind, TarWriter};
-use crate::error::{Error, Result};
 
 fn shell(dir: &Path, script: &str) -> String {
     let output = Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap();

@@ -7,9 +7,14 @@ use std::io::{self, Read, Seek, Write};
 use std::ops::Range;
 use std::path::Path;
 
-use image_io::entry_path::split;
+use image_io::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
+use image_io::content::DiskBudget;
+use image_io::entry_path::{c_string, split};
+use image_io::remove::remove_at;
 use image_io::tree::cursor::PATH_MAX;
+use image_io::tree::extract::{parent_error, write_error};
 use image_io::tree::node::Node;
+use image_io::{Error, Result};
 use oci::Hasher;
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
@@ -18,11 +23,6 @@ use super::chunks::{CHUNK, Content, is_zero};
 use super::inode::{create, mtime, omit_unsupported, open_root, set_metadata, set_mtime};
 use super::omissions::Omissions;
 use super::walk::walk;
-use crate::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
-use crate::content::DiskBudget;
-use crate::error::{Error, Result};
-use crate::fs_archive::extract::{parent_error, write_error};
-use crate::snapshot::{c_string, remove_at};
 
 const BLOCK: usize = 512;
 const ANNOUNCEMENT: &[u8] = b"25 comment=orca-volume/1\n";

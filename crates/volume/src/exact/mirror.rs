@@ -6,9 +6,14 @@ use std::io::Read;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use image_io::archive::{Entry, Kind};
+use image_io::content::{DiskBudget, Writeback};
+use image_io::entry_path::c_string;
 use image_io::tree::cursor::{Cursor, PATH_MAX};
+use image_io::tree::extract::write_error;
 use image_io::tree::node::Node;
 use image_io::tree::remove::{force_remove_at, unlock};
+use image_io::{Error, Result};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -17,11 +22,6 @@ use super::inode::{can_grow_to, create, describe, mtime, omit_unsupported, open_
 use super::links::LINKS_MAX;
 use super::omissions::Omissions;
 use super::walk::walk;
-use crate::archive::{Entry, Kind};
-use crate::content::{DiskBudget, Writeback};
-use crate::error::{Error, Result};
-use crate::fs_archive::extract::write_error;
-use crate::snapshot::c_string;
 
 /// Copies the tree at `from` into the empty directory `to`. Files share their blocks if the filesystem has reflinks
 /// (ioctl_ficlone(2)). The copy is not flushed to disk. If `from` is empty, `to` may have files, which are deleted.

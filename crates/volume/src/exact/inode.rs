@@ -4,19 +4,18 @@ use std::cell::Cell;
 use std::ffi::CStr;
 use std::path::Path;
 
+use image_io::archive::{Entry, Kind};
+use image_io::create::{special, times};
 use image_io::ids::check_owner;
+use image_io::tree::extract::write_error;
 use image_io::tree::node::Node;
+use image_io::tree::{IdMap, pack};
 use image_io::xattr::Attribute;
-use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, SeekFrom, Uid, XattrFlags};
+use image_io::{Error, Result, xattr};
+use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, SeekFrom, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::omissions::Omissions;
-use crate::archive::{Entry, Kind};
-use crate::create::{special, times};
-use crate::error::{Error, Result};
-use crate::fs_archive::extract::write_error;
-use crate::fs_archive::{IdMap, Root, pack};
-use crate::xattr;
 
 /// Maximum total [size](xattr_size) of a file's xattrs in bytes.
 pub(super) const XATTRS_MAX: usize = 512 << 10;
@@ -39,7 +38,11 @@ fn is_data(name: &[u8]) -> bool {
 }
 
 pub(super) fn open_root(path: &Path) -> Result<Node> {
-    Node::new(Root::open(path)?.node(b".")?).map_err(|error| Error::io("open", path.display(), error))
+    let opened = rustix::fs::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+
+    // The lookup fails for a directory that cannot be searched.
+    let root = opened.and_then(Node::new).and_then(|directory| directory.beneath(b"."));
+    root.map_err(|error| Error::io("open", path.display(), error))
 }
 
 /// Returns the entry for a file, or `None` for a socket.

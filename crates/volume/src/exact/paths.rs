@@ -3,8 +3,12 @@
 use std::ffi::{CStr, CString};
 use std::path::Path;
 
+use image_io::archive::Kind;
+use image_io::content::DiskBudget;
+use image_io::entry_path::c_string;
 use image_io::tree::node::Node;
 use image_io::tree::remove::force_remove_at;
+use image_io::{Error, Result};
 use rustix::fs::FileType;
 use rustix::io::Errno;
 
@@ -12,10 +16,6 @@ use super::chunks::CHUNK;
 use super::inode::{create, describe_reporting, omit_unsupported, open_root, set_metadata};
 use super::mirror::{copy, copy_content};
 use super::omissions::Omissions;
-use crate::archive::Kind;
-use crate::content::DiskBudget;
-use crate::error::{Error, Result};
-use crate::snapshot::c_string;
 
 /// Makes each of the relative `paths` in the tree `to` what it is in the tree `from`, and deletes it if `from` lacks
 /// it. Missing parent directories are created as they are in `from`. No symlink is followed in either tree. Nothing is

@@ -2,12 +2,11 @@
 
 use std::path::Path;
 
+use image_io::create::open_dir;
 use image_io::tree::cursor::{Cursor, PATH_MAX};
 use image_io::tree::node::Node;
 use rustix::fs::{AtFlags, FileType, Gid, Mode};
 use rustix::io::Errno;
-
-use crate::create::open_dir;
 
 /// The setgid bit, and all permissions for the group.
 const DIRECTORY_BITS: u32 = 0o2070;

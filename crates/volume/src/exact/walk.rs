@@ -6,8 +6,11 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use image_io::Result;
+use image_io::archive::{Entry, Kind};
 use image_io::tree::cursor::{Cursor, PATH_MAX, for_each_regular_file};
 use image_io::tree::node::Node;
+use image_io::tree::pack::read_error;
 use model::dockerignore::IgnoreRules;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
@@ -18,9 +21,6 @@ use super::inode::{describe, describe_reporting, open_root};
 use super::links::Links;
 use super::omissions::Omissions;
 use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES};
-use crate::archive::{Entry, Kind};
-use crate::error::Result;
-use crate::fs_archive::pack::read_error;
 
 /// The total wait for leases (fcntl(2)) after which leased files are left out. By default, the kernel revokes a lease
 /// after 45 seconds, but a process can keep taking new ones.

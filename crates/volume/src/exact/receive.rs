@@ -9,7 +9,10 @@ use std::io::{Read, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
+use image_io::archive::Entry;
+use image_io::content::DiskBudget;
 use image_io::tree::node::Node;
+use image_io::{Error, Result};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{Advice, FileType, OFlags};
 use rustix::io::Errno;
@@ -22,9 +25,6 @@ use super::ranges::{RANGES_MAX, Ranges};
 use super::send::Writers;
 use super::shadow::{BLOCK, differing_runs};
 use super::wire::{BATCH, Connection, Stamp, malformed};
-use crate::archive::Entry;
-use crate::content::DiskBudget;
-use crate::error::{Error, Result};
 
 /// Maximum number of stamps that are remembered, which take 13 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 900_000;

@@ -6,7 +6,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use image_io::archive::{Entry, Kind};
+use image_io::content::DiskBudget;
 use image_io::tree::node::Node;
+use image_io::{Error, Result};
 use model::dockerignore::IgnoreRules;
 use rustix::fs::{Mode, OFlags, SeekFrom, Stat};
 use rustix::io::Errno;
@@ -19,9 +22,6 @@ use super::mirror::Mirror;
 use super::omissions::Omissions;
 use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES, Writers};
 use super::walk::Walk;
-use crate::archive::{Entry, Kind};
-use crate::content::DiskBudget;
-use crate::error::{Error, Result};
 
 /// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 1_800_000;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::error::shorten;
+use image_io::error::shorten;
 
 /// The files and attributes that could not be copied. The caller must report them, and must not delete the original.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,8 +12,8 @@
 //! - [`send`] and [`Receiver`]: bring a copy on another machine up to date, and verify it
 //! - [`export`] and [`import`]: write and read a tar archive with a checksum
 
-mod backup;
 mod chunks;
+mod export;
 mod inode;
 mod links;
 mod mirror;
@@ -28,7 +28,7 @@ mod tests;
 mod walk;
 mod wire;
 
-pub use backup::{export, import};
+pub use export::{export, import};
 pub use mirror::{Mirror, copy};
 pub use model::dockerignore::IgnoreRules;
 pub use omissions::Omissions;
