@@ -15,6 +15,8 @@ use rustix::io::Errno;
 
 /// The maximum size of a chunk in bytes.
 pub(super) const CHUNK: usize = 256 << 10;
+/// The unit in which differences are written, in bytes.
+pub(super) const BLOCK: usize = 4096;
 /// A run of this many zero bytes can become a hole.
 const HOLE: usize = 64 << 10;
 
@@ -122,4 +124,17 @@ impl Content {
         })?;
         Ok(had_data)
     }
+}
+
+/// Returns the ranges of adjacent blocks that differ.
+pub(super) fn differing_runs(new: &[u8], old: &[u8]) -> Vec<Range<usize>> {
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    let blocks = (0..new.len()).step_by(BLOCK).map(|start| start..new.len().min(start + BLOCK));
+    for block in blocks.filter(|block| new[block.clone()] != old[block.clone()]) {
+        match runs.last_mut().filter(|last| last.end == block.start) {
+            Some(last) => last.end = block.end,
+            None => runs.push(block),
+        }
+    }
+    runs
 }

@@ -17,13 +17,12 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{Advice, FileType, OFlags};
 use rustix::io::Errno;
 
-use super::chunks::{CHUNK, Content};
+use super::chunks::{BLOCK, CHUNK, Content, differing_runs};
 use super::inode::{open_root, set_metadata};
 use super::mirror::Mirror;
 use super::omissions::Omissions;
 use super::ranges::{RANGES_MAX, Ranges};
-use super::send::Writers;
-use super::shadow::{BLOCK, differing_runs};
+use super::walk::Writers;
 use super::wire::{BATCH, Connection, Stamp, malformed};
 
 /// Maximum number of stamps that are remembered, which take 13 MiB. Further files are compared in every pass.

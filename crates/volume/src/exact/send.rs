@@ -10,26 +10,11 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{FileType, OFlags, Stat};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::chunks::{CHUNK, Content};
+use super::chunks::{BLOCK, CHUNK, Content};
 use super::inode::open_root;
 use super::ranges::Ranges;
-use super::shadow::BLOCK;
-use super::walk::{Walk, walk};
+use super::walk::{MIN_AGE, TRACKS_MAPPED_WRITES, Walk, Writers, walk};
 use super::wire::{BATCH, Connection, Stamp};
-
-/// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
-/// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
-pub(super) const TRACKS_MAPPED_WRITES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
-/// How many seconds before a pass a file must have last changed to get a stamp. A second write within the resolution
-/// of the filesystem's clock would not change the ctime.
-pub(super) const MIN_AGE: i64 = 2;
-
-/// Whether processes may write to a tree while it is sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writers {
-    Running,
-    Stopped,
-}
 
 /// Sends one pass over the tree at `root` to a [`Receiver`](super::Receiver). `is_included` selects the root's children
 /// by name.

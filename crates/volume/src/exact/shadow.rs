@@ -16,17 +16,14 @@ use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 use sys::extents::{clone_range, write_back};
 
-use super::chunks::{CHUNK, Content};
+use super::chunks::{BLOCK, CHUNK, Content, differing_runs};
 use super::inode::{mtime, open_root, set_metadata};
 use super::mirror::Mirror;
 use super::omissions::Omissions;
-use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES, Writers};
-use super::walk::Walk;
+use super::walk::{MIN_AGE, TRACKS_MAPPED_WRITES, Walk, Writers};
 
 /// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 1_800_000;
-/// The unit in which differences are written, in bytes.
-pub(super) const BLOCK: usize = 4096;
 /// The number of bytes that one call clones. A call blocks the file's writers and cannot be abandoned, and it could
 /// take minutes for a whole fragmented file.
 const CLONE_STEP: u64 = 16 << 20;
@@ -297,17 +294,4 @@ impl Update<'_> {
         })?;
         to.clear(end..range.end, old).map(drop)
     }
-}
-
-/// Returns the ranges of adjacent blocks that differ.
-pub(super) fn differing_runs(new: &[u8], old: &[u8]) -> Vec<Range<usize>> {
-    let mut runs: Vec<Range<usize>> = Vec::new();
-    let blocks = (0..new.len()).step_by(BLOCK).map(|start| start..new.len().min(start + BLOCK));
-    for block in blocks.filter(|block| new[block.clone()] != old[block.clone()]) {
-        match runs.last_mut().filter(|last| last.end == block.start) {
-            Some(last) => last.end = block.end,
-            None => runs.push(block),
-        }
-    }
-    runs
 }

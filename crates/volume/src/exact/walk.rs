@@ -20,7 +20,20 @@ use sys::extents::write_back;
 use super::inode::{describe, describe_reporting, open_root};
 use super::links::Links;
 use super::omissions::Omissions;
-use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES};
+
+/// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
+/// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
+pub(super) const TRACKS_MAPPED_WRITES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+/// How many seconds before a pass a file must have last changed to get a stamp. A second write within the resolution
+/// of the filesystem's clock would not change the ctime.
+pub(super) const MIN_AGE: i64 = 2;
+
+/// Whether processes may write to a tree while it is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writers {
+    Running,
+    Stopped,
+}
 
 /// The total wait for leases (fcntl(2)) after which leased files are left out. By default, the kernel revokes a lease
 /// after 45 seconds, but a process can keep taking new ones.
