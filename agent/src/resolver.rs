@@ -27,7 +27,7 @@ pub fn resolve_host(host: &str) -> Result<IpAddr, ResolveError> {
         return Ok(address);
     }
     let runtime = tokio::runtime::Handle::try_current()?;
-    let found = runtime.block_on(registry::lookup(host));
+    let found = runtime.block_on(http_client::dns::lookup(host));
     let found = found.map_err(ResolveError::Lookup)?;
     found.into_iter().next().ok_or(ResolveError::NoAddress)
 }

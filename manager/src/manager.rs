@@ -50,7 +50,7 @@ pub struct ManagerConfig {
     /// The swarm that the node has joined or initialized, or `None` for a standalone node.
     pub joins: Option<ClusterId>,
     /// The HTTP proxies for backup targets. `None` for a project manager, which leaves backups to the swarm.
-    pub backups: Option<registry::Proxies>,
+    pub backups: Option<http_client::Proxies>,
     /// The unlock key, if the manager's state is locked.
     pub unlock: Option<UnlockKey>,
     /// The client for an external CA.

@@ -3,10 +3,10 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use http_client::guard::NodeNetwork;
 use model::confinement::CONFINED_LABEL;
 use model::{PortSpec, Protocol, ServiceEndpoint, addresses_conflict};
 use net::netd::Reservation;
-use registry::NodeNetwork;
 
 use super::NetworkController;
 use super::host_ports::FailedPorts;

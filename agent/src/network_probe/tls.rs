@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_client::tls::Trust;
 use model::{TlsChecks, TlsTarget};
-use sys::tls::Trust;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -39,7 +39,7 @@ impl Target<'_> {
         // No server name is sent for an address.
         let unnamed = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let name = target.name.clone().map_or(Ok(unnamed), ServerName::try_from).map_err(failed)?;
-        let mut config = sys::tls::client_config(trust, Vec::new()).map_err(not_run)?;
+        let mut config = http_client::tls::client_config(trust, Vec::new()).map_err(not_run)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
 
         let stream = bounded(self.connect(None, target.port).await?, self.read_limit);

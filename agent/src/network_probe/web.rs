@@ -83,7 +83,7 @@ async fn exchange_tls(
     name: ServerName<'static>,
     request: Request<Empty<Bytes>>,
 ) -> Result<Parts, Failure> {
-    let config = sys::tls::client_config(sys::tls::Trust::Anyone, Vec::new()).map_err(not_run)?;
+    let config = http_client::tls::client_config(http_client::tls::Trust::Anyone, Vec::new()).map_err(not_run)?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
     exchange(connected.map_err(|error| failed(format!("TLS handshake: {error}")))?, request).await
 }

@@ -119,7 +119,7 @@ async fn channel(host: &DaemonTarget, prompts: ssh::Prompts) -> Result<Channel> 
         )
     })?;
 
-    let found = registry::lookup(&name).await.map_err(|error| remote(error.to_string()))?;
+    let found = http_client::dns::lookup(&name).await.map_err(|error| remote(error.to_string()))?;
     let addresses = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
     Ok(api::remote::connect(&name, addresses, identity).await?)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header;
-use registry::WebClient;
+use http_client::WebClient;
 
 use super::resolve;
 

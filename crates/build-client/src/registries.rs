@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::client::Connection;
 use api::tunnel::{self, QUEUED_CHUNKS};
 use futures::FutureExt;
-use registry::TunnelDialer;
+use http_client::connector::TunnelDialer;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

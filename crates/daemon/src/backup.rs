@@ -7,12 +7,12 @@ use std::process::ExitCode;
 use api::backup::RebuildStatus;
 use api::swarm::RebuildRequest;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use http_client::Proxies;
 use manager::BackupError;
 use manager::backup::{Backup, BackupMetadata, open};
 use manager::backups::cluster::{self, SavedCluster};
 use model::{NodeId, NodeRole, UnlockKey};
 use prost::Message;
-use registry::Proxies;
 use tonic::Status;
 
 /// An ID that no node has, so that a preview also works on a node of the original.

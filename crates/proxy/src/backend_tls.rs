@@ -4,10 +4,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use http_client::tls::Trust;
 use model::{BackendProtocol, RouteSpec};
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use sys::tls::Trust;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -44,7 +44,7 @@ impl BackendTls {
         };
         let id = short_fingerprint(&[name.to_str().as_bytes(), ca.unwrap_or_default()]);
 
-        let mut config = sys::tls::client_config(trust, Vec::new()).ok()?;
+        let mut config = http_client::tls::client_config(trust, Vec::new()).ok()?;
         // The tasks share a name, but not their sessions.
         config.resumption = Resumption::disabled();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];

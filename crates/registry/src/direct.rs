@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::client::{InsecureRegistry, Proxies, Registries, Settings};
+use http_client::Proxies;
+
+use crate::client::{InsecureRegistry, Registries, Settings};
 
 /// How long to wait for a registry that sends no data.
 const TIMEOUT: Duration = Duration::from_secs(30);

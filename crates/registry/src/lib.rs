@@ -7,18 +7,16 @@
 // The portable modules have helpers that only the modules of the feature `store` call.
 #![cfg_attr(not(feature = "store"), allow(dead_code, unused_imports))]
 
-mod body;
 mod client;
 mod direct;
 #[cfg(feature = "store")]
 pub mod server;
 
-pub use body::Body;
 pub use client::{
     CopyEndpoint, Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState,
-    NAMESPACE_PARAM, NodeNetwork, Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved,
-    Responder, Result, SERVICE_PARAM, SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient,
-    WebError, WebFile, artifact, credentials, endpoint, login, lookup, resolvers,
+    NAMESPACE_PARAM, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Responder, Result,
+    SERVICE_PARAM, SINCE_PARAM, SearchResult, Settings, TransferResult, WebFile, artifact, credentials, endpoint,
+    login,
 };
 #[cfg(feature = "store")]
 pub use client::{Peer, PullRequest, PushOptions, PushRequest};

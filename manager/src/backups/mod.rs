@@ -72,12 +72,12 @@ const TAKEOVER_DELAY: Duration = guard::CALL_TIMEOUT.saturating_mul(2);
 pub(crate) struct Runner {
     store: Arc<Store>,
     proxy: Arc<NodeProxy>,
-    http_proxies: registry::Proxies,
+    http_proxies: http_client::Proxies,
     claims: Claims,
 }
 
 impl Runner {
-    pub(crate) fn new(store: Arc<Store>, proxy: Arc<NodeProxy>, http_proxies: registry::Proxies) -> Arc<Self> {
+    pub(crate) fn new(store: Arc<Store>, proxy: Arc<NodeProxy>, http_proxies: http_client::Proxies) -> Arc<Self> {
         Arc::new(Self { store, proxy, http_proxies, claims: Claims::default() })
     }
 

@@ -35,7 +35,7 @@ fn s3(runner: &Runner, stored: &StoredTarget) -> Result<S3, backup::Error> {
 }
 
 /// Returns the files at an S3 URL.
-pub fn bucket(url: &str, access: &S3Access, proxies: &registry::Proxies) -> Result<S3, backup::Error> {
+pub fn bucket(url: &str, access: &S3Access, proxies: &http_client::Proxies) -> Result<S3, backup::Error> {
     let S3Access { access_key, secret_key, endpoint, region, path_style, ca_pem } = access.clone();
     let config = S3Config { url: url.to_owned(), endpoint, region, path_style, ca_pem, access_key, secret_key };
     S3::with_proxies(&config, proxies.clone())

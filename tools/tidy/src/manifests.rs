@@ -5,8 +5,8 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net`. The shim is the parent of every container and depends only on `runtime` and its dependencies.
-/// `daemon` assembles a node from these crates.
+/// agent drives `net`. The shim is the parent of every container and depends only on `runtime`, its dependencies,
+/// and the TLS client for its log drivers. `daemon` assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
     ("api", &["model", "sys"]),
@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-api", &["model", "api", "client", "docker-types", "oci", "request-target"]),
     ("compose", &["model", "api", "client", "compose-spec", "docker-types", "kube", "oci", "registry", "sys"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
-    ("manager", &["model", "api", "backup", "format1", "oci", "registry", "sys"]),
+    ("manager", &["model", "api", "backup", "format1", "oci", "sys", "http-client"]),
     ("format1", &[]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
@@ -25,8 +25,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
-            "model", "api", "backup", "cgroup", "net", "registry", "image", "oci", "template", "sys", "image-io",
+            "model",
+            "api",
+            "backup",
+            "cgroup",
+            "net",
+            "registry",
+            "image",
+            "oci",
+            "template",
+            "sys",
+            "image-io",
             "volume",
+            "http-client",
         ],
     ),
     (
@@ -45,20 +56,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
-    ("build-client", &["model", "api", "client", "docker-types", "image-io", "oci", "registry", "sys"]),
-    ("backup", &["api", "registry", "sys", "image-io", "volume"]),
+    ("build-client", &["model", "api", "client", "docker-types", "image-io", "oci", "registry", "sys", "http-client"]),
+    ("backup", &["api", "sys", "image-io", "volume", "http-client"]),
     ("net", &["model", "sys"]),
-    ("proxy", &["model", "request-target", "sys"]),
+    ("proxy", &["model", "request-target", "sys", "http-client"]),
     ("request-target", &[]),
+    ("http-client", &["model", "sys"]),
     ("runtime-cli", &["model", "cgroup", "runtime", "sys"]),
-    ("registry", &["model", "image", "image-io", "oci", "sys"]),
+    ("registry", &["model", "image", "image-io", "oci", "sys", "http-client"]),
     ("image", &["model", "image-io", "oci", "sys"]),
     ("image-io", &["oci", "sys"]),
     ("volume", &["model", "image-io", "oci", "sys"]),
     ("oci", &[]),
     ("cgroup", &["model", "sys"]),
     ("runtime", &["model", "cgroup", "sys"]),
-    ("shim", &["model", "cgroup", "runtime", "sys"]),
+    ("shim", &["model", "cgroup", "runtime", "sys", "http-client"]),
     ("sys", &["model"]),
     ("template", &[]),
     ("testkit", &[]),
@@ -79,6 +91,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "oci",
             "shim",
             "sys",
+            "http-client",
         ],
     ),
     (
@@ -107,6 +120,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "shim",
             "template",
             "sys",
+            "http-client",
         ],
     ),
     ("chaos-tests", &["model", "api", "manager", "agent", "net", "testkit"]),
@@ -147,6 +161,7 @@ const PORTABLE: &[&str] = &[
     "dashboard",
     "docker-types",
     "explain",
+    "http-client",
     "image-io",
     "kube",
     "model",

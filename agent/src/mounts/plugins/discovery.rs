@@ -7,9 +7,10 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use registry::{Proxies, WebClient};
+use http_client::tls::{ClientIdentity, Trust, client_config};
+use http_client::{Proxies, WebClient};
 use serde_json::Value;
-use sys::tls::{ClientIdentity, Trust, client_config, parse_certificates, read_pem, system_certificates};
+use sys::tls::{parse_certificates, read_pem, system_certificates};
 
 use super::protocol::{Endpoint, field, text};
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
+use http_client::{WebClient, WebError};
 use hyper_util::rt::TokioIo;
-use registry::{WebClient, WebError};
 use serde_json::Value;
 use tokio::net::UnixStream;
 

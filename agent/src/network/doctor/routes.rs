@@ -7,10 +7,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, header};
+use http_client::WebClient;
 use model::proxy::{ProxyBackend, ProxyConfig};
 use model::{ServiceEndpoint, ServiceId};
 use net::NodeNetns;
-use registry::WebClient;
 use tokio::net::TcpSocket;
 
 use super::{Finding, MAX_CONCURRENT_PROBES, MAX_PROBED_TASKS, NetworkController, PROBE_TIMEOUT};

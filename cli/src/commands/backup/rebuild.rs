@@ -110,7 +110,7 @@ async fn read_backup(host: &DaemonTarget, source: RebuildRequest) -> Result<Rebu
     let connected = Client::connect(host).await;
     #[cfg(feature = "daemon")]
     if !host.explicit && connected.as_ref().is_err_and(crate::client::autostart::is_daemon_down) {
-        return Ok(daemon::backup::preview_rebuild(&source, &registry::Proxies::from_environment()).await?);
+        return Ok(daemon::backup::preview_rebuild(&source, &http_client::Proxies::from_environment()).await?);
     }
 
     let mut client = connected?;

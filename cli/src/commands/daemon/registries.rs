@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use registry::{CERT_DIRS, InsecureRegistry, Proxies, Settings, endpoint};
+use http_client::Proxies;
+use registry::{CERT_DIRS, InsecureRegistry, Settings, endpoint};
 
 use crate::error::{Error, Result};
 

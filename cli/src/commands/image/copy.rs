@@ -4,9 +4,10 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::sync::Arc;
 
-use ::registry::{CopyEndpoint, Registries, TunnelDialer};
+use ::registry::{CopyEndpoint, Registries};
 use api::node::InspectImageRequest;
 use clap::Args;
+use http_client::connector::TunnelDialer;
 use image_io::layout::Layout;
 use oci::manifest::Platform;
 use oci::reference::CLUSTER_DOMAIN;

@@ -248,7 +248,7 @@ impl Frontend for Console {
     }
 
     async fn lookup(&self, name: &str) -> Vec<IpAddr> {
-        registry::lookup(name).await.unwrap_or_default()
+        http_client::dns::lookup(name).await.unwrap_or_default()
     }
 }
 

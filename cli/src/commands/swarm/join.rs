@@ -41,7 +41,7 @@ async fn resolve(managers: &[String]) -> Result<Vec<String>> {
         let port = if port.is_empty() { Some(model::CLUSTER_PORT) } else { port.parse().ok() };
         let invalid = |reason: String| Error::Flag { flag: "the manager's address", value: text.clone(), reason };
         let port = port.ok_or_else(|| invalid("expected HOST[:PORT]".into()))?;
-        let addresses = registry::lookup(name).await.map_err(|error| invalid(error.to_string()))?;
+        let addresses = http_client::dns::lookup(name).await.map_err(|error| invalid(error.to_string()))?;
         found.extend(addresses.into_iter().map(|address| SocketAddr::new(address, port).to_string()));
     }
     Ok(found)

@@ -2,10 +2,10 @@
 
 use api::client::NOT_A_MANAGER;
 use api::types::NamedAlertTarget;
+use http_client::Proxies;
 use manager::store::{Store, now};
 use manager::worker_input::alerts::bound;
 use model::{Alert, AlertKind, AlertLog, AlertRecord, AlertTarget, Timestamp};
-use registry::Proxies;
 use tokio::task::JoinSet;
 use tonic::Status;
 

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use api::client::{Connection, Transport};
 use api::control::ListAlertsRequest;
+use http_client::Proxies;
 use manager::Manager;
 use manager::raft::Leadership;
 use manager::state::Command;
 use manager::store::now;
 use model::access::{Principal, Role};
 use model::{Alert, AlertKind, AlertLog, Alerts, NodeConditions};
-use registry::Proxies;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{Request, Uri};
+use http_client::{Proxies, WebClient};
 use lettre::address::Envelope;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
@@ -17,7 +18,6 @@ use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParam
 use lettre::transport::smtp::extension::ClientId;
 use manager::worker_input::sanitize_line;
 use model::{AlertTarget, AlertTargetKind};
-use registry::{Proxies, WebClient};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -175,7 +175,7 @@ async fn connect(target: &AlertTarget) -> Result<AsyncSmtpConnection, Failure> {
 
     // lettre would resolve a name with glibc, which is not safe in a static binary.
     let port = url.port_u16().unwrap_or(default_port);
-    let found = registry::lookup(host).await?;
+    let found = http_client::dns::lookup(host).await?;
     let addresses = Vec::from_iter(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
 
     // Some relays reject lettre's default greeting, `[127.0.0.1]`.

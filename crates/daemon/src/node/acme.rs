@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
+use http_client::{Proxies, WebClient};
 use manager::certificates::{Connect, Transport};
-use registry::{Proxies, WebClient};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,10 +33,10 @@ impl Connect for Connector {
     }
 
     async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, String> {
-        registry::lookup(host).await.map_err(|error| error.to_string())
+        http_client::dns::lookup(host).await.map_err(|error| error.to_string())
     }
 
     async fn resolvers(&self) -> Vec<IpAddr> {
-        registry::resolvers().await
+        http_client::resolvers().await
     }
 }

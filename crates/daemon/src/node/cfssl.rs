@@ -8,10 +8,10 @@ use agent::managers::ManagerEndpoints;
 use api::tls::Identity;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
+use http_client::tls::{ClientIdentity, Trust};
+use http_client::{Proxies, WebClient, WebError};
 use manager::ca::external::{Signer, SignerError, SigningRequest};
-use registry::{Proxies, WebClient, WebError};
 use serde_json::{Value, json};
-use sys::tls::{ClientIdentity, Trust};
 use tokio::sync::watch;
 
 /// The timeout for a signing request. The node that requested the certificate is blocked until the request ends.
@@ -49,7 +49,7 @@ async fn post(identity: Option<&Identity>, order: &SigningRequest) -> Result<Res
     let identity = identity.map(|own| ClientIdentity::parse(own.cert.as_bytes(), own.key.as_bytes())).transpose();
     let identity = identity.map_err(|error| SignerError::Transport(error.into()))?;
     let trust = Trust::Certificates(sys::tls::parse_certificates(order.ca.as_bytes()));
-    let config = sys::tls::client_config(trust, identity.into_iter().collect());
+    let config = http_client::tls::client_config(trust, identity.into_iter().collect());
     let config = config.map_err(|error| SignerError::Transport(error.into()))?;
     // Some servers close the connection without a TLS close_notify. A truncated response fails to parse later.
     let client = WebClient::with_tls(config, Proxies::default()).allow_truncation();

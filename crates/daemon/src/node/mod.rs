@@ -119,7 +119,7 @@ pub struct NodeConfig {
     /// Whether the daemon only serves the API and performs removals (ADR 91).
     pub safe_mode: bool,
     /// The proxies for requests to an ACME server.
-    pub proxies: registry::Proxies,
+    pub proxies: http_client::Proxies,
 }
 
 /// This node's cluster membership, and the manager and listener that it runs.
@@ -132,7 +132,7 @@ pub struct ClusterNode {
     /// The highest feature level that this node's manager supports.
     feature_level: u32,
     safe_mode: bool,
-    proxies: registry::Proxies,
+    proxies: http_client::Proxies,
     files: StateFiles,
     /// The node's private key, cached after it is first loaded.
     key: parking_lot::Mutex<Option<NodeKey>>,
@@ -514,7 +514,7 @@ impl ClusterNode {
     }
 
     /// Returns the proxies for requests to servers outside the cluster.
-    pub fn proxies(&self) -> registry::Proxies {
+    pub fn proxies(&self) -> http_client::Proxies {
         self.proxies.clone()
     }
 

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http_body_util::{BodyExt, StreamBody};
+use http_client::body::{Body, file_range_body};
+use http_client::connector::TunnelDialer;
 use hyper::body::Frame;
 use image_io::content::ContentStore;
 use image_io::layout::{Layout, LayoutRef};
@@ -16,13 +18,11 @@ use oci::reference::Reference;
 use url::Url;
 
 use super::documents::{media_type, tag, tag_or_digest};
-use super::proxy::TunnelDialer;
 use super::repository::{Document, Repository};
 use super::resume::ResumedBody;
 use super::retry::wait_before_retry;
 use super::upload::{BlobUpload, watch_for_stall};
 use super::{Registries, RemoteRef, Result, blocking, transfer};
-use crate::body::{Body, file_range_body};
 
 /// The source or destination of an image copy.
 #[derive(Clone)]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use http_client::connector::TunnelDialer;
 use oci::manifest::Descriptor;
 use oci::reference::Reference;
 use url::Url;
 
 use super::http::HttpClient;
-use super::proxy::TunnelDialer;
 use super::repository::{Document, Repository};
 use super::{Error, Registries, RemoteRef, Result};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use http_client::guard::Refusal;
 use oci::Digest;
 use oci::reference::Reference;
 use url::Url;
 
-use super::egress::Refusal;
 use super::endpoint::authority;
 
 /// Shorthand for results of registry operations.

@@ -1,30 +1,28 @@
 //! The HTTP client for registries: HTTP/1.1 over TCP or TLS, with timeouts and response size limits.
 
 use std::collections::HashMap;
-use std::error::Error as StdError;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, LOCATION, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use http_client::Proxies;
+use http_client::body::{Body, empty, full};
+use http_client::connector::{CONNECT_TIMEOUT, Connector, PooledClient, TunnelDialer};
+use http_client::dns::{DnsResolver, is_private};
+use http_client::error_chain::{error_chain, find_cause};
+use http_client::guard::{Refusal, is_metadata};
 use hyper::body::{Bytes, Frame, Incoming};
 use parking_lot::Mutex;
 use url::Url;
 
-use super::dns::{DnsResolver, is_private};
-use super::egress::{Egress, Refusal, is_listed, is_metadata};
+use super::egress::{Egress, is_listed};
 use super::endpoint::{authority, display_url, redirect};
 use super::peer_selection::MinimumRate;
-use super::proxy::{Connector, PooledClient, TunnelDialer};
-use super::proxy_rules::Proxies;
 use super::throughput::RateMeter;
 use super::{Error, Responder, Result, Settings, backoff, endpoint, error_body, tls};
-use crate::body::{Body, empty, full};
 
-/// Timeout for connecting to a registry.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to another node of the cluster.
 const NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may be silent. A response timeout would not do, because a node may take minutes to copy an image.
@@ -434,42 +432,4 @@ fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error
         _ if error.is_connect() => Error::Connect { host, reason: error_chain(error) },
         _ => Error::Interrupted { host, what: format!("the response to {}", url.path()), reason: error_chain(error) },
     }
-}
-
-/// Finds an error of type `E` in an error's chain of causes.
-fn find_cause<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a E> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(found) = error.downcast_ref::<E>() {
-            return Some(found);
-        }
-        // `io::Error::source` skips the wrapped error, so inspect it directly.
-        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        if let Some(found) = inner.and_then(|inner| find_cause::<E>(inner)) {
-            return Some(found);
-        }
-        next = error.source();
-    }
-    None
-}
-
-/// Formats an error and its causes on one line.
-pub fn error_chain(error: &(dyn StdError + 'static)) -> String {
-    if let Some(error) = find_cause::<rustls::Error>(error) {
-        return sys::tls::describe(error);
-    }
-
-    // The message of hyper's client is only the name of a variant.
-    let cause = error.source().filter(|_| error.is::<hyper_util::client::legacy::Error>());
-    let mut texts: Vec<String> = Vec::new();
-    let mut next = cause.or(Some(error));
-    while let Some(error) = next {
-        let text = error.to_string();
-        // Some errors already include the message of their cause.
-        if texts.last().is_none_or(|last| !last.contains(&text)) {
-            texts.push(text);
-        }
-        next = error.source();
-    }
-    texts.join(": ")
 }

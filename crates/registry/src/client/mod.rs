@@ -7,13 +7,12 @@
 //! | [`backoff`] | pure | retry delays |
 //! | [`credentials`] | pure | Docker's `config.json` |
 //! | [`login`] | I/O | `config.json` on disk, and credential helpers |
-//! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
-//! | `name_service`, `proxy_rules` | I/O | Go's rules for the hosts file, `resolv.conf` and the proxy variables |
+//! | `tls`, `http` | I/O | certificates; requests with timeouts and size limits |
 //! | `egress` | I/O | the addresses that the operator's and a deployer's requests may reach |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
 //! | `cache`, `schema2` | I/O | the manifests that a node has; the fallback for registries that refuse OCI manifests |
 //! | `documents`, [`artifact`] | I/O | single manifests; OCI artifacts |
-//! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTP servers |
+//! | `download` | I/O | plain HTTP downloads |
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
 //! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
 //! | [`resume`], `upload` | I/O | resuming interrupted downloads and uploads |
@@ -35,7 +34,6 @@ mod cache;
 mod challenge;
 mod copy;
 pub mod credentials;
-mod dns;
 mod documents;
 mod download;
 mod egress;
@@ -46,13 +44,10 @@ mod http;
 mod inspect;
 pub mod login;
 mod multi_source;
-mod name_service;
 mod peer_selection;
 #[cfg(feature = "store")]
 mod peers;
 mod progress;
-mod proxy;
-mod proxy_rules;
 #[cfg(feature = "store")]
 mod pull;
 #[cfg(feature = "store")]
@@ -74,37 +69,34 @@ mod throughput;
 mod tls;
 mod transfer;
 mod upload;
-mod web;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_client::Proxies;
+use http_client::connector::TunnelDialer;
+use http_client::guard::NodeNetwork;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use url::Url;
 
 pub use copy::CopyEndpoint;
 pub use credentials::Credentials;
-pub use dns::lookup;
 pub use download::WebFile;
-pub use egress::{NodeNetwork, Refusal, Requester};
+pub use egress::Requester;
 pub use endpoint::InsecureRegistry;
 pub use error::{Error, Responder, Result};
 pub use inspect::{RemoteImage, SearchResult};
-pub use name_service::resolvers;
 #[cfg(feature = "store")]
 pub use peers::Peer;
 pub use progress::{Event, LayerState, Reporter, TransferResult};
-pub use proxy::TunnelDialer;
-pub use proxy_rules::Proxies;
 #[cfg(feature = "store")]
 pub use pull::PullRequest;
 #[cfg(feature = "store")]
 pub use push::{PushOptions, PushRequest};
 pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SERVICE_PARAM, SINCE_PARAM};
-pub use web::{WebClient, WebError};
 
 use oci::Digest;
 use oci::manifest::{Manifest, Platform, platforms};

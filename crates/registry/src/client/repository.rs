@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use http_client::body::{Body, empty};
 use hyper::body::Incoming;
 #[cfg(feature = "store")]
 use image::catalog::{ClusterTags, TagRecord, Writer};
@@ -30,7 +31,6 @@ use super::endpoint::{self, Endpoint, authority, join, resource};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo, retry_after, timeout_message};
 use super::retry::{retry_up_to, with_retries};
 use super::{Credentials, Error, Responder, Result, backoff, range};
-use crate::body::{Body, empty};
 
 /// The accepted manifest media types, newest format first.
 const MANIFEST_TYPES: [&str; 4] = [MEDIA_MANIFEST, MEDIA_INDEX, MEDIA_DOCKER_MANIFEST, MEDIA_DOCKER_LIST];
@@ -727,9 +727,11 @@ fn next_page(value: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use http_client::Proxies;
+
     use super::*;
+    use crate::client::Settings;
     use crate::client::http::PRIVATE_REDIRECT;
-    use crate::client::{Proxies, Settings};
 
     #[tokio::test]
     async fn public_registry_cannot_redirect_to_private_address() {

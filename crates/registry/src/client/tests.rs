@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use ::http::Method;
 use futures::FutureExt;
+use http_client::body::empty;
 use image::catalog::ImageUsers;
 use image::layout::{Layout, LayoutRef};
 use image::store::ImportOptions;
@@ -26,7 +27,6 @@ use super::endpoint::Endpoint;
 use super::http::{HttpClient, HttpRequest, PRIVATE_REDIRECT};
 use super::repository::Repository;
 use super::*;
-use crate::body::empty;
 use crate::server::LocalServer;
 use crate::server::hosted::tests::{reporter, serve};
 

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use http_client::tls::{ClientIdentity, Trust, client_config};
 use rustls::ClientConfig;
-use sys::tls::{ClientIdentity, Trust, client_config, parse_certificates, read_pem, system_certificates};
+use sys::tls::{parse_certificates, read_pem, system_certificates};
 
 use super::{Error, Result};
 

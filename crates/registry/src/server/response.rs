@@ -4,11 +4,11 @@ use std::fs::File;
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use http_client::body::{Body, empty, file_range_body, full};
 use oci::Digest;
 use serde_json::json;
 
 use super::route::{self, ByteRange, RouteError};
-use crate::body::{Body, empty, file_range_body, full};
 use crate::client::repository::DIGEST_HEADER;
 
 /// An HTTP response of a registry server.

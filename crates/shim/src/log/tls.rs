@@ -5,13 +5,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use http_client::tls::{ClientIdentity, Trust, client_config};
 use model::shim::LogTls;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
-use sys::tls::{self, ClientIdentity, Trust};
+use sys::tls;
 
 use super::connection::SendStatus;
 
@@ -186,5 +187,5 @@ fn config(options: &LogTls) -> io::Result<ClientConfig> {
     };
 
     let identities = options.client.iter().map(|(cert, key)| ClientIdentity::read(cert, key));
-    tls::client_config(trust, identities.collect::<io::Result<_>>()?).map_err(invalid)
+    client_config(trust, identities.collect::<io::Result<_>>()?).map_err(invalid)
 }

@@ -1,13 +1,7 @@
-//! The TLS client for servers outside the cluster. It follows Go's `crypto/tls`, with which users have tested their
-//! certificates (ADR 98).
+//! What all TLS clients and servers share: the cryptography, certificate files and the texts of errors.
 
-mod ecdsa;
 mod error;
-mod identity;
 mod pem;
-#[cfg(test)]
-mod tests;
-mod verify;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,14 +10,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 
-pub use error::describe;
-pub use identity::{ClientIdentity, IdentityError};
+pub use error::{Rejection, describe};
 pub use pem::{DamagedPem, check_pem, parse_certificates, parse_chain, parse_private_key};
-pub use verify::Trust;
 
 /// Maximum number of bytes read from a certificate or key file.
 const FILE_MAX: u64 = 4 << 20;
@@ -43,20 +34,6 @@ const SYSTEM_DIRS: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but deny.toml bans the alternative")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-/// Builds the configuration of a client. It presents the first of `identities` that the server can accept.
-///
-/// # Errors
-/// Fails if the TLS library supports no protocol version.
-#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
-pub fn client_config(trust: Trust, identities: Vec<ClientIdentity>) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(provider());
-    Ok(builder
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(trust))
-        .with_client_cert_resolver(Arc::new(identity::Identities(identities))))
 }
 
 /// Reads the certificates that the host trusts, and skips unreadable files. `SSL_CERT_FILE` replaces only the system's

@@ -50,3 +50,45 @@ pub fn parse_chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, DamagedPe
     let is_valid = chain.iter().all(|der| x509_parser::parse_x509_certificate(der).is_ok());
     if is_valid { Ok(chain) } else { Err(DamagedPem) }
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertifiedKey, KeyPair};
+
+    use super::*;
+
+    fn certificate(name: &str) -> CertifiedKey<KeyPair> {
+        rcgen::generate_simple_self_signed([name.to_owned()]).unwrap()
+    }
+
+    #[test]
+    fn chain_is_read_whole_or_refused() {
+        let ca = certificate("ca").cert;
+        let CertifiedKey { cert: site, signing_key } = certificate("site");
+        let (first, second) = (site.pem(), ca.pem());
+        for text in [format!("{}{second}", first.trim_end()), format!("\u{feff}{first}\u{feff}{second}")] {
+            assert_eq!(parse_chain(text.as_bytes()), Ok(vec![site.der().clone(), ca.der().clone()]));
+        }
+
+        let without_line = |index: usize| {
+            let mut lines: Vec<&str> = second.lines().collect();
+            lines.remove(index);
+            lines.join("\n")
+        };
+        let utf16: String = second.chars().flat_map(|c| [c, '\0']).collect();
+        for damaged in [without_line(0), without_line(2), without_line(second.lines().count() - 1), utf16] {
+            let text = format!("{first}{damaged}");
+            assert_eq!(parse_chain(text.as_bytes()), Err(DamagedPem));
+            assert_eq!(&parse_certificates(text.as_bytes())[0], site.der());
+        }
+
+        assert!(parse_private_key(format!("\u{feff}{}", signing_key.serialize_pem()).as_bytes()).is_some());
+    }
+
+    #[test]
+    fn damaged_pem_section_is_skipped() {
+        let ca = certificate("ca").cert;
+        let text = format!("note\n-----BEGIN CERTIFICATE-----\n!\n{}", ca.pem().replace('\n', "\r\n"));
+        assert_eq!(parse_certificates(text.as_bytes()), vec![ca.der().clone()]);
+    }
+}

@@ -9,10 +9,10 @@ use api::swarm::RebuildRequest;
 use backup::job::{Init, ListSnapshots, Snapshot};
 use backup::{Directory, Error, ErrorKind, Password, Prefix, SharedStore};
 use bytes::Bytes;
+use http_client::Proxies;
 use model::{BackupOwner, BackupRepository, ClusterId, NodeId, SurvivingVolumes, Timestamp};
 use oci::Digest;
 use prost::Message;
-use registry::Proxies;
 use tokio::sync::mpsc;
 use tonic::Status;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
+use http_client::body::empty;
 use image::{Store, Unpacker};
 use oci::Digest;
 use oci::manifest::{Descriptor, Platform};
@@ -12,7 +13,6 @@ use url::Url;
 
 use super::scripted::{Request, Server, content, json, response};
 use super::{Image, image, reporter, settings};
-use crate::body::empty;
 use crate::client::auth::Auth;
 use crate::client::endpoint::DOWNGRADE;
 use crate::client::http::HttpClient;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_client::guard::{NodeNetwork, Refusal};
 use image::{Store, Unpacker};
 use model::access::Scope;
 use oci::manifest::Platform;
@@ -16,7 +17,7 @@ use super::{image, reporter, settings};
 use crate::client::egress::Egress;
 use crate::client::endpoint::{endpoints, parse_mirror};
 use crate::client::http::{HttpClient, HttpRequest};
-use crate::client::{Error, NodeNetwork, PullRequest, Refusal, Registries, Requester, Result, Settings};
+use crate::client::{Error, PullRequest, Registries, Requester, Result, Settings};
 
 /// A node with the address 192.0.2.1, on which a deployer publishes port 5000.
 struct Node;

@@ -1,6 +1,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
+use http_client::Proxies;
 use image::Store;
 use image::snapshot::Unpacker;
 use oci::Digest;
@@ -8,9 +9,7 @@ use oci::manifest::Platform;
 use oci::reference::Reference;
 
 use super::*;
-use crate::client::{
-    CopyEndpoint, Credentials, Proxies, PullRequest, PushRequest, Registries, RemoteRef, Reporter, Settings,
-};
+use crate::client::{CopyEndpoint, Credentials, PullRequest, PushRequest, Registries, RemoteRef, Reporter, Settings};
 
 /// Starts a registry on a loopback port.
 pub(crate) async fn serve(dir: &Path) -> (Arc<Registry>, SocketAddr) {

@@ -50,7 +50,7 @@ impl Proxies {
     }
 
     /// Returns the proxy for `uri`. Loopback hosts never use a proxy.
-    pub(super) fn proxy_for(&self, uri: &Uri) -> Option<Proxy> {
+    pub(crate) fn proxy_for(&self, uri: &Uri) -> Option<Proxy> {
         let proxy = Proxy::parse(if uri.scheme_str()? == "https" { &self.https } else { &self.http })?;
         let host = uri.host()?.trim_matches(['[', ']']).to_lowercase();
         let mut exemptions = ["localhost", "127.0.0.0/8", "::1"].into_iter().chain(self.no_proxy.split(','));

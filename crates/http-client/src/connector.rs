@@ -24,11 +24,14 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tower_service::Service;
 
-use super::dns::{DnsResolver, FixedAddresses};
-use super::egress::{Guard, MAX_ADDRESSES, Refusal};
-use super::http::error_chain;
-use super::proxy_rules::{Proxies, Proxy, port_of};
 use crate::body::Body;
+use crate::dns::{DnsResolver, FixedAddresses};
+use crate::error_chain::error_chain;
+use crate::guard::{Guard, MAX_ADDRESSES, Refusal};
+use crate::proxies::{Proxies, Proxy, port_of};
+
+/// Timeout for connecting to a server.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for looking up a name that a proxy resolves too. A host behind a proxy may have no working DNS.
 const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -228,31 +231,5 @@ impl Write for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_shutdown(cx)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use url::Url;
-
-    use super::*;
-    use crate::client::egress::{Egress, Requester};
-
-    #[tokio::test]
-    async fn proxy_gives_a_deployer_no_other_addresses() {
-        let egress = Egress { requester: Requester::Confined(Default::default()), ..Egress::default() };
-        for (url, expected) in [
-            ("http://r.test/", Refusal::PlainProxy),
-            ("https://169.254.169.254/", Refusal::Metadata),
-            ("https://0.0.0.0/", Refusal::Internal),
-        ] {
-            let proxies = Proxies { http: "plain:3128".into(), https: "tls:8080".into(), ..Proxies::default() };
-            let tls = sys::tls::client_config(sys::tls::Trust::Anyone, Vec::new()).unwrap();
-            let mut connector = Connector::new(DnsResolver::default(), proxies, Duration::from_secs(1), tls);
-            connector.guard = Some(egress.guard(&Url::parse(url).unwrap(), false));
-
-            let error = connector.call(url.parse::<Uri>().unwrap()).await.err().unwrap();
-            assert_eq!(error.to_string(), expected.to_string());
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP bodies, used by both the client and the servers.
+//! HTTP bodies, for requests and for the responses of servers.
 
 use std::fs::File;
 use std::io;

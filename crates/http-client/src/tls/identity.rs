@@ -8,10 +8,10 @@ use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::sign::{CertifiedKey, SigningKey};
+use sys::tls::{parse_certificates, parse_private_key, read_pem};
 
 use super::ecdsa::P521Key;
 use super::verify::parse;
-use super::{parse_certificates, parse_private_key, read_pem};
 
 /// The reason why a certificate and a key cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

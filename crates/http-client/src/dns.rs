@@ -1,5 +1,5 @@
-//! DNS resolution of registry hosts. Avoids the C library's resolver, which can load modules that crash a statically
-//! linked binary (rust-lang/rust#100711).
+//! Resolves host names. Avoids the C library's resolver, which can load modules that crash a statically linked binary
+//! (rust-lang/rust#100711).
 
 use std::future::Future;
 use std::io;
@@ -13,8 +13,8 @@ use model::IpSubnet;
 use tokio::sync::OnceCell;
 use tower_service::Service;
 
-use super::egress::destination;
-use super::name_service::{NameServers, local_addresses};
+use crate::guard::destination;
+use crate::name_service::{NameServers, local_addresses};
 
 /// A resolver for one operation. It reads `/etc/hosts` for each lookup, and `/etc/resolv.conf` for the first query.
 #[derive(Clone, Default)]

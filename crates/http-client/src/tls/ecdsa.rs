@@ -27,7 +27,7 @@ static ONLY_IN_CERTIFICATES: [AnyAlgorithm; 2] = [&P521_SHA256, &P521_SHA384];
 
 /// The signature algorithms of ring, and those of this module.
 pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let base = super::provider().signature_verification_algorithms;
+    let base = sys::tls::provider().signature_verification_algorithms;
     let all = [base.all, WITH_SHA512.as_slice(), ONLY_IN_CERTIFICATES.as_slice()].concat();
     let mut mapping = base.mapping.to_vec();
     mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, WITH_SHA512.as_slice()));

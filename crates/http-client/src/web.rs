@@ -1,4 +1,4 @@
-//! An HTTP client for small requests to servers other than registries. It shares their DNS and proxy support.
+//! An HTTP client for small requests and responses, which it holds in memory.
 
 use std::time::Duration;
 
@@ -6,13 +6,14 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Bytes;
 use rustls::ClientConfig;
-use sys::tls::{Trust, client_config, parse_certificates, system_certificates};
+use sys::tls::{parse_certificates, system_certificates};
 
-use super::dns::DnsResolver;
-use super::http::{CONNECT_TIMEOUT, error_chain};
-use super::proxy::{Connector, PooledClient};
-use super::proxy_rules::Proxies;
 use crate::body::full;
+use crate::connector::{CONNECT_TIMEOUT, Connector, PooledClient};
+use crate::dns::DnsResolver;
+use crate::error_chain::error_chain;
+use crate::proxies::Proxies;
+use crate::tls::{Trust, client_config};
 
 const RESPONSE_MAX: usize = 256 << 10;
 

@@ -9,6 +9,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
+use sys::tls::describe;
 
 use super::*;
 
@@ -156,35 +157,4 @@ fn client_presents_the_certificate_that_the_server_asks_for() {
     assert_eq!(&both.resolve(&[], &schemes).unwrap().cert[0], first.der());
     assert_eq!(&both.resolve(&[issuer], &schemes).unwrap().cert[0], second.der());
     assert!(both.resolve(&[b"unknown".as_slice()], &schemes).is_none());
-}
-
-#[test]
-fn chain_is_read_whole_or_refused() {
-    let ca = party("ca", None, &[CA]);
-    let site = party("site", Some(&ca), &[]);
-    let (first, second) = (site.pem(), ca.pem());
-    for text in [format!("{}{second}", first.trim_end()), format!("\u{feff}{first}\u{feff}{second}")] {
-        assert_eq!(parse_chain(text.as_bytes()), Ok(vec![site.der().clone(), ca.der().clone()]));
-    }
-
-    let without_line = |index: usize| {
-        let mut lines: Vec<&str> = second.lines().collect();
-        lines.remove(index);
-        lines.join("\n")
-    };
-    let utf16: String = second.chars().flat_map(|c| [c, '\0']).collect();
-    for damaged in [without_line(0), without_line(2), without_line(second.lines().count() - 1), utf16] {
-        let text = format!("{first}{damaged}");
-        assert_eq!(parse_chain(text.as_bytes()), Err(DamagedPem));
-        assert_eq!(&parse_certificates(text.as_bytes())[0], site.der());
-    }
-
-    assert!(parse_private_key(format!("\u{feff}{}", site.key().serialize_pem()).as_bytes()).is_some());
-}
-
-#[test]
-fn damaged_pem_section_is_skipped() {
-    let ca = party("ca", None, &[CA]);
-    let text = format!("note\n-----BEGIN CERTIFICATE-----\n!\n{}", ca.pem().replace('\n', "\r\n"));
-    assert_eq!(parse_certificates(text.as_bytes()), vec![ca.der().clone()]);
 }

@@ -10,12 +10,12 @@ use rustls::pki_types::{
 };
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use sys::tls::Rejection;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Version;
 
 use super::ecdsa::ALGORITHMS;
-use super::error::Rejection;
 
 /// The number of a certificate's names that an error lists.
 const NAMES_SHOWN: usize = 10;
