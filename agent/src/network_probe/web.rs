@@ -8,7 +8,6 @@ use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
 use http::response::Parts;
 use http::{HeaderName, HeaderValue, Request};
 use http_body_util::{BodyExt, Empty};
-use hyper_util::rt::TokioIo;
 use model::HttpProbe;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -88,20 +87,12 @@ async fn exchange_tls(
     exchange(connected.map_err(|error| failed(format!("TLS handshake: {error}")))?, request).await
 }
 
-#[expect(clippy::disallowed_methods, reason = "the web client cannot use a socket of another namespace")]
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Empty<Bytes>>,
 ) -> Result<Parts, Failure> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake::<_, Empty<Bytes>>(TokioIo::new(stream)).await.map_err(failed)?;
-
-    // Dropping the set closes the connection, also after a timeout.
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(connection);
-
     // Only the status counts, but a server whose response is left unread logs a connection reset.
-    let (head, mut body) = sender.send_request(request).await.map_err(failed)?.into_parts();
+    let (head, mut body) = http_client::exchange(stream, request).await.map_err(failed)?.into_parts();
     while let Some(Ok(_)) = body.frame().await {}
     Ok(head)
 }

@@ -2,6 +2,7 @@
 //! as Go programs such as Docker do.
 //!
 //! - [`WebClient`]: sends a request, and reads the whole response
+//! - [`exchange()`]: sends a request over a stream that is already open
 //! - [`connector`]: opens connections, directly or through one of the [`Proxies`], for a client with its own rules
 //! - [`guard`]: the addresses that such a connection may reach
 //! - [`dns`]: resolves host names
@@ -13,12 +14,14 @@ pub mod body;
 pub mod connector;
 pub mod dns;
 pub mod error_chain;
+mod exchange;
 pub mod guard;
 mod name_service;
 mod proxies;
 pub mod tls;
 mod web;
 
+pub use exchange::{ResponseBody, exchange};
 pub use name_service::resolvers;
 pub use proxies::Proxies;
 pub use web::{WebClient, WebError};

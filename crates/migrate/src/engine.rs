@@ -8,8 +8,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Method, Request};
 use http_body_util::{BodyExt, Either, Full};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
+use http_client::ResponseBody;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
@@ -25,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// The seconds to wait for a container whose stop timeout is unlimited.
 const UNLIMITED_STOP: u64 = 3600;
 
-type Body = Either<Full<Bytes>, Incoming>;
+type Body = Either<Full<Bytes>, ResponseBody>;
 
 /// Docker's daemon or Orca's. Requests have no version, so each daemon uses its newest.
 pub struct Engine {
@@ -90,17 +89,13 @@ impl Engine {
         serde_json::from_slice(&reply).map_err(|error| self.lost(error))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the web client does not connect to Unix sockets")]
-    async fn send(&self, method: Method, path: &str, body: Body) -> Result<Incoming> {
-        let stream = TokioIo::new(UnixStream::connect(&self.socket).await.map_err(|error| self.lost(error))?);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake::<_, Body>(stream).await.map_err(|error| self.lost(error))?;
-        tokio::spawn(connection);
+    async fn send(&self, method: Method, path: &str, body: Body) -> Result<ResponseBody> {
+        let stream = UnixStream::connect(&self.socket).await.map_err(|error| self.lost(error))?;
 
         let kind = if matches!(body, Either::Left(_)) { "application/json" } else { "application/x-tar" };
         let head = Request::builder().method(&method).uri(path).header(HOST, "localhost").header(USER_AGENT, AGENT);
         let request = head.header(CONTENT_TYPE, kind).body(body).map_err(|error| self.lost(error))?;
-        let response = sender.send_request(request).await.map_err(|error| self.lost(error))?;
+        let response = http_client::exchange(stream, request).await.map_err(|error| self.lost(error))?;
 
         // Status 304 means that a container already has the requested state.
         let status = response.status().as_u16();
@@ -113,7 +108,7 @@ impl Engine {
         Err(Error::Request { engine: self.name, request: format!("{method} {path}"), status, message })
     }
 
-    async fn read(&self, body: Incoming) -> Result<Bytes> {
+    async fn read(&self, body: ResponseBody) -> Result<Bytes> {
         Ok(body.collect().await.map_err(|error| self.lost(error))?.to_bytes())
     }
 

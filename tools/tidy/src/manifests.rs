@@ -21,7 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("format1", &[]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
-    ("migrate", &["model", "docker-types", "sys", "image-io", "volume"]),
+    ("migrate", &["model", "docker-types", "sys", "image-io", "volume", "http-client"]),
     (
         "agent",
         &[

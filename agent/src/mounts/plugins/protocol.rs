@@ -8,7 +8,6 @@ use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use http_client::{WebClient, WebError};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
@@ -73,17 +72,9 @@ fn no_response(error: impl ToString) -> Failure {
     Failure::NoResponse(error.to_string())
 }
 
-#[expect(clippy::disallowed_methods, reason = "the web client does not connect to Unix sockets")]
 async fn send_to_socket(socket: &Path, request: Request<Bytes>) -> Result<Response<Bytes>, Failure> {
-    let stream = TokioIo::new(UnixStream::connect(socket).await.map_err(unavailable)?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake::<_, Full<Bytes>>(stream).await.map_err(unavailable)?;
-
-    // Dropping the set closes the connection, also after a timeout.
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(connection);
-
-    let (head, body) = sender.send_request(request.map(Full::new)).await.map_err(no_response)?.into_parts();
+    let stream = UnixStream::connect(socket).await.map_err(unavailable)?;
+    let (head, body) = http_client::exchange(stream, request.map(Full::new)).await.map_err(no_response)?.into_parts();
     let body = Limited::new(body, RESPONSE_MAX).collect().await.map_err(no_response)?;
     Ok(Response::from_parts(head, body.to_bytes()))
 }
