@@ -1,7 +1,6 @@
 //! The names of a repository's files.
 
-use ring::digest::{SHA256, digest};
-use rustic_core::Id;
+use crate::id::Id;
 
 pub const CONFIG: &str = "config";
 /// The directory for files that would make restic fail, but that may help a person to recover data.
@@ -30,30 +29,12 @@ impl FileKind {
     }
 
     pub fn name(self, id: Id) -> String {
-        let hex = id.to_hex();
-        let hex = hex.as_str();
+        let hex = id.to_string();
         if self == Self::Pack { format!("data/{}/{hex}", &hex[..2]) } else { format!("{}/{hex}", self.directory()) }
     }
 
     /// Reverses [`Self::name`].
     pub fn parse(self, name: &str) -> Option<Id> {
-        parse_id(name.rsplit('/').next()?).filter(|id| self.name(*id) == name)
+        Id::parse(name.rsplit('/').next()?).filter(|id| self.name(*id) == name)
     }
-}
-
-pub fn parse_id(text: &str) -> Option<Id> {
-    let mut bytes = [0; 32];
-    hex::decode_to_slice(text, &mut bytes).ok()?;
-    Some(Id::new(bytes))
-}
-
-pub fn id_text(id: Id) -> String {
-    id.to_hex().as_str().to_owned()
-}
-
-/// Returns the ID of a file or blob with this content.
-pub fn hash(data: &[u8]) -> Id {
-    let mut bytes = [0; 32];
-    bytes.copy_from_slice(digest(&SHA256, data).as_ref());
-    Id::new(bytes)
 }

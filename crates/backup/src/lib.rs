@@ -9,6 +9,7 @@
 
 mod child;
 mod error;
+mod id;
 pub mod job;
 mod layout;
 mod link;

@@ -12,18 +12,18 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::Bytes;
 use image_io::archive::{Entry, Kind};
-use rustic_core::Id;
-use rustic_core::jiff::tz::TimeZone;
-use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
+use jiff::Timestamp;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 use volume::exact::{IgnoreRules, Inode, Omissions, Walk};
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::Error;
+use crate::id::Id;
 use crate::job::{Backup, BackupStreams, Label, Origin, ROOT, Saved};
-use crate::layout::{FileKind, hash, id_text, parse_id};
+use crate::layout::FileKind;
 use crate::repository::chunker::Chunker;
+use crate::repository::documents::{SnapshotFile, Summary};
 use crate::repository::index::{self, Index};
 use crate::repository::listing::Listing;
 use crate::repository::pack::{self, BlobKind, BlobName, Packer};
@@ -119,7 +119,7 @@ fn snapshot(
     let tree = std::thread::scope(|scope| -> Result<Id, Error> {
         let (batches, received) = sync_channel::<Batch>(0);
         let uploads = scope.spawn(move || parallel::try_map(received, upload));
-        let tree = Archiver::new(repository, &index, batches).run(old.map(|old| *old.tree), fill);
+        let tree = Archiver::new(repository, &index, batches).run(old.map(|old| old.tree), fill);
 
         // A failed upload also stops the archiver, so its error comes first.
         uploads.join().map_err(|_| Error::failed("the upload has crashed"))??;
@@ -134,27 +134,25 @@ fn snapshot(
 
 fn save_snapshot(repository: &Repository, tree: Id, parent: Option<&str>, label: &Label) -> Result<Saved, Error> {
     let activity = *repository.files.activity.lock();
-    let mut summary = SnapshotSummary::default();
-    summary.total_files_processed = activity.progress.files;
-    summary.total_bytes_processed = activity.progress.bytes;
-    summary.data_added_packed = activity.written_bytes;
-
-    let mut file = SnapshotFile {
-        time: timestamp((label.unix_seconds, 0)).to_zoned(TimeZone::UTC),
-        program_version: concat!("orca ", env!("CARGO_PKG_VERSION")).to_owned(),
-        parent: parent.and_then(parse_id).map(Into::into),
-        tree: tree.into(),
-        hostname: label.hostname.clone(),
-        summary: Some(summary),
-        ..SnapshotFile::default()
+    let now = Timestamp::now();
+    let summary = Summary {
+        total_files_processed: activity.progress.files,
+        total_bytes_processed: activity.progress.bytes,
+        data_added_packed: activity.written_bytes,
+        backup_start: now,
+        backup_end: now,
+        ..Summary::default()
     };
-    file.paths.add(format!("/{ROOT}"));
-    for tag in &label.tags {
-        file.tags.add(tag.clone());
-    }
+    let file = SnapshotFile {
+        parent: parent.and_then(Id::parse),
+        hostname: label.hostname.clone(),
+        tags: label.tags.iter().cloned().collect(),
+        summary: Some(summary),
+        ..SnapshotFile::new(tree, timestamp((label.unix_seconds, 0)))
+    };
 
     // Reading it back shows that it is within the limits, and that the target has stored it.
-    let snapshot = id_text(repository.save(FileKind::Snapshot, &file)?);
+    let snapshot = repository.save(FileKind::Snapshot, &file)?.to_string();
     repository.snapshot(&snapshot)?;
     Ok(Saved {
         snapshot,
@@ -450,7 +448,7 @@ impl<'a> Archiver<'a> {
 
     /// Uploads a blob unless the repository has it.
     fn store(&mut self, kind: BlobKind, data: Vec<u8>) -> Result<Id, Error> {
-        let id = hash(&data);
+        let id = Id::of(&data);
         if !self.has((kind, id)) {
             self.added.insert((kind, id));
             self.batch_bytes += data.len() + ITEM_BYTES;

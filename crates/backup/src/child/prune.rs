@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use rustic_core::Id;
-
 use super::verify::{Survey, survey};
 use crate::error::{Error, ErrorKind};
+use crate::id::Id;
 use crate::job::{Prune, Pruned};
-use crate::layout::{FileKind, parse_id};
+use crate::layout::FileKind;
 use crate::parallel;
 use crate::repository::index::{self, Index};
 use crate::repository::pack::{Blob, BlobName, Pack, Packer, Sealed};
@@ -37,7 +36,7 @@ pub fn prune(files: &Files, job: &Prune) -> Result<Pruned, Error> {
         )));
     }
 
-    let keep: BTreeSet<Id> = job.keep.iter().map(String::as_str).filter_map(parse_id).collect();
+    let keep: BTreeSet<Id> = job.keep.iter().map(String::as_str).filter_map(Id::parse).collect();
     files.delete(FileKind::Snapshot, snapshots.into_keys().filter(|id| !keep.contains(id)))?;
 
     let needed = choose_copies(&repository, &index, &used)?;

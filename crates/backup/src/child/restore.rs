@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::fs::File;
 
 use image_io::archive::{Entry, Kind};
-use rustic_core::Id;
 use volume::exact::Mirror;
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::{Error, ErrorKind};
+use crate::id::Id;
 use crate::job::{Label, ListSnapshots, ListStreams, Progress, ReadStream, Restore, Restored, Snapshot};
-use crate::layout::{FileKind, id_text};
+use crate::layout::FileKind;
 use crate::remote::FRAME_BYTES;
 use crate::repository::index::Index;
 use crate::repository::listing::{self, Listing};
@@ -23,7 +23,7 @@ use crate::{link, parallel, store};
 pub fn list_snapshots(files: &Files, job: &ListSnapshots) -> Result<Vec<Snapshot>, Error> {
     let repository = Repository::open(files, &job.password)?;
     let ids = files.list(FileKind::Snapshot)?.into_keys();
-    let described = parallel::try_map(ids, |id| if_intact(describe(&repository, id_text(id))))?;
+    let described = parallel::try_map(ids, |id| if_intact(describe(&repository, id.to_string())))?;
 
     let mut snapshots: Vec<Snapshot> = described.into_iter().flatten().collect();
     snapshots.sort_by_key(|snapshot| snapshot.label.unix_seconds);
@@ -33,11 +33,8 @@ pub fn list_snapshots(files: &Files, job: &ListSnapshots) -> Result<Vec<Snapshot
 fn describe(repository: &Repository, id: String) -> Result<Snapshot, Error> {
     let file = repository.snapshot(&id)?;
     let summary = file.summary.unwrap_or_default();
-    let label = Label {
-        unix_seconds: file.time.timestamp().as_second(),
-        hostname: file.hostname,
-        tags: file.tags.iter().cloned().collect(),
-    };
+    let label =
+        Label { unix_seconds: file.time.as_second(), hostname: file.hostname, tags: file.tags.into_iter().collect() };
     Ok(Snapshot { id, label, files: summary.total_files_processed, bytes: summary.total_bytes_processed })
 }
 

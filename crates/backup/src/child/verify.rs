@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use rustic_core::Id;
 use serde::Deserialize;
 
 use crate::error::{Error, ErrorKind};
+use crate::id::Id;
 use crate::job::{Damage, Verified, Verify};
 use crate::layout::FileKind;
 use crate::parallel;
@@ -52,7 +52,7 @@ pub fn survey(repository: &Repository, index: &Index, snapshots: &[String]) -> R
 
     for snapshot in snapshots {
         let loss = match repository.snapshot(snapshot) {
-            Ok(file) => walk.snapshot(*file.tree)?,
+            Ok(file) => walk.snapshot(file.tree)?,
             Err(error) if error.is_loss() => Some(error),
             Err(error) => return Err(error),
         };

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
 use super::pack::{Blob, BlobName, Pack};
 use super::{Repository, if_intact};
 use crate::error::Error;
+use crate::id::Id;
 use crate::layout::FileKind;
 use crate::parallel;
 

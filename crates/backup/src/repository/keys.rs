@@ -3,13 +3,13 @@
 use aes256ctr_poly1305aes::aead::AeadInPlace;
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Nonce, Tag};
 use bytes::Bytes;
-use rustic_core::Id;
-use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
 
+use super::documents::{ConfigFile, KeyFile, MacKey, MasterKey};
 use super::{Files, if_intact};
 use crate::error::{Error, ErrorKind};
+use crate::id::Id;
 use crate::job::{FormerKeys, Init, Initialized, Password, Rekey, Repair, Repaired};
-use crate::layout::{CONFIG, FileKind, hash, id_text};
+use crate::layout::{CONFIG, FileKind};
 use crate::link::to_json;
 use crate::random::random_bytes;
 
@@ -21,7 +21,7 @@ const MAX_DOCUMENT_BYTES: u64 = 16 << 10;
 const MAX_KEY_FILES: usize = 100;
 
 /// restic requires an irreducible polynomial for its chunker. Orca's chunker does not use it.
-const POLYNOMIAL: u64 = 0x003d_a335_8b4d_c173;
+const POLYNOMIAL: &str = "3da3358b4dc173";
 
 /// The user name and the scrypt parameters of a key file.
 struct Role {
@@ -41,12 +41,9 @@ const NODE: Role = Role { name: "orca", n: 1 << 10, r: 1, p: 1 };
 pub struct Key([u8; 64]);
 
 impl Key {
-    fn from_parts(parts: [&[u8]; 3]) -> Option<Self> {
-        parts.concat().try_into().ok().map(Self)
-    }
-
     fn from_master(master: &MasterKey) -> Option<Self> {
-        Self::from_parts([&master.encrypt, &master.mac.k, &master.mac.r])
+        let parts: [&[u8]; 3] = [&master.encrypt, &master.mac.k, &master.mac.r];
+        parts.concat().try_into().ok().map(Self)
     }
 
     /// Runs scrypt, unless the file asks for more than 128 MiB or an excessive time.
@@ -56,8 +53,10 @@ impl Key {
             return None;
         }
 
-        let (encrypt, k, r) = file.kdf_key(&password.0).ok()?.to_keys();
-        Self::from_parts([&encrypt, &k, &r])
+        let params = scrypt::Params::new(file.n.ilog2() as u8, file.r, file.p).ok()?;
+        let mut key = [0; 64];
+        scrypt::scrypt(password.0.as_bytes(), &file.salt, &params, &mut key).ok()?;
+        Some(Self(key))
     }
 
     fn cipher(&self) -> Aes256CtrPoly1305Aes {
@@ -85,7 +84,10 @@ impl Key {
 
     /// Derives the secret number that the chunker assigns to a byte.
     pub fn gear(&self, byte: u8) -> u64 {
-        let half = |half: u8| u64::from(hash(&[self.0.as_slice(), b"gear", &[byte, half]].concat()).as_u32());
+        let half = |half: u8| {
+            let Id([a, b, c, d, ..]) = Id::of(&[self.0.as_slice(), b"gear", &[byte, half]].concat());
+            u64::from(u32::from_le_bytes([a, b, c, d]))
+        };
         (half(0) << 32) | half(1)
     }
 }
@@ -161,6 +163,11 @@ impl Keyring {
     }
 }
 
+fn new_master_key() -> Result<MasterKey, Error> {
+    let mac = MacKey { k: random_bytes::<16>()?.to_vec(), r: random_bytes::<16>()?.to_vec() };
+    Ok(MasterKey { mac, encrypt: random_bytes::<32>()?.to_vec() })
+}
+
 fn usable(master: &MasterKey) -> Result<Key, Error> {
     Key::from_master(master).ok_or_else(|| Error::damaged("the master key of the repository is malformed"))
 }
@@ -178,7 +185,7 @@ pub fn unlock(files: &Files, password: &Password) -> Result<Key, Error> {
 pub fn init(files: &Files, job: &Init) -> Result<Initialized, Error> {
     let mut keyring = Keyring::load(files)?;
     let (new_key, master) = if keyring.config.is_none() && keyring.files.is_empty() {
-        let master = MasterKey::new();
+        let master = new_master_key()?;
         (Some(add_key(files, &master, &job.operator_password, &OPERATOR)?), master)
     } else {
         (None, keyring.find(&job.operator_password)?.1)
@@ -200,7 +207,7 @@ pub fn init(files: &Files, job: &Init) -> Result<Initialized, Error> {
         Ok((id, _)) => id,
         Err(_) => add_key(files, &master, &job.password, &NODE)?,
     };
-    Ok(Initialized { key_id: id_text(id) })
+    Ok(Initialized { key_id: id.to_string() })
 }
 
 /// Replaces the config and the key files where necessary. Returns `None` if no key is left.
@@ -245,7 +252,7 @@ pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
     if !admits_operator || found.is_none() || !keyring.corrupt.is_empty() {
         parts.push("the key files".to_owned());
     }
-    Ok(Some(Repaired { key_id: id_text(id), parts }))
+    Ok(Some(Repaired { key_id: id.to_string(), parts }))
 }
 
 /// Adds a key for the operator's new password, and only then deletes those of former ones.
@@ -269,8 +276,8 @@ pub fn rekey(files: &Files, job: &Rekey) -> Result<(), Error> {
 }
 
 fn write_config(files: &Files, master: &MasterKey) -> Result<(), Error> {
-    let config = to_json(&ConfigFile::new(VERSION, Id::random().into(), POLYNOMIAL))?;
-    files.write(CONFIG, usable(master)?.seal(&config)?)
+    let config = ConfigFile { version: VERSION, id: Id(random_bytes()?), chunker_polynomial: POLYNOMIAL.to_owned() };
+    files.write(CONFIG, usable(master)?.seal(&to_json(&config)?)?)
 }
 
 fn add_key(files: &Files, master: &MasterKey, password: &Password, role: &Role) -> Result<Id, Error> {

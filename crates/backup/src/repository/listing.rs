@@ -1,10 +1,9 @@
 //! Reads a directory, which is one tree or a tree of [parts](Node::part).
 
-use rustic_core::Id;
-
 use super::reader::Reader;
 use super::tree::{Node, Tree, malformed};
 use crate::error::Error;
+use crate::id::Id;
 use crate::job::ROOT;
 
 /// The files of a directory that have not been read yet.
@@ -64,7 +63,7 @@ impl Listing {
 
 /// Returns the directory [`ROOT`] of a snapshot.
 pub fn root(reader: &mut Reader<'_>, snapshot: &str) -> Result<Node, Error> {
-    let top = *reader.repository.snapshot(snapshot)?.tree;
+    let top = reader.repository.snapshot(snapshot)?.tree;
     let root = Listing::new(reader, top)?.seek(reader, ROOT.as_bytes())?;
     root.ok_or_else(|| Error::damaged(format!("snapshot {snapshot} has no directory /{ROOT}")))
 }

@@ -4,6 +4,8 @@
 //! in size, because workers have the master key.
 
 pub mod chunker;
+pub mod documents;
+mod escape;
 pub mod index;
 pub mod keys;
 pub mod listing;
@@ -18,18 +20,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustic_core::Id;
-use rustic_core::repofile::SnapshotFile;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 
 use crate::error::{Error, ErrorKind};
+use crate::id::Id;
 use crate::job::{Password, Progress};
-use crate::layout::{FileKind, LOST, hash, id_text, parse_id};
+use crate::layout::{FileKind, LOST};
 use crate::link::{IDLE, REPOSITORY, to_json};
 use crate::parallel;
 use crate::store::{SharedStore, join, relative};
+use documents::SnapshotFile;
 use keys::Key;
 
 /// The first byte of a compressed index or snapshot.
@@ -102,7 +104,7 @@ impl Files {
     /// Reads a whole file of at most `limit` bytes, and checks it against its name.
     pub fn load(&self, kind: FileKind, id: Id, limit: u64) -> Result<Bytes, Error> {
         let data = self.read(&kind.name(id), 0..limit)?;
-        if hash(&data) == id { Ok(data) } else { Err(corrupt(kind, id)) }
+        if Id::of(&data) == id { Ok(data) } else { Err(corrupt(kind, id)) }
     }
 
     pub fn write(&self, name: &str, data: Vec<u8>) -> Result<(), Error> {
@@ -112,7 +114,7 @@ impl Files {
 
     /// Writes a file under the name that its content determines.
     pub fn save(&self, kind: FileKind, data: Vec<u8>) -> Result<Id, Error> {
-        let id = hash(&data);
+        let id = Id::of(&data);
         self.write(&kind.name(id), data).map(|()| id)
     }
 
@@ -124,7 +126,7 @@ impl Files {
     pub fn set_aside(&self, name: &str) -> Result<(), Error> {
         let Some(data) = if_intact(self.read(name, 0..MAX_SNAPSHOT_BYTES))? else { return Ok(()) };
         let kind = name.split_once('/').map_or(name, |(directory, _)| directory);
-        self.write(&format!("{LOST}/{kind}-{}", id_text(hash(&data))), data.to_vec())?;
+        self.write(&format!("{LOST}/{kind}-{}", Id::of(&data)), data.to_vec())?;
         self.wait(self.host.delete(&join(REPOSITORY, name)))
     }
 
@@ -169,7 +171,7 @@ impl Repository {
 
     pub fn snapshot(&self, id: &str) -> Result<SnapshotFile, Error> {
         let missing = || Error::new(ErrorKind::NotFound, format!("the repository has no snapshot {id}"));
-        let result = self.load(FileKind::Snapshot, parse_id(id).ok_or_else(missing)?, MAX_SNAPSHOT_BYTES);
+        let result = self.load(FileKind::Snapshot, Id::parse(id).ok_or_else(missing)?, MAX_SNAPSHOT_BYTES);
         result.map_err(|error| if error.kind == ErrorKind::NotFound { missing() } else { error })
     }
 }

@@ -4,13 +4,13 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use parking_lot::Mutex;
-use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Key, OVERHEAD};
 use super::{COMPRESSION_LEVEL, Repository, corrupt};
 use crate::error::Error;
-use crate::layout::{FileKind, hash};
+use crate::id::Id;
+use crate::layout::FileKind;
 use crate::store::MAX_FILE_BYTES;
 
 /// The size at which a pack is complete.
@@ -79,7 +79,7 @@ impl Blob {
         if self.uncompressed_length.is_some() {
             plain = zstd::bulk::decompress(&plain, self.plain_bytes()).ok()?;
         }
-        (plain.len() == self.plain_bytes() && hash(&plain) == self.id).then_some(plain)
+        (plain.len() == self.plain_bytes() && Id::of(&plain) == self.id).then_some(plain)
     }
 
     fn write_entry(&self, header: &mut Vec<u8>) {
@@ -87,8 +87,7 @@ impl Blob {
         header.push(tree | self.uncompressed_length.map_or(0, |_| IS_COMPRESSED));
         header.extend(self.length.to_le_bytes());
         header.extend(self.uncompressed_length.iter().flat_map(|length| length.get().to_le_bytes()));
-        // `Id` exposes its bytes only as text.
-        header.extend(hex::decode(self.id.to_hex().as_str()).unwrap_or_default());
+        header.extend(self.id.0);
     }
 }
 
@@ -142,7 +141,7 @@ fn parse_header(mut header: &[u8]) -> Option<Vec<Blob>> {
         let kind = if flags & IS_TREE == 0 { BlobKind::Data } else { BlobKind::Tree };
         let length = u32::from_le_bytes(take(&mut header)?);
         let plain = if flags & IS_COMPRESSED == 0 { 0 } else { u32::from_le_bytes(take(&mut header)?) };
-        let id = Id::new(take(&mut header)?);
+        let id = Id(take(&mut header)?);
 
         blobs.push(Blob { id, kind, offset, length, uncompressed_length: NonZeroU32::new(plain) });
         offset = offset.checked_add(length)?;

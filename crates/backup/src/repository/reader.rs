@@ -4,13 +4,13 @@ use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use rustic_core::Id;
 
 use super::index::Index;
 use super::pack::{Blob, BlobKind, BlobName};
 use super::tree::Tree;
 use super::{Repository, corrupt, if_intact};
 use crate::error::Error;
+use crate::id::Id;
 use crate::layout::FileKind;
 
 /// A small blob is read together with its neighbours, which are usually needed next.
@@ -46,7 +46,9 @@ impl<'a> Reader<'a> {
         self.unreadable.insert(name);
         Err(match damaged_pack {
             Some(pack) => corrupt(FileKind::Pack, pack),
-            None => Error::damaged(format!("the pack with blob {} is missing from the repository or corrupt", name.1)),
+            None => {
+                Error::damaged(format!("the pack with blob {:.8} is missing from the repository or corrupt", name.1))
+            }
         })
     }
 

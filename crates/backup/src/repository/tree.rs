@@ -2,28 +2,26 @@
 //!
 //! Fields that start with `orca_` hold what restic cannot express, and restic ignores them.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use image_io::archive::{Entry, Kind};
-use rustic_core::jiff::Timestamp;
-use rustic_core::{Id, repofile};
+use jiff::Timestamp;
 use rustix::fs::{major, makedev, minor};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::escape::{escape, unescape};
 use crate::error::Error;
-use crate::layout::hash;
+use crate::id::Id;
 
 const START: &[u8] = br#"{"nodes":["#;
 const END: &[u8] = b"]}\n";
 
 /// The size of the blob of zeros that stands for holes.
 pub const HOLE_BYTES: u64 = 8 << 20;
-pub static HOLE: LazyLock<Id> = LazyLock::new(|| hash(&vec![0; HOLE_BYTES as usize]));
+pub static HOLE: LazyLock<Id> = LazyLock::new(|| Id::of(&vec![0; HOLE_BYTES as usize]));
 
 /// The years 1 to 9999, which Go can parse, less a margin for time zones.
 const EARLIEST_SECOND: i64 = -62_135_000_000;
@@ -141,7 +139,7 @@ impl Node {
         });
 
         Self {
-            name: repofile::Node::new_node(OsStr::from_bytes(name), Default::default(), Default::default()).name,
+            name: escape(name),
             kind,
             mode: type_bits | special | (entry.mode & 0o777),
             mtime: timestamp(entry.mtime),
@@ -194,7 +192,7 @@ impl Node {
     }
 
     pub fn name(&self) -> Vec<u8> {
-        repofile::Node { name: self.name.clone(), ..Default::default() }.name().as_bytes().to_vec()
+        unescape(&self.name).unwrap_or_else(|| self.name.clone().into_bytes())
     }
 
     /// Returns the file's size, including omitted holes.

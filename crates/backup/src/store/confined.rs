@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::{Entry, SharedStore, Store, blocking, check_directory, relative};
 use crate::error::{Error, ErrorKind};
-use crate::layout::{CONFIG, FileKind, hash};
+use crate::id::Id;
+use crate::layout::{CONFIG, FileKind};
 
 /// A backup writes only a few small files. Without a limit, a node could cheaply make a repository too long to list.
 const SMALL_FILES_PER_REPOSITORY: usize = 100;
@@ -112,7 +113,7 @@ impl Store for Confined {
         self.charge(data.len(), max_bytes)?;
 
         let content = data.clone();
-        let id = blocking(move || hash(&content)).await?;
+        let id = blocking(move || Id::of(&content)).await?;
         let is_valid = self.locate(name).is_some_and(|(name, _)| WRITABLE.iter().any(|kind| kind.name(id) == name));
         self.check("write", name, is_valid)?;
 

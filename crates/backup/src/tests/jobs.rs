@@ -11,13 +11,13 @@ use api::store::{StoreRequest, StoreResponse};
 use bytes::Bytes;
 use futures::StreamExt;
 use image_io::archive::Kind;
-use rustic_core::Id;
-use rustic_core::repofile::SnapshotFile;
 use volume::exact::Walk;
 
 use super::noise;
+use crate::id::Id;
 use crate::job::*;
-use crate::layout::{FileKind, hash, id_text};
+use crate::layout::FileKind;
+use crate::repository::documents::SnapshotFile;
 use crate::repository::index::{self, Index};
 use crate::repository::pack::{self, BlobKind, Packer};
 use crate::repository::tree::{Node, TreeBuilder};
@@ -502,7 +502,7 @@ fn poison(repository: &Repository) {
             packer.add(pack::seal(&repository.key, vec![(blob.name(), b"forged".to_vec())]).unwrap()).unwrap();
             packer.flush().unwrap();
         }
-        blob.id = hash(b"unused");
+        blob.id = Id::of(b"unused");
     }
 
     packs.extend(packer.into_written());
@@ -533,7 +533,7 @@ fn forge_tree(repository: &Repository, nodes: &[Node]) -> Id {
         tree.push(&link::to_json(node).unwrap());
     }
     let json = tree.finish();
-    let id = hash(&json);
+    let id = Id::of(&json);
 
     let packer = Packer::new(repository);
     packer.add(pack::seal(&repository.key, vec![((BlobKind::Tree, id), json)]).unwrap()).unwrap();
@@ -548,8 +548,8 @@ fn forge_directory(repository: &Repository, name: &str, nodes: &[Node]) -> Node 
 }
 
 fn forge_snapshot(repository: &Repository, nodes: &[Node]) -> String {
-    let tree = forge_tree(repository, &[forge_directory(repository, ROOT, nodes)]).into();
-    id_text(repository.save(FileKind::Snapshot, &SnapshotFile { tree, ..SnapshotFile::default() }).unwrap())
+    let tree = forge_tree(repository, &[forge_directory(repository, ROOT, nodes)]);
+    repository.save(FileKind::Snapshot, &SnapshotFile::new(tree, jiff::Timestamp::now())).unwrap().to_string()
 }
 
 #[tokio::test]

@@ -7,7 +7,8 @@ use api::store::{FileEntry, StoreRequest, StoreResponse};
 use bytes::Bytes;
 
 use super::noise;
-use crate::layout::{FileKind, hash};
+use crate::id::Id;
+use crate::layout::FileKind;
 use crate::{Access, Confined, Directory, Entry, ErrorKind, Prefix, SharedStore, Store, link, remote};
 
 async fn directory() -> (tempfile::TempDir, SharedStore) {
@@ -86,7 +87,7 @@ async fn confined_store_only_appends() {
         Confined::new(store.clone(), repositories, access, move || is_allowed.load(Ordering::Relaxed))
     };
     let node = confine(Access::Append { max_bytes: 100 });
-    let name = |kind: FileKind| format!("r/{}", kind.name(hash(b"x")));
+    let name = |kind: FileKind| format!("r/{}", kind.name(Id::of(b"x")));
     let pack = name(FileKind::Pack);
 
     node.write(&pack, "x".into()).await.unwrap();
