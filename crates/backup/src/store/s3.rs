@@ -14,6 +14,7 @@ use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::time::Instant;
 use url::Url;
 
+use super::lifecycle::element;
 use super::{
     Entry, MAX_FILE_BYTES, Store, blocking, check_count, check_directory, check_name, check_size, compare_existing,
     join, lifecycle, relative,
@@ -394,10 +395,6 @@ fn with_namespace(listing: &str) -> String {
         || listing.to_owned(),
         |(_, content)| format!(r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{content}"#),
     )
-}
-
-pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split('<').next()
 }
 
 fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
