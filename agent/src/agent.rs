@@ -12,6 +12,7 @@ use model::{Assignments, NodeDescription, NodeId};
 use net::NodeNetns;
 use net::netlink::netns;
 use net::plan::NodeKey;
+use sys::keyed_lock::KeyedLocks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
@@ -25,7 +26,6 @@ use crate::executor::{self, ContainerSocket, Executor, ExecutorDeps, Logging, Us
 use crate::history::{Recorder, Sources};
 use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
-use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
 use crate::lost_projects::{self, ProjectLog};
 use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET, SessionStatus};

@@ -155,7 +155,7 @@ pub enum Error {
     )]
     LaterData { service: String, locations: String, force: String },
     #[error("cannot resolve the volume's file server {host}: {source}")]
-    FileServer { host: String, source: crate::resolver::ResolveError },
+    FileServer { host: String, source: http_client::blocking_dns::ResolveError },
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
     #[error("{kind} {name} is not available on this node: no manager has sent it")]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use image::{Store, Unpacker};
 use model::LogConfig;
+use sys::keyed_lock::KeyedLocks;
 
 use crate::barrier::DescriptionBarrier;
 use crate::bundle::HostInfo;
@@ -13,7 +14,6 @@ use crate::containers::ContainerManager;
 use crate::events::Events;
 use crate::history::Recorder;
 use crate::images::ImageSources;
-use crate::keyed_lock::KeyedLocks;
 use crate::logs::retained::RetainedLogs;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;

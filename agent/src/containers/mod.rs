@@ -161,7 +161,7 @@ pub(crate) struct ContainerManagerInner {
     lease: Arc<Lease>,
     proxy: Arc<ProxySupervisor>,
     probe_sockets: net::dns::SocketOpener,
-    volume_gates: crate::keyed_lock::KeyedLocks<String, volume_access::Gate>,
+    volume_gates: sys::keyed_lock::KeyedLocks<String, volume_access::Gate>,
     /// Whether no container is created or started.
     safe_mode: bool,
 }

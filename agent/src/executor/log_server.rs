@@ -24,7 +24,8 @@ pub fn address(option: &str, server: &LogServer, tls: &SyslogTlsOptions) -> Resu
         File::open(path).map_err(|error| LogError::value(option, &path.display().to_string(), error.to_string()))?;
     }
 
-    let ip = crate::resolver::resolve_host(host).map_err(|error| LogError::value(option, host, error.to_string()))?;
+    let ip = http_client::blocking_dns::resolve_host(host)
+        .map_err(|error| LogError::value(option, host, error.to_string()))?;
     let address = SocketAddr::new(ip, port);
     Ok(match transport {
         LogTransport::Udp => LogAddress::Udp(address),

@@ -41,11 +41,11 @@ use image::Unpacker;
 use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode, TaskId};
 use registry::{Credentials, Requester};
+use sys::keyed_lock::KeyedLocks;
 
 use crate::bundle::HostInfo;
 use crate::health::truncate_output;
 use crate::images::{ImageSources, check_lookup, decode_credentials};
-use crate::keyed_lock::KeyedLocks;
 use crate::logs::retained::{LogRecord, LogRetention, RetainedLogs};
 use crate::mounts::Volumes;
 use crate::network::NetworkController;

@@ -14,10 +14,10 @@ use model::ContainerId;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use sys::keyed_lock::KeyedLocks;
 use sys::mountinfo::{self, MountTable};
 
 use super::remount::remount;
-use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result};
 
 /// A set of reference-counted host mounts. Each reference is a named holder, such as a container ID.

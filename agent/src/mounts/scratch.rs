@@ -9,11 +9,11 @@ use std::sync::LazyLock;
 use model::{ContainerId, Mount, MountSource};
 use nix::mount::MsFlags;
 use parking_lot::Mutex;
+use sys::keyed_lock::KeyedLocks;
 
 use super::prepare::MountContext;
 use super::refcount::{is_mounted, unmount_all};
 use super::subpath::create_directory;
-use crate::keyed_lock::KeyedLocks;
 use crate::paths::Paths;
 use crate::{Error, Result};
 

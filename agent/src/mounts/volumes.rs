@@ -10,12 +10,12 @@ use model::{ServiceId, Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
 use sys::fs::Durability;
+use sys::keyed_lock::KeyedLocks;
 
 use super::driver::{Driver, FileSystem};
 use super::plugins::Plugins;
 use super::refcount::{RefCountedMounts, unmount_all};
 use super::remount::remount;
-use crate::keyed_lock::KeyedLocks;
 use crate::record::{ContainerRecord, VolumeOwner};
 use crate::{Error, Result, random};
 
@@ -488,7 +488,7 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
     let data = match system.server() {
         None => data.clone(),
         Some(host) => {
-            let address = crate::resolver::resolve_host(host);
+            let address = http_client::blocking_dns::resolve_host(host);
             let address = address.map_err(|source| Error::FileServer { host: host.into(), source })?;
             system.data_with(address)
         }

@@ -50,9 +50,9 @@ use net::NodeNetns;
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
 use parking_lot::Mutex;
+use sys::keyed_lock::KeyedLocks;
 use tokio::sync::watch;
 
-use crate::keyed_lock::KeyedLocks;
 use crate::mounts::etc_files;
 use crate::paths::Paths;
 use crate::record::{ContainerRecord, round_sandbox};

@@ -5,11 +5,12 @@
 //! - [`exchange()`]: sends a request over a stream that is already open
 //! - [`connector`]: opens connections, directly or through one of the [`Proxies`], for a client with its own rules
 //! - [`guard`]: the addresses that such a connection may reach
-//! - [`dns`]: resolves host names
+//! - [`dns`], [`blocking_dns`]: resolve host names
 //! - [`tls`]: verifies servers, and presents client certificates
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod blocking_dns;
 pub mod body;
 pub mod connector;
 pub mod dns;

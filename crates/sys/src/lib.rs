@@ -11,6 +11,7 @@ pub mod descriptors;
 pub mod extents;
 pub mod fs;
 pub mod git;
+pub mod keyed_lock;
 #[cfg(target_os = "linux")]
 pub mod mountinfo;
 pub mod overlay;

@@ -22,9 +22,9 @@ use model::{NodeDescription, VolumeSpec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sys::keyed_lock::KeyedLocks;
 use tokio::sync::watch;
 
-use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result};
 use protocol::{Endpoint, Failure, field, within};
 

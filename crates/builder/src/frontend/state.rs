@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use agent::keyed_lock::KeyedLocks;
 use axum::body::Body;
 use docker_api::http::Engine;
 use model::access::{Role, Scope};
 use parking_lot::Mutex;
 use registry::{Registries, Requester};
 use sys::git::Access;
+use sys::keyed_lock::KeyedLocks;
 use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 use tonic::transport::Channel;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use agent::keyed_lock::KeyedLocks;
 use agent::server::ImageAccess;
 use image::store::CacheKey;
 use model::confinement::{CONFINED_LABEL, PIDS_MAX};
 use model::grants::Quota;
 use model::{ContainerSpec, NetworkMode};
 use oci::Reference;
+use sys::keyed_lock::KeyedLocks;
 use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 use tonic::Status;
 

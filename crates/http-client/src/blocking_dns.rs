@@ -3,6 +3,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
+use crate::dns::lookup;
+
 /// The reason why a host name could not be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolveError {
@@ -27,7 +29,7 @@ pub fn resolve_host(host: &str) -> Result<IpAddr, ResolveError> {
         return Ok(address);
     }
     let runtime = tokio::runtime::Handle::try_current()?;
-    let found = runtime.block_on(http_client::dns::lookup(host));
+    let found = runtime.block_on(lookup(host));
     let found = found.map_err(ResolveError::Lookup)?;
     found.into_iter().next().ok_or(ResolveError::NoAddress)
 }
