@@ -16,6 +16,7 @@ use sys::keyed_lock::KeyedLocks;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
+use volume::Volumes;
 
 use crate::assignment_loop::AssignmentLoop;
 use crate::capture::Captures;
@@ -29,7 +30,7 @@ use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::lease::Lease;
 use crate::lost_projects::{self, ProjectLog};
 use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET, SessionStatus};
-use crate::mounts::{Volumes, mount_secrets};
+use crate::mounts::mount_secrets;
 use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
@@ -230,7 +231,8 @@ impl Agent {
         let images = Arc::new(images);
         let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
 
-        for name in volumes.unregister_detached(&contents.containers) {
+        let is_mounted = |name: &str| contents.containers.iter().any(|it| it.volume_names().any(|own| own == name));
+        for name in volumes.unregister_detached(is_mounted) {
             db.delete_volume(&name);
             db.checkpoint().await;
         }

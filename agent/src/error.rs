@@ -112,22 +112,12 @@ pub enum Error {
 
     #[error("no such volume: {0}")]
     NoSuchVolume(String),
-    #[error("volume plugin {0:?} not found: {advice}", advice = model::PLUGIN_ADVICE)]
-    NoSuchVolumeDriver(String),
     #[error("volume {name} is in use by container {}", .containers.join(", "))]
     VolumeInUse { name: String, containers: Vec<String> },
     #[error(
         "volume {name} is in use by running container {container}: stop the container, or scale its service to 0, and try again"
     )]
     VolumeMounted { name: String, container: String },
-    #[error("volume {0} is being moved between nodes: try again when the move has finished")]
-    VolumeMoving(String),
-    #[error(
-        "volume {name} is in use by service {services}: remove the service first. For a global service, removing the mount is enough. For any other, you can give up its data with `orca volume rm --cluster --accept-data-loss {name}` on a manager"
-    )]
-    VolumeBound { name: String, services: String },
-    #[error("volume {volume} has no snapshot named {name}: see `orca volume snapshot ls {volume}`")]
-    NoSuchSnapshot { volume: String, name: String },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
     #[error("volume {name}: the copy was abandoned because it needs a pause of more than {limit:?}; {advice}")]
@@ -154,8 +144,6 @@ pub enum Error {
          that mounts it, or continue without that data with `{force}`"
     )]
     LaterData { service: String, locations: String, force: String },
-    #[error("cannot resolve the volume's file server {host}: {source}")]
-    FileServer { host: String, source: http_client::blocking_dns::ResolveError },
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
     #[error("{kind} {name} is not available on this node: no manager has sent it")]
@@ -229,6 +217,9 @@ pub enum Error {
     #[error("the session with the manager failed: {0}")]
     Session(String),
 
+    /// An error that only the store of volumes has. Create it with `From`.
+    #[error(transparent)]
+    VolumeStore(volume::Error),
     #[error(transparent)]
     Image(#[from] image::Error),
     #[error(transparent)]
@@ -250,6 +241,28 @@ pub enum Error {
 impl From<model::user::UserError> for Error {
     fn from(error: model::user::UserError) -> Self {
         Self::Spec { key: model::Setting::User, value: error.spec, reason: error.reason }
+    }
+}
+
+/// An error that the agent has too becomes the agent's variant, so that one pattern matches it from either source.
+impl From<volume::Error> for Error {
+    fn from(error: volume::Error) -> Self {
+        use volume::Error as E;
+        match error {
+            E::Name(error) => Self::Name(error),
+            E::NoSuchVolume(name) => Self::NoSuchVolume(name),
+            E::Volume { name, reason } => Self::Volume { name, reason },
+            E::NodeStopping => Self::NodeStopping,
+            E::Files(error) => Self::Image(error),
+            E::Damaged { path, reason } => Self::Damaged { path, reason },
+            E::Io { action, path, source } => Self::Io { action, path, source },
+            E::Thread(what) => Self::Thread(what),
+            E::NoSuchVolumeDriver(_)
+            | E::VolumeMoving(_)
+            | E::VolumeBound { .. }
+            | E::NoSuchSnapshot { .. }
+            | E::FileServer { .. } => Self::VolumeStore(error),
+        }
     }
 }
 
@@ -289,8 +302,7 @@ impl Error {
         match self {
             Self::NoSuchContainer(_)
             | Self::NoSuchVolume(_)
-            | Self::NoSuchVolumeDriver(_)
-            | Self::NoSuchSnapshot { .. }
+            | Self::VolumeStore(volume::Error::NoSuchVolumeDriver(_) | volume::Error::NoSuchSnapshot { .. })
             | Self::NoSuchNetwork(_)
             | Self::NetworkNotOnNode(_)
             | Self::NoConfigNetwork { .. }
@@ -320,8 +332,7 @@ impl Error {
             | Self::AlreadyConnected { .. }
             | Self::NotConnected { .. }
             | Self::VolumeMounted { .. }
-            | Self::VolumeMoving(_)
-            | Self::VolumeBound { .. }
+            | Self::VolumeStore(volume::Error::VolumeMoving(_) | volume::Error::VolumeBound { .. })
             | Self::VolumeInUse { .. } => ErrorCategory::Conflict,
             Self::AmbiguousContainer { .. }
             | Self::Name(_)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use image::{Store, Unpacker};
 use model::LogConfig;
 use sys::keyed_lock::KeyedLocks;
+use volume::Volumes;
 
 use crate::barrier::DescriptionBarrier;
 use crate::bundle::HostInfo;
@@ -15,7 +16,6 @@ use crate::events::Events;
 use crate::history::Recorder;
 use crate::images::ImageSources;
 use crate::logs::retained::RetainedLogs;
-use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
 

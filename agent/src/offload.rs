@@ -19,17 +19,7 @@ pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    // Some of the work resolves DNS names, which needs the Tokio runtime.
-    let runtime = tokio::runtime::Handle::current();
-    let work = move || {
-        let _entered = runtime.enter();
-        // The receiver is dropped if the daemon is shutting down.
-        drop(sender.send(work()));
-    };
-    let thread = std::thread::Builder::new().name("mounts".into()).spawn(sys::crash::inherit(work));
-    thread.map_err(|_| Error::Thread(what))?;
-    receiver.await.map_err(|_| Error::Thread(what))?
+    volume::on_dedicated_thread(what, work).await?
 }
 
 /// Waits for `future` inside the work that was passed to [`blocking`].

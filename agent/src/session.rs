@@ -25,11 +25,11 @@ use api::dispatcher::{
 use api::tables::AssignmentReceiver;
 use model::{AssignmentsDiff, IpSubnet, NodeDescription, NodeId, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
+use volume::Volumes;
 
 use crate::barrier::DescriptionBarrier;
 use crate::containers::ContainerManager;
 use crate::managers::{ClusterInfo, ManagerEndpoints, SessionStatus};
-use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
 use crate::{Error, Result, random};

@@ -11,9 +11,9 @@ use rustix::fs::{FileType, FlockOperation, Mode, OFlags, ResolveFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
+use volume::remount::remount;
 
 use super::protocol::{HelperError, RootfsSource, StoppedMount};
-use crate::mounts::remount;
 
 /// The maximum number of bytes to read from a file in `/proc/<PID>`.
 const PROC_MAX: usize = 64 << 10;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use model::{ContainerId, Hook};
 use tokio::sync::{Notify, mpsc};
+use volume::shadow_copies::Purpose;
 
-use super::{Captures, Purpose, VolumeHooks};
+use super::{Captures, VolumeHooks};
 use crate::containers::{HookInput, RunningHook};
 use crate::shim_client::{Event, SessionInput, SessionOutput};
 use crate::{Error, Result};

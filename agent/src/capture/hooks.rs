@@ -11,10 +11,11 @@ use model::confinement::CONFINED_LABEL;
 use model::{BackupHooks, ContainerId, Hook};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, remove_synced, write_atomic};
+use volume::layout::make_private_dir;
+use volume::shadow_copies::Purpose;
 
-use super::shadows::make_private_dir;
+use super::Captures;
 use super::shell::Phase;
-use super::{Captures, Purpose};
 use crate::health::truncate_output;
 use crate::offload::blocking;
 use crate::record::ContainerRecord;

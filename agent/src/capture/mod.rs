@@ -1,7 +1,8 @@
 //! Crash-consistent copies of several volumes at one moment, for backups and standbys (ADR 117).
 //!
+//! The copies on disk are [`volume::shadow_copies`].
+//!
 //! - `passes`: copies while the containers run, and then while they are paused
-//! - `shadows`: the copies on disk, their lifetime and their disk space
 //! - `originals`: the volumes that a backup reads without a copy
 //! - `hooks`, `shell`: the commands before and after the pause
 //! - `dump`: the commands that write and load a dump, which needs no copy
@@ -10,7 +11,6 @@ mod dump;
 mod hooks;
 mod originals;
 mod passes;
-mod shadows;
 mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +22,11 @@ use model::dockerignore::IgnoreRules;
 use model::{BackupHeadroom, BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use volume::Volumes;
 use volume::exact::Omissions;
+use volume::shadow_copies::{Claim, MeasureSpace, Purpose, Shadows};
 
 use crate::containers::{ContainerManager, ExclusiveVolume};
-use crate::mounts::Volumes;
 use crate::offload::{blocking, on_dedicated_thread};
 use crate::{Error, Result};
 use hooks::Pending;
@@ -33,20 +34,11 @@ pub use hooks::VolumeHooks;
 use originals::Original;
 pub(crate) use passes::stage;
 use passes::{Moment, Passes, SHORT_PASS};
-use shadows::{Claim, Shadows};
-pub(crate) use shadows::{MeasureSpace, Space};
 
 /// The time between two checks for shadows that have to go.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a capture waits for the starts, health probes and other operations on a volume.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// What a capture is for. Each purpose has separate shadows, so that a long upload does not hold up a standby.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Purpose {
-    Backup,
-    Standby,
-}
 
 /// What to capture.
 #[derive(Debug, Clone)]
@@ -98,7 +90,7 @@ impl Capture {
     /// # Errors
     /// Fails if the node has deleted a copy, because its volume is gone or the disk is nearly full.
     pub fn check(&self) -> Result<()> {
-        self.claims.iter().try_for_each(Claim::check)
+        Ok(self.claims.iter().try_for_each(Claim::check)?)
     }
 
     /// Ends the reading, and waits for the `after` hooks of a request with live volumes.

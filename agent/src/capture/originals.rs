@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::shadows::Claim;
-use super::{Capture, Captures, Purpose, Request};
+use volume::shadow_copies::{Claim, Purpose};
+
+use super::{Capture, Captures, Request};
 use crate::containers::{VolumeChange, VolumeWatch};
 use crate::offload::on_dedicated_thread;
 use crate::{Error, Result};
@@ -65,9 +66,13 @@ impl Captures {
     }
 }
 
-async fn on_claim<T: Send + 'static>(claims: &Arc<[Claim]>, index: usize, work: fn(&Claim) -> Result<T>) -> Result<T> {
+async fn on_claim<T: Send + 'static>(
+    claims: &Arc<[Claim]>,
+    index: usize,
+    work: fn(&Claim) -> volume::Result<T>,
+) -> Result<T> {
     let claims = claims.clone();
-    on_dedicated_thread("opening volumes", move || work(&claims[index])).await
+    on_dedicated_thread("opening volumes", move || Ok(work(&claims[index])?)).await
 }
 
 impl Capture {

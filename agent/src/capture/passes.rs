@@ -10,10 +10,10 @@ use futures::future::{join_all, try_join_all};
 use model::{ContainerId, Timestamp};
 use parking_lot::Mutex;
 use volume::exact::{MAX_PASSES, Omissions, Shadow, Writers};
+use volume::{Staging, Volumes};
 
 use super::failure;
 use crate::containers::{ContainerManager, ExclusiveVolume};
-use crate::mounts::{Staging, Volumes};
 use crate::offload::{block_on, on_dedicated_thread};
 use crate::shim_client::{self, Hold};
 use crate::{Error, Result, clock};

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use tokio::task::JoinHandle;
+use volume::shadow_copies::Space;
 
 use super::detect::{Capacity, Disk, WriteProbe};
-use crate::capture::Space;
 use crate::offload::on_dedicated_thread;
 use crate::{Result, identity};
 

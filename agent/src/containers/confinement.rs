@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{RestartPolicy, STACK_LABEL, VolumeSpec, compose_label};
+use volume::VolumeRecord;
 
 use crate::health::Check;
-use crate::mounts::VolumeRecord;
 use crate::{Error, Result};
 
 /// Checks that a container that is confined to `stack` may mount `wanted`, and labels a new volume with the stack.

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{ContainerId, IpcMode, Mount, MountSource, NetworkMode, PidMode, RestartCondition, Task, compose_label};
+use volume::{Volumes, is_anonymous_name};
 
 use super::create::volumes_pending_removal;
 use super::entry::Entry;
 use super::state::State;
 use super::{ContainerManagerInner, volumes_from};
-use crate::mounts::{Volumes, is_anonymous_name};
 use crate::record::{ContainerRecord, GroupRole, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, HookCounts, Policy};
 

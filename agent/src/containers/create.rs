@@ -14,6 +14,7 @@ use model::{
     check_port_count,
 };
 use oci::manifest::RunConfig;
+use volume::{VolumeOwner, VolumeRecord, Volumes};
 
 use super::entry::Entry;
 use super::index::IndexKey;
@@ -21,8 +22,8 @@ use super::links::{resolve_links, with_protocol};
 use super::state::State;
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
-use crate::mounts::{VolumeRecord, Volumes, image_volume_warnings, image_volumes};
-use crate::record::{BUILD_LABEL, ContainerRecord, GroupRole, TaskRef, VolumeOwner, VolumeUse};
+use crate::mounts::{image_volume_warnings, image_volumes};
+use crate::record::{BUILD_LABEL, ContainerRecord, GroupRole, TaskRef, VolumeUse};
 use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, Round, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random};
@@ -198,7 +199,7 @@ impl ContainerManagerInner {
             (record, created)
         };
 
-        let volumes = self.executor.volumes().for_container(&record);
+        let volumes = self.executor.volumes().get_all(record.volume_names());
         if let Err(error) = self.db.create_container(&record, &volumes).await {
             let mut state = self.state.lock();
             state.entries.remove(&id);
@@ -363,7 +364,7 @@ fn required_volumes(
         let from_predecessor = || owner.as_ref().and_then(|owner| volumes.find_reusable(owner, since, pending_removal));
         let name = match existing.or_else(from_predecessor) {
             Some(name) => name,
-            None => crate::mounts::anonymous_name()?,
+            None => volume::anonymous_name()?,
         };
         Ok(VolumeRecord { name, spec: spec.clone(), created_at, anonymous: true, owner })
     };
@@ -417,7 +418,7 @@ fn ensure_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Res
             Ok(false) => {}
             Err(error) => {
                 volumes.unregister(created.iter().map(String::as_str));
-                return Err(error);
+                return Err(error.into());
             }
         }
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use model::ContainerId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use volume::plugins::is_dead_in_container;
 
 use super::ContainerManager;
 use super::entry::{Entry, RunId};
 use super::shared_namespaces::{current_run, runs_once};
-use crate::mounts::plugins::is_dead_in_container;
 use crate::offload::on_dedicated_thread;
 use crate::task::Event;
 

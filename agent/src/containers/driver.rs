@@ -7,6 +7,7 @@ use model::ContainerId;
 use model::event::EventType;
 use registry::Requester;
 use tracing::Instrument;
+use volume::Volumes;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::entry::{Boot, Entry};
@@ -17,7 +18,6 @@ use super::state::State;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
-use crate::mounts::Volumes;
 use crate::network::{HeldAddresses, mode_network};
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
@@ -246,7 +246,7 @@ impl ContainerManagerInner {
             entry.record.clone()
         };
 
-        self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
+        self.db.save_with_volumes(&record, &self.executor.volumes().get_all(record.volume_names()));
         self.check_data_locations(&record).await?;
         self.await_volume_sharers(id, Sharers::Dependencies).await;
         self.executor.prepare(&record, image.clone()).await?;
@@ -505,7 +505,7 @@ impl ContainerManagerInner {
         {
             self.db.save_volume(&record);
         }
-        discarded
+        Ok(discarded?)
     }
 }
 

@@ -514,7 +514,7 @@ impl ContainerManager {
     /// Removes an unused volume from this node. A plugin keeps its data.
     ///
     /// # Errors
-    /// Returns [`Error::VolumeInUse`], [`Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the
+    /// Returns [`Error::VolumeInUse`], [`volume::Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the
     /// volume does not exist and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
         let _not_copied = self.lock_volume(name).await;
@@ -542,7 +542,7 @@ impl ContainerManager {
         let _unmounted = self.lock_unmounted_volume(name).await?;
         let volumes = self.shared.executor.volumes();
         let spec = model::VolumeSpec { external: false, ..spec };
-        crate::mounts::Volumes::check(name, &spec)?;
+        volume::Volumes::check(name, &spec)?;
         volumes.check_not_fenced(name)?;
         volumes.check_not_bound(name)?;
         self.shared.recreate_in_plugins(name, &spec).await?;
@@ -570,9 +570,9 @@ impl ContainerManager {
         &self,
         mut name: Option<String>,
         spec: model::VolumeSpec,
-    ) -> Result<crate::mounts::VolumeRecord> {
+    ) -> Result<volume::VolumeRecord> {
         if spec.driver.is_some() {
-            let name = name.get_or_insert(crate::mounts::anonymous_name()?);
+            let name = name.get_or_insert(volume::anonymous_name()?);
             self.shared.create_in_plugin(name, &spec).await?;
         }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use model::confinement::CONFINED_LABEL;
 use model::{ContainerId, ContainerSpec, MountSource, VolumeSpec};
+use volume::Volumes;
+use volume::plugins::{PluginVolume, SOCKET_DIR};
 
 use super::{ContainerManager, ContainerManagerInner, State};
-use crate::mounts::Volumes;
-use crate::mounts::plugins::{PluginVolume, SOCKET_DIR};
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
@@ -34,7 +34,7 @@ impl ContainerManagerInner {
 
     async fn check_plugin(&self, name: &str, spec: &VolumeSpec) -> Result<()> {
         let Some(volume) = PluginVolume::of(name, spec) else { return Ok(()) };
-        self.executor.volumes().plugins.check(&volume).await
+        Ok(self.executor.volumes().plugins.check(&volume).await?)
     }
 
     /// Creates a volume in the plugin that `spec` names, if any, unless the node has a complete record of that name.
@@ -45,7 +45,7 @@ impl ContainerManagerInner {
 
         Volumes::check(name, spec)?;
         self.db.create_volume_key()?;
-        volumes.plugins.create(&volume, spec).await
+        Ok(volumes.plugins.create(&volume, spec).await?)
     }
 
     /// Removes a volume from its old plugin, and creates it in that of `spec`. Either may be the local driver.
@@ -58,7 +58,7 @@ impl ContainerManagerInner {
             volumes.plugins.remove(&volume).await?;
         }
         let Some(volume) = PluginVolume::of(name, spec) else { return Ok(()) };
-        volumes.plugins.create(&volume, spec).await
+        Ok(volumes.plugins.create(&volume, spec).await?)
     }
 
     /// Removes an anonymous volume of the container `id` from its plugin, if it has one. Returns whether the record
@@ -76,7 +76,7 @@ impl ContainerManagerInner {
 
     /// Returns the containers that may serve the plugin volumes of `record`: those that mount the socket directory.
     pub(super) fn plugin_containers(&self, state: &State, record: &ContainerRecord) -> Vec<ContainerId> {
-        if self.executor.volumes().for_container(record).iter().all(|volume| volume.spec.driver.is_none()) {
+        if self.executor.volumes().get_all(record.volume_names()).iter().all(|volume| volume.spec.driver.is_none()) {
             return Vec::new();
         }
 
@@ -105,7 +105,7 @@ impl ContainerManager {
 
         let warning = match volumes.plugins.remove(&volume).await {
             Ok(()) => None,
-            Err(error) if volumes.plugins.is_active(spec.driver_name()) => return Err(error),
+            Err(error) if volumes.plugins.is_active(spec.driver_name()) => return Err(error.into()),
             Err(error) if force => Some(format!("{error}; only this node's record of the volume was removed")),
             Err(_) => {
                 let driver = spec.driver_name();

@@ -1,9 +1,9 @@
 //! Validates a service as creating and starting its containers would, without changing anything.
 
 use model::{ContainerSpec, MountSource, ServiceSpec, Setting, SettingError};
+use volume::Volumes;
 
 use super::{ContainerManager, create};
-use crate::mounts::Volumes;
 use crate::{Error, Result, open_files};
 
 impl ContainerManager {

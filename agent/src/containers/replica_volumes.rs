@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{Assignments, ServiceId, Task};
+use volume::VolumeOwner;
 
 use super::entry::Entry;
 use super::index::IndexKey;
 use super::{ContainerManagerInner, State};
-use crate::record::VolumeOwner;
 use crate::task::DesiredState;
 use crate::worker::{self, VolumeWriter};
 

@@ -10,7 +10,7 @@ use super::state::Walk;
 use super::{ContainerManagerInner, State};
 use crate::docker_files::bind_source;
 use crate::executor::Executor;
-use crate::mounts::changes::{is_dataless, is_path_unchanged};
+use crate::mounts::changes::{is_dataless, is_path_unchanged, is_volume_unchanged};
 use crate::offload::on_dedicated_thread;
 use crate::task::DesiredState;
 use crate::worker::{first_revision, storage_check};
@@ -135,7 +135,7 @@ fn is_unchanged(executor: &Executor, task: &Task, since: Timestamp) -> Result<bo
     let anonymous = executor.volumes().by_slot().remove(&(task.service, task.slot)).unwrap_or_default();
     let named = task.spec.mounts().filter_map(Mount::exclusive_volume);
     for name in BTreeSet::from_iter(named.chain(anonymous.iter().map(String::as_str))) {
-        if !executor.volumes().is_unchanged(name, since, &holder)? {
+        if !is_volume_unchanged(executor.volumes(), name, since, &holder)? {
             return Ok(false);
         }
     }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use model::confinement::CONFINED_LABEL;
 use model::{ContainerId, Mount, MountSource, compose_label};
+use volume::is_anonymous_name;
 
 use super::ContainerManagerInner;
 use super::create::volumes_pending_removal;
 use super::state::State;
-use crate::mounts::is_anonymous_name;
 use crate::record::{ContainerRecord, VolumeUse};
 
 impl ContainerManagerInner {

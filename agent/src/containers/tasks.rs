@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use model::{Assignments, ContainerId, ErrorText, Task, TaskId, TaskState, TaskStatus, TemplateContext, VolumeClaims};
+use volume::Volumes;
 
 use super::entry::Entry;
 use super::index::IndexKey;
 use super::{ContainerManager, ContainerManagerInner, quarantine};
 use crate::logs::retained::LogRecord;
-use crate::mounts::{Volumes, payloads_exist};
+use crate::mounts::payloads_exist;
 use crate::offload::blocking;
 use crate::record::TaskRef;
 use crate::task::{DesiredState, Event};
@@ -99,13 +100,13 @@ impl ContainerManagerInner {
     pub(super) async fn check_volumes(
         &self,
         id: ContainerId,
-        check: fn(&Volumes, &VolumeClaims) -> Result<()>,
+        check: fn(&Volumes, &VolumeClaims) -> volume::Result<()>,
     ) -> Result<()> {
         let owner = self.state.lock().entries.get(&id).and_then(|entry| entry.record.task);
         let task = owner.and_then(|owner| self.executor.contents().borrow().tasks.get(&owner.task).cloned());
         let Some(task) = task.filter(|task| !task.volumes.is_empty()) else { return Ok(()) };
         let executor = self.executor.clone();
-        blocking("checking volumes", move || check(executor.volumes(), &task.volumes)).await
+        blocking("checking volumes", move || Ok(check(executor.volumes(), &task.volumes)?)).await
     }
 
     fn observe(&self, desired: &Assignments) -> Observed {

@@ -1,12 +1,12 @@
 //! Builds a container's snapshot from its record and state machine.
 
 use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource, NetworkMode};
+use volume::Volumes;
 
 use super::entry::Entry;
 use super::state::State;
 use super::volumes_from;
 use crate::health::Monitor;
-use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::paths::Paths;
 use crate::record::{AttachmentView, ContainerRecord, ContainerView, MountView, container_status};

@@ -180,7 +180,7 @@ impl ContainerManager {
         if volumes.get(name).is_some() && volumes.home(name).exists() {
             let executor = self.shared.executor.clone();
             let fenced = name.to_owned();
-            crate::offload::blocking("fencing a volume", move || executor.volumes().fence(&fenced, id, || true))
+            crate::offload::blocking("fencing a volume", move || Ok(executor.volumes().fence(&fenced, id, || true)?))
                 .await?;
 
             let running = self.lock_volume(name).await.running;
@@ -192,7 +192,7 @@ impl ContainerManager {
             let _unmounted = self.lock_unmounted_volume(name).await?;
             let executor = self.shared.executor.clone();
             let renamed = name.to_owned();
-            let rename = move || executor.volumes().set_aside(&renamed, id.bits());
+            let rename = move || Ok(executor.volumes().set_aside(&renamed, id.bits())?);
             let aside = crate::offload::blocking("setting a volume aside", rename).await?;
             self.remove_moved_volume(name, id, None).await?;
             return self.save_aside_volume(name, &aside).await;
@@ -228,7 +228,7 @@ impl ContainerManager {
         };
 
         // Whatever cannot be deleted must not become a volume again.
-        if let Err(error) = crate::offload::blocking("removing a volume", move || detached.delete()).await {
+        if let Err(error) = crate::offload::blocking("removing a volume", move || Ok(detached.delete()?)).await {
             tracing::warn!(volume = name, %error, "failed to delete the old copy of a moved volume");
         }
 

@@ -6,18 +6,15 @@ use std::path::Path;
 
 use api::agent as wire;
 use api::agent::lifecycle_state::Goal;
-use api::convert::encoding::{
-    Converted, Encoding, Enum, List, Message, Narrow, Optional, OrEmpty, Required, Same, StateNumber, Text, Texts,
-    Time, messages,
-};
+use api::convert::encoding::{Converted, Encoding, Enum, List, Message, Narrow, Optional, OrEmpty, Required, Same, StateNumber, Text, Texts, Time, messages};
 use api::types;
 use model::{Assignments, AssignmentsDiff, LocalNetwork, Task, TaskGroup};
 use prost::Message as _;
+use volume::{VolumeOwner, VolumeRecord};
 
 use super::RECORD_FORMAT;
 use crate::Error;
-use crate::mounts::VolumeRecord;
-use crate::record::{ContainerRecord, GroupRole, TaskRef, VolumeOwner, VolumeUse};
+use crate::record::{ContainerRecord, GroupRole, TaskRef, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState, Round};
 
 /// The reason why a record cannot be decoded.

@@ -22,8 +22,8 @@ use model::{Assignments, ContainerId, LocalNetwork, NetworkId};
 use parking_lot::Mutex;
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use volume::VolumeRecord;
 
-use crate::mounts::VolumeRecord;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 use assignments::{ASSIGNED, StoredAssignments};

@@ -8,9 +8,10 @@ use model::{
     RunRequest, SecretData, SecretId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeSpec,
 };
 use prost::Message;
+use volume::VolumeOwner;
 
 use super::*;
-use crate::record::{TaskRef, VolumeOwner, VolumeUse};
+use crate::record::{TaskRef, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/db/golden/container-1.bin");

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use parking_lot::Mutex;
+use volume::VolumeRecord;
 
 use super::codec::{self, DecodeError};
 use super::secret_store::SecretStore;
 use crate::Result;
-use crate::mounts::VolumeRecord;
 
 /// The name of the key file, which is in the same directory as the database.
 pub const VOLUME_KEY_FILE: &str = "volumes.key";

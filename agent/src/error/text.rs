@@ -40,12 +40,10 @@ impl Error {
             | Self::Architecture { .. }
             | Self::NamespaceOwnerNotRunning
             | Self::NoSuchVolume(_)
-            | Self::NoSuchVolumeDriver(_)
             | Self::VolumeInUse { .. }
             | Self::VolumeMounted { .. }
-            | Self::VolumeMoving(_)
-            | Self::VolumeBound { .. }
-            | Self::NoSuchSnapshot { .. }
+            | Self::VolumeStore(volume::Error::NoSuchVolumeDriver(_) | volume::Error::VolumeMoving(_))
+            | Self::VolumeStore(volume::Error::VolumeBound { .. } | volume::Error::NoSuchSnapshot { .. })
             | Self::BindSource { .. }
             | Self::PayloadMissing { .. }
             | Self::NoSuchNetwork(_)
@@ -83,7 +81,7 @@ impl Error {
             Self::ShimClient(ShimClientError::Refused(failure)) => shim_summary(failure.class),
             Self::Image(error) if error.is_disk_full() => "the disk is full",
             Self::Log(_) => "its logging driver cannot be set up",
-            Self::FileServer { .. } => "cannot resolve the volume's file server",
+            Self::VolumeStore(volume::Error::FileServer { .. }) => "cannot resolve the volume's file server",
             Self::Setting(_) => "a setting is invalid",
             Self::Image(_) => "its image cannot be used",
             Self::Net(_) | Self::Port(_) => "its network or ports cannot be set up",
@@ -105,6 +103,7 @@ impl Error {
             | Self::Database { .. }
             | Self::Session(_)
             | Self::Api(_)
+            | Self::VolumeStore(_)
             | Self::Io { .. } => "an operation on its node failed",
         };
 

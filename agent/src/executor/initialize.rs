@@ -8,7 +8,8 @@ use image::store::Image;
 use model::{ContainerSpec, MountSource, Setting};
 
 use super::Executor;
-use crate::mounts::{Inheritance, check_user, image_volumes, volume_copies};
+use crate::mounts::inherit::{self, Inheritance};
+use crate::mounts::{check_user, hidden_files, image_volumes, populate, volume_copies};
 use crate::offload::on_dedicated_thread;
 use crate::record::ContainerRecord;
 use crate::{Error, Result, bundle};
@@ -90,7 +91,7 @@ impl Executor {
     pub(crate) fn check_replica_volumes(&self, record: &ContainerRecord, image: &Image) -> Result<()> {
         let Some(task) = record.task.filter(|task| task.is_replica) else { return Ok(()) };
         for inheritance in self.inheritances(record) {
-            self.volumes.check_inheritance(&inheritance)?;
+            inherit::check_inheritance(&self.volumes, &inheritance)?;
         }
 
         let is_anonymous = |name: &str| record.volumes.iter().any(|volume| volume.anonymous && volume.name == name);
@@ -100,15 +101,15 @@ impl Executor {
         let is_mounted = |path: &str| {
             record.volumes.iter().any(|it| it.target == path) || record.spec.mounts.iter().any(|it| it.target == path)
         };
-        if let Some(new) = copies.iter().find(|copy| self.volumes.is_unchecked(copy.volume))
-            && let Some(old) = self.volumes.abandoned_path(task, record.member_name(), is_mounted)
+        if let Some(new) = copies.iter().find(|copy| hidden_files::is_unchecked(&self.volumes, copy.volume))
+            && let Some(old) = inherit::abandoned_path(&self.volumes, task, record.member_name(), is_mounted)
         {
             return Err(Error::MovedVolume { old, new: new.target.into() });
         }
 
         for copy in copies {
             let root = MergedRoot::new(self.images.prepare(image, &self.unpacker)?);
-            self.volumes.check_hides_nothing(copy, &record.image_id, &root)?;
+            hidden_files::check_hides_nothing(&self.volumes, copy, &record.image_id, &root)?;
         }
         Ok(())
     }
@@ -130,12 +131,14 @@ impl Executor {
         }
 
         for volume in record.volumes.iter().filter(|volume| volume.anonymous) {
-            self.volumes.mark_current(&volume.name)?;
+            inherit::mark_current(&self.volumes, &volume.name)?;
         }
 
         // Both volumes are plain, so no mount has to be released.
         let holder = format!("inherit-{}", record.id);
-        self.inheritances(record).iter().try_for_each(|inheritance| self.volumes.inherit(inheritance, &holder))
+        self.inheritances(record)
+            .iter()
+            .try_for_each(|inheritance| inherit::inherit(&self.volumes, inheritance, &holder))
     }
 
     /// Returns the container's volumes that have yet to take over from an anonymous one. An init step or a sidecar may
@@ -148,7 +151,7 @@ impl Executor {
         let own = record.spec.mounts.iter().map(|mount| (record.member_name(), mount));
         let of_main = main.into_iter().flat_map(|main| &main.spec.container.mounts).map(|mount| (None, mount));
         own.chain(of_main)
-            .filter_map(|(member, mount)| self.volumes.inheritance(task, member, mount))
+            .filter_map(|(member, mount)| inherit::inheritance(&self.volumes, task, member, mount))
             .filter(|found| record.spec.mounts.contains(&found.mount) || mounts_volume_of(record, found))
             .collect()
     }
@@ -170,7 +173,7 @@ impl Executor {
         let populated = volume_copies(record)
             .filter(|copy| awaited.iter().all(|it| it.mount.writable_volume() != Some(copy.volume)))
             .filter(|copy| !(is_remapped && self.volumes.is_host_path(copy.volume)))
-            .try_for_each(|copy| self.volumes.populate(copy, &root, &holder));
+            .try_for_each(|copy| populate(&self.volumes, copy, &root, &holder));
         self.volumes.release_mounts(&holder);
         populated?;
 

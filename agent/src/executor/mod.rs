@@ -42,12 +42,12 @@ use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode, TaskId};
 use registry::{Credentials, Requester};
 use sys::keyed_lock::KeyedLocks;
+use volume::Volumes;
 
 use crate::bundle::HostInfo;
 use crate::health::truncate_output;
 use crate::images::{ImageSources, check_lookup, decode_credentials};
 use crate::logs::retained::{LogRecord, LogRetention, RetainedLogs};
-use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::offload::{blocking, on_dedicated_thread};
 use crate::paths::Paths;
@@ -459,7 +459,7 @@ fn check_bind_sources(paths: &Paths, spec: &ContainerSpec) -> Result<()> {
             && let source = crate::docker_files::bind_source(paths, path)
             && !source.exists()
         {
-            crate::mounts::late_disk::wait_for(|| crate::mounts::late_disk::check(&source, None))?;
+            volume::late_disk::wait_for(|| volume::late_disk::check(&source, None))?;
             if !source.exists() {
                 return Err(crate::mounts::unreachable_source(Path::new(path)));
             }

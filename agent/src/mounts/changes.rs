@@ -10,9 +10,9 @@ use std::path::Path;
 
 use model::Timestamp;
 use rustix::fs::{Mode, OFlags};
+use volume::Volumes;
+use volume::mounts::mount_of;
 
-use super::Volumes;
-use super::volume_disk::mount_of;
 use crate::worker::storage_check::is_modified;
 use crate::{Error, Result};
 
@@ -74,23 +74,21 @@ fn is_tree_unchanged(path: &Path, since: Timestamp, depth: usize) -> io::Result<
     Ok(true)
 }
 
-impl Volumes {
-    /// Returns whether a volume is local, and none of its files was modified at or after `since`. A volume that is a
-    /// separate file system is mounted under the name `holder` during the walk. Blocks the thread.
-    ///
-    /// # Errors
-    /// Fails if the volume's disk is missing, or if a file cannot be inspected.
-    pub fn is_unchanged(&self, name: &str, since: Timestamp, holder: &str) -> Result<bool> {
-        let Some(path) = self.backing_path(name) else { return Ok(false) };
-        self.check_disk(name)?;
-        if !is_dataless(&path) {
-            return is_path_unchanged(&path, since);
-        }
-
-        let found = self.source(name, holder).and_then(|root| is_path_unchanged(&root, since));
-        self.release_mounts(holder);
-        found
+/// Returns whether a volume is local, and none of its files was modified at or after `since`. A volume that is a
+/// separate file system is mounted under the name `holder` during the walk. Blocks the thread.
+///
+/// # Errors
+/// Fails if the volume's disk is missing, or if a file cannot be inspected.
+pub fn is_volume_unchanged(volumes: &Volumes, name: &str, since: Timestamp, holder: &str) -> Result<bool> {
+    let Some(path) = volumes.backing_path(name) else { return Ok(false) };
+    volumes.check_disk(name)?;
+    if !is_dataless(&path) {
+        return is_path_unchanged(&path, since);
     }
+
+    let found = volumes.source(name, holder).map_err(Error::from).and_then(|root| is_path_unchanged(&root, since));
+    volumes.release_mounts(holder);
+    found
 }
 
 #[cfg(test)]
@@ -114,7 +112,7 @@ mod tests {
 
     #[test]
     fn any_file_or_directory_counts_but_not_the_target_of_a_symlink() {
-        for (modified, is_unchanged) in [("data", false), ("data/a/b", false), ("data/a/file", false), ("out", true)] {
+        for (modified, expected) in [("data", false), ("data/a/b", false), ("data/a/file", false), ("out", true)] {
             let dir = tempfile::tempdir().unwrap();
             let at = |path: &str| dir.path().join(path);
             fs::create_dir_all(at("data/a/b")).unwrap();
@@ -124,7 +122,7 @@ mod tests {
             symlink(at("data"), at("root")).unwrap();
 
             modify_later(&at(modified));
-            assert_eq!(is_path_unchanged(&at("root"), soon()).unwrap(), is_unchanged, "{modified}");
+            assert_eq!(is_path_unchanged(&at("root"), soon()).unwrap(), expected, "{modified}");
         }
     }
 
@@ -150,9 +148,9 @@ mod tests {
         volumes.create(Some("site".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
         let durability = sys::fs::Durability::Unsynced;
         let copy = super::super::VolumeCopy { volume: "site", target: "/srv", subpath: None, durability };
-        volumes.populate(copy, &root, "test").unwrap();
+        super::super::populate(&volumes, copy, &root, "test").unwrap();
 
-        assert!(volumes.is_unchanged("site", soon(), "test").unwrap());
-        assert!(!volumes.is_unchanged("unknown", soon(), "test").unwrap());
+        assert!(is_volume_unchanged(&volumes, "site", soon(), "test").unwrap());
+        assert!(!is_volume_unchanged(&volumes, "unknown", soon(), "test").unwrap());
     }
 }

@@ -7,48 +7,47 @@ use std::fs;
 use image::MergedRoot;
 use model::CACHE_VOLUME_LABEL;
 use sys::fs::{Durability, write_atomic};
+use volume::Volumes;
 
+use super::VolumeCopy;
 use super::populate::is_empty;
-use super::{VolumeCopy, Volumes};
 use crate::{Error, Result};
 
 /// Holds the ID of an image that the volume suits, and the digest of that image's files at the mount point.
 const IMAGE_FILES: &str = "image-files";
 
-impl Volumes {
-    /// Returns whether no container has passed [`Self::check_hides_nothing`] on an anonymous volume yet.
-    pub fn is_unchecked(&self, anonymous: &str) -> bool {
-        !self.home(anonymous).join(IMAGE_FILES).exists()
+/// Returns whether no container has passed [`check_hides_nothing`] on an anonymous volume yet.
+pub fn is_unchecked(volumes: &Volumes, anonymous: &str) -> bool {
+    !volumes.home(anonymous).join(IMAGE_FILES).exists()
+}
+
+/// Checks that the image `image_id` has the files at the volume's target that the volume was filled with, or none.
+/// The first call for a volume, and any call for an empty one, records them. Blocks the thread.
+///
+/// # Errors
+/// Returns [`Error::HiddenFiles`] if they differ. Also fails if they cannot be read.
+pub fn check_hides_nothing(volumes: &Volumes, copy: VolumeCopy<'_>, image_id: &str, root: &MergedRoot) -> Result<()> {
+    let marker = volumes.home(copy.volume).join(IMAGE_FILES);
+    let recorded = fs::read_to_string(&marker).unwrap_or_default();
+    let recorded = recorded.split_once(' ');
+    if recorded.is_some_and(|(id, _)| id == image_id) {
+        return Ok(());
     }
 
-    /// Checks that the image `image_id` has the files at the volume's target that the volume was filled with, or none.
-    /// The first call for a volume, and any call for an empty one, records them. Blocks the thread.
-    ///
-    /// # Errors
-    /// Returns [`Error::HiddenFiles`] if they differ. Also fails if they cannot be read.
-    pub fn check_hides_nothing(&self, copy: VolumeCopy<'_>, image_id: &str, root: &MergedRoot) -> Result<()> {
-        let marker = self.home(copy.volume).join(IMAGE_FILES);
-        let recorded = fs::read_to_string(&marker).unwrap_or_default();
-        let recorded = recorded.split_once(' ');
-        if recorded.is_some_and(|(id, _)| id == image_id) {
-            return Ok(());
+    let files = root.digest_of_files(copy.target)?.map(|digest| digest.hex()).unwrap_or_default();
+    let data = volumes.mountpoint(copy.volume);
+    let is_filled = data.exists() && !is_empty(&data);
+    match recorded.filter(|_| is_filled) {
+        Some(_) if files.is_empty() => return Ok(()),
+        Some((_, first)) if first != files => {
+            return Err(Error::HiddenFiles { target: copy.target.into(), label: CACHE_VOLUME_LABEL });
         }
-
-        let files = root.digest_of_files(copy.target)?.map(|digest| digest.hex()).unwrap_or_default();
-        let data = self.mountpoint(copy.volume);
-        let is_filled = data.exists() && !is_empty(&data);
-        match recorded.filter(|_| is_filled) {
-            Some(_) if files.is_empty() => return Ok(()),
-            Some((_, first)) if first != files => {
-                return Err(Error::HiddenFiles { target: copy.target.into(), label: CACHE_VOLUME_LABEL });
-            }
-            _ => {}
-        }
-
-        super::volumes::make_dir(&self.home(copy.volume))?;
-        let record = format!("{image_id} {files}");
-        write_atomic(&marker, record.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &marker))
+        _ => {}
     }
+
+    volume::layout::make_dir(&volumes.home(copy.volume))?;
+    let record = format!("{image_id} {files}");
+    write_atomic(&marker, record.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &marker))
 }
 
 #[cfg(test)]
@@ -71,7 +70,7 @@ mod tests {
             files.iter().for_each(|(path, content)| fs::write(layer.join(path), content).unwrap());
 
             let copy = VolumeCopy { volume: &name, target: "/app", subpath: None, durability: Durability::Synced };
-            match volumes.check_hides_nothing(copy, image, &MergedRoot::new(vec![layer])) {
+            match check_hides_nothing(&volumes, copy, image, &MergedRoot::new(vec![layer])) {
                 Ok(()) => true,
                 Err(Error::HiddenFiles { .. }) => false,
                 Err(error) => panic!("{error}"),

@@ -9,10 +9,11 @@ use std::path::Path;
 use image::MergedRoot;
 use model::{Mount, MountSource};
 use sys::fs::{Durability, remove_synced, write_atomic};
+use volume::{VolumeOwner, Volumes};
 
-use super::populate::is_empty;
-use super::{VolumeCopy, Volumes};
-use crate::record::{TaskRef, VolumeOwner};
+use super::VolumeCopy;
+use super::populate::{fill, is_empty};
+use crate::record::TaskRef;
 use crate::{Error, Result};
 
 /// Marks an anonymous volume whose slot has started on another mount, until the slot returns to it. It is empty, or
@@ -26,118 +27,116 @@ pub struct Inheritance {
     anonymous: String,
 }
 
-impl Volumes {
-    /// Returns what `mount` takes over in the main container of `task`, or in its init step or sidecar `member`.
-    pub fn inheritance(&self, task: TaskRef, member: Option<&str>, mount: &Mount) -> Option<Inheritance> {
-        let is_anonymous = match &mount.source {
-            MountSource::Volume { name: Some(name), .. } => self.get(name)?.anonymous,
-            MountSource::Volume { name: None, .. } => true,
-            _ => false,
-        };
-        if !task.is_replica || is_anonymous {
-            return None;
-        }
-
-        let owner = VolumeOwner { member: member.map(str::to_owned), ..task.volume_owner(&mount.target) };
-        let anonymous = self.find_reusable(&owner, 0, &BTreeSet::new())?;
-        let is_current = self.directory(&anonymous)?.is_dir() && self.superseded(&anonymous).as_deref() != Some("");
-        is_current.then(|| Inheritance { mount: mount.clone(), anonymous })
+/// Returns what `mount` takes over in the main container of `task`, or in its init step or sidecar `member`.
+pub fn inheritance(volumes: &Volumes, task: TaskRef, member: Option<&str>, mount: &Mount) -> Option<Inheritance> {
+    let is_anonymous = match &mount.source {
+        MountSource::Volume { name: Some(name), .. } => volumes.get(name)?.anonymous,
+        MountSource::Volume { name: None, .. } => true,
+        _ => false,
+    };
+    if !task.is_replica || is_anonymous {
+        return None;
     }
 
-    /// Returns the volume that must get a copy of the anonymous one, if any.
-    ///
-    /// # Errors
-    /// Returns [`Error::HiddenData`] if the mount can neither take the files, nor shows that the user has dealt with
-    /// them: with `nocopy`, or with a host directory that is not empty.
-    pub fn check_inheritance<'a>(&self, inheritance: &'a Inheritance) -> Result<Option<&'a str>> {
-        let Inheritance { mount, anonymous } = inheritance;
-        let refuse = |mount_name: String, remedy| {
-            let target = mount.target.clone();
-            Err(Error::HiddenData { mount: mount_name, target, anonymous: anonymous.clone(), remedy })
-        };
-        if is_empty(&self.mountpoint(anonymous)) {
-            return Ok(None);
-        }
+    let owner = VolumeOwner { member: member.map(str::to_owned), ..task.volume_owner(&mount.target) };
+    let anonymous = volumes.find_reusable(&owner, 0, &BTreeSet::new())?;
+    let is_current = volumes.directory(&anonymous)?.is_dir() && superseded(volumes, &anonymous).as_deref() != Some("");
+    is_current.then(|| Inheritance { mount: mount.clone(), anonymous })
+}
 
-        let (name, subpath) = match &mount.source {
-            MountSource::Volume { name: Some(name), no_copy: false, subpath, .. } => (name, subpath),
-            MountSource::Bind { path, .. } if !has_files(Path::new(path)) => {
-                let remedy = "copy them into the directory first, or mount a new named volume, which Orca fills";
-                return refuse(format!("the empty directory {path}"), remedy);
-            }
-            _ => return Ok(None),
-        };
-
-        let is_plain = self.get(name).is_some_and(|volume| volume.spec.is_plain());
-        if !is_plain || subpath.is_some() || mount.read_only {
-            let remedy = "Orca fills only a writable local volume without options or a subpath. Copy the files \
-                          yourself, and mount it with `nocopy`";
-            return refuse(format!("volume {name}"), remedy);
-        }
-
-        let has_begun = self.superseded(anonymous).as_ref() == Some(name);
-        if !has_begun && has_files(&self.mountpoint(name)) {
-            let remedy = "it has other files already. If those are the right ones, mount it with `nocopy`. Otherwise \
-                          mount a new volume, and Orca copies the replica's files there";
-            return refuse(format!("volume {name}"), remedy);
-        }
-        Ok(Some(name))
+/// Returns the volume that must get a copy of the anonymous one, if any.
+///
+/// # Errors
+/// Returns [`Error::HiddenData`] if the mount can neither take the files, nor shows that the user has dealt with
+/// them: with `nocopy`, or with a host directory that is not empty.
+pub fn check_inheritance<'a>(volumes: &Volumes, inheritance: &'a Inheritance) -> Result<Option<&'a str>> {
+    let Inheritance { mount, anonymous } = inheritance;
+    let refuse = |mount_name: String, remedy| {
+        let target = mount.target.clone();
+        Err(Error::HiddenData { mount: mount_name, target, anonymous: anonymous.clone(), remedy })
+    };
+    if is_empty(&volumes.mountpoint(anonymous)) {
+        return Ok(None);
     }
 
-    /// Copies the anonymous volume if the mount needs that, and marks it as superseded. It must have no writer, and
-    /// keeps its files. Another call resumes an interrupted one.
-    ///
-    /// # Errors
-    /// See [`Self::check_inheritance`]. Also fails if a disk is missing, or the files cannot be copied.
-    pub fn inherit(&self, inheritance: &Inheritance, holder: &str) -> Result<()> {
-        let anonymous = &inheritance.anonymous;
-        let marker = self.home(anonymous).join(SUPERSEDED);
-        self.check_disk(anonymous)?;
-
-        if let Some(named) = self.check_inheritance(inheritance)? {
-            let files = MergedRoot::new(vec![self.mountpoint(anonymous)]);
-            let copy = VolumeCopy { volume: named, target: "/", subpath: None, durability: Durability::Synced };
-            self.with_source(named, holder, |data, staging| {
-                // Another replica may have filled the volume before this one got its lock.
-                self.check_inheritance(inheritance)?;
-                write_marker(&marker, named)?;
-                self.fill(copy, &files, data, staging)
-            })?;
+    let (name, subpath) = match &mount.source {
+        MountSource::Volume { name: Some(name), no_copy: false, subpath, .. } => (name, subpath),
+        MountSource::Bind { path, .. } if !has_files(Path::new(path)) => {
+            let remedy = "copy them into the directory first, or mount a new named volume, which Orca fills";
+            return refuse(format!("the empty directory {path}"), remedy);
         }
-        write_marker(&marker, "")
+        _ => return Ok(None),
+    };
+
+    let is_plain = volumes.get(name).is_some_and(|volume| volume.spec.is_plain());
+    if !is_plain || subpath.is_some() || mount.read_only {
+        let remedy = "Orca fills only a writable local volume without options or a subpath. Copy the files \
+                      yourself, and mount it with `nocopy`";
+        return refuse(format!("volume {name}"), remedy);
     }
 
-    /// Returns a path at which the slot has files in an anonymous volume, and where `is_mounted` says that its next
-    /// container has nothing.
-    pub fn abandoned_path(
-        &self,
-        task: TaskRef,
-        member: Option<&str>,
-        is_mounted: impl Fn(&str) -> bool,
-    ) -> Option<String> {
-        self.list().into_iter().find_map(|volume| {
-            let owner = volume.owner?;
-            let is_own = (owner.service, owner.slot, owner.member.as_deref()) == (task.service, task.slot, member);
-            let is_left = is_own && !is_mounted(&owner.target) && self.superseded(&volume.name).is_none();
-            (is_left && has_files(&self.mountpoint(&volume.name))).then_some(owner.target)
-        })
+    let has_begun = superseded(volumes, anonymous).as_ref() == Some(name);
+    if !has_begun && has_files(&volumes.mountpoint(name)) {
+        let remedy = "it has other files already. If those are the right ones, mount it with `nocopy`. Otherwise \
+                      mount a new volume, and Orca copies the replica's files there";
+        return refuse(format!("volume {name}"), remedy);
     }
+    Ok(Some(name))
+}
 
-    /// Records that a replica starts on the anonymous volume `name`, which so holds its current data again.
-    ///
-    /// # Errors
-    /// Returns [`Error::Io`].
-    pub fn mark_current(&self, name: &str) -> Result<()> {
-        let marker = self.home(name).join(SUPERSEDED);
-        if !marker.exists() {
-            return Ok(());
-        }
-        remove_synced(&marker).map_err(Error::io("remove", &marker))
-    }
+/// Copies the anonymous volume if the mount needs that, and marks it as superseded. It must have no writer, and
+/// keeps its files. Another call resumes an interrupted one.
+///
+/// # Errors
+/// See [`check_inheritance`]. Also fails if a disk is missing, or the files cannot be copied.
+pub fn inherit(volumes: &Volumes, inheritance: &Inheritance, holder: &str) -> Result<()> {
+    let anonymous = &inheritance.anonymous;
+    let marker = volumes.home(anonymous).join(SUPERSEDED);
+    volumes.check_disk(anonymous)?;
 
-    fn superseded(&self, anonymous: &str) -> Option<String> {
-        fs::read_to_string(self.home(anonymous).join(SUPERSEDED)).ok()
+    if let Some(named) = check_inheritance(volumes, inheritance)? {
+        let files = MergedRoot::new(vec![volumes.mountpoint(anonymous)]);
+        let copy = VolumeCopy { volume: named, target: "/", subpath: None, durability: Durability::Synced };
+        volumes.with_source(named, holder, |data, staging| {
+            // Another replica may have filled the volume before this one got its lock.
+            check_inheritance(volumes, inheritance)?;
+            write_marker(&marker, named)?;
+            fill(volumes, copy, &files, data, staging)
+        })?;
     }
+    write_marker(&marker, "")
+}
+
+/// Returns a path at which the slot has files in an anonymous volume, and where `is_mounted` says that its next
+/// container has nothing.
+pub fn abandoned_path(
+    volumes: &Volumes,
+    task: TaskRef,
+    member: Option<&str>,
+    is_mounted: impl Fn(&str) -> bool,
+) -> Option<String> {
+    volumes.list().into_iter().find_map(|volume| {
+        let owner = volume.owner?;
+        let is_own = (owner.service, owner.slot, owner.member.as_deref()) == (task.service, task.slot, member);
+        let is_left = is_own && !is_mounted(&owner.target) && superseded(volumes, &volume.name).is_none();
+        (is_left && has_files(&volumes.mountpoint(&volume.name))).then_some(owner.target)
+    })
+}
+
+/// Records that a replica starts on the anonymous volume `name`, which so holds its current data again.
+///
+/// # Errors
+/// Returns [`Error::Io`].
+pub fn mark_current(volumes: &Volumes, name: &str) -> Result<()> {
+    let marker = volumes.home(name).join(SUPERSEDED);
+    if !marker.exists() {
+        return Ok(());
+    }
+    remove_synced(&marker).map_err(Error::io("remove", &marker))
+}
+
+fn superseded(volumes: &Volumes, anonymous: &str) -> Option<String> {
+    fs::read_to_string(volumes.home(anonymous).join(SUPERSEDED)).ok()
 }
 
 fn has_files(directory: &Path) -> bool {
@@ -194,7 +193,7 @@ mod tests {
     }
 
     fn start(volumes: &Volumes, slot: u32, mount: &Mount) -> Result<()> {
-        volumes.inheritance(replica(slot), None, mount).map_or(Ok(()), |found| volumes.inherit(&found, "test"))
+        inheritance(volumes, replica(slot), None, mount).map_or(Ok(()), |found| inherit(volumes, &found, "test"))
     }
 
     fn anonymous(volumes: &Volumes, slot: u32) -> String {
@@ -226,7 +225,7 @@ mod tests {
         start(&volumes, 1, &mount(false)).unwrap();
         assert_refused(start(&volumes, 2, &mount(false)));
 
-        volumes.mark_current(&anonymous(&volumes, 1)).unwrap();
+        mark_current(&volumes, &anonymous(&volumes, 1)).unwrap();
         assert_refused(start(&volumes, 1, &mount(false)));
     }
 
@@ -238,7 +237,7 @@ mod tests {
         write_marker(&volumes.home(&anonymous(&volumes, 1)).join(SUPERSEDED), "named").unwrap();
 
         start(&volumes, 1, &mount(false)).unwrap();
-        assert_eq!(volumes.inheritance(replica(1), None, &mount(false)), None);
+        assert_eq!(inheritance(&volumes, replica(1), None, &mount(false)), None);
     }
 
     #[test]
@@ -279,6 +278,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let volumes = volumes(dir.path());
 
-        assert_eq!(volumes.inheritance(TaskRef { is_replica: false, ..replica(1) }, None, &mount(false)), None);
+        assert_eq!(inheritance(&volumes, TaskRef { is_replica: false, ..replica(1) }, None, &mount(false)), None);
     }
 }

@@ -8,8 +8,8 @@ use std::path::Path;
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsopen};
+use volume::layout::remove_tree;
 
-use super::volumes::remove_tree;
 use crate::{Error, Result};
 
 /// The first kernel that has `userxattr`. Some distributions have added it to older ones.

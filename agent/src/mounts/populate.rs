@@ -13,11 +13,11 @@ use model::{ContainerSpec, MountSource, clean_container_path};
 use oci::manifest::RunConfig;
 use rustix::io::Errno;
 use sys::fs::Durability;
+use volume::Volumes;
+use volume::layout::{make_dir, remove_tree, sync_dir};
 
-use super::Volumes;
 use super::spec_mounts::open_subpath;
 use super::staged_copy::Directory;
-use super::volumes::{make_dir, remove_tree, sync_dir};
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
@@ -77,54 +77,52 @@ pub fn volume_copies(record: &ContainerRecord) -> impl Iterator<Item = VolumeCop
     })
 }
 
-impl Volumes {
-    /// Copies the directory that `root` has at the target into the volume, with its owner and mode, if the volume is
-    /// empty. A volume that is a separate filesystem stays mounted until the name `holder` is released.
-    ///
-    /// # Errors
-    /// Fails if the volume cannot be mounted or written.
-    pub fn populate(&self, copy: VolumeCopy<'_>, root: &MergedRoot, holder: &str) -> Result<()> {
-        // A target that cannot be resolved is reported when it is mounted.
-        if !root.metadata(copy.target).is_ok_and(|found| found.is_some_and(|found| found.is_dir)) {
-            return Ok(());
-        }
-
-        self.with_source(copy.volume, holder, |data, staging| self.fill(copy, root, data, staging))
+/// Copies the directory that `root` has at the target into the volume, with its owner and mode, if the volume is
+/// empty. A volume that is a separate filesystem stays mounted until the name `holder` is released.
+///
+/// # Errors
+/// Fails if the volume cannot be mounted or written.
+pub fn populate(volumes: &Volumes, copy: VolumeCopy<'_>, root: &MergedRoot, holder: &str) -> Result<()> {
+    // A target that cannot be resolved is reported when it is mounted.
+    if !root.metadata(copy.target).is_ok_and(|found| found.is_some_and(|found| found.is_dir)) {
+        return Ok(());
     }
 
-    /// Populates a volume whose lock the caller holds. `data` and `staging` come from [`Self::with_source`].
-    pub(super) fn fill(
-        &self,
-        copy: VolumeCopy<'_>,
-        root: &MergedRoot,
-        data: &Path,
-        staging: Option<&Path>,
-    ) -> Result<()> {
-        if let Some(staging) = staging {
-            move_into_place(&complete_copy(staging, data)?, data, copy.durability)?;
-        }
+    volumes.with_source(copy.volume, holder, |data, staging| fill(volumes, copy, root, data, staging))
+}
 
-        let directory = match open_subpath(data, copy.subpath.unwrap_or(".")) {
-            Ok(directory) => directory,
-            // The plugin has crashed, so the next start must try again.
-            Err(errno @ (Errno::NOTCONN | Errno::CONNABORTED | Errno::IO)) => {
-                return Err(Error::io("open", data)(errno));
-            }
-            // An invalid subpath is also reported when it is mounted.
-            Err(_) => return Ok(()),
-        };
-        let opened = PathBuf::from(format!("/proc/self/fd/{}/.", directory.as_raw_fd()));
+/// Populates a volume whose lock the caller holds. `data` and `staging` come from [`Volumes::with_source`].
+pub(super) fn fill(
+    volumes: &Volumes,
+    copy: VolumeCopy<'_>,
+    root: &MergedRoot,
+    data: &Path,
+    staging: Option<&Path>,
+) -> Result<()> {
+    if let Some(staging) = staging {
+        move_into_place(&complete_copy(staging, data)?, data, copy.durability)?;
+    }
 
-        match staging {
-            // Files cannot be renamed to another disk.
-            Some(staging) if copy.subpath.is_none() && is_empty(&opened) && !self.has_own_disk(copy.volume)? => {
-                copy_through(staging, root, copy, data)
-            }
-            _ => copy_within(root, copy, &opened).map_err(|error| Error::Volume {
-                name: copy.volume.into(),
-                reason: format!("{error} (to skip the image's files, mount the volume with `nocopy`)"),
-            }),
+    let directory = match open_subpath(data, copy.subpath.unwrap_or(".")) {
+        Ok(directory) => directory,
+        // The plugin has crashed, so the next start must try again.
+        Err(errno @ (Errno::NOTCONN | Errno::CONNABORTED | Errno::IO)) => {
+            return Err(Error::io("open", data)(errno));
         }
+        // An invalid subpath is also reported when it is mounted.
+        Err(_) => return Ok(()),
+    };
+    let opened = PathBuf::from(format!("/proc/self/fd/{}/.", directory.as_raw_fd()));
+
+    match staging {
+        // Files cannot be renamed to another disk.
+        Some(staging) if copy.subpath.is_none() && is_empty(&opened) && !volumes.has_own_disk(copy.volume)? => {
+            copy_through(staging, root, copy, data)
+        }
+        _ => copy_within(root, copy, &opened).map_err(|error| Error::Volume {
+            name: copy.volume.into(),
+            reason: format!("{error} (to skip the image's files, mount the volume with `nocopy`)"),
+        }),
     }
 }
 
@@ -183,7 +181,7 @@ fn copy_through(staging: &Path, root: &MergedRoot, copy: VolumeCopy<'_>, data: &
     // Set the attributes first: once the volume has a file, it counts as populated.
     copy_attributes(root, copy, data)?;
     if is_empty(staging) {
-        return remove_tree(staging);
+        return Ok(remove_tree(staging)?);
     }
 
     let complete = complete_copy(staging, data)?;
@@ -215,7 +213,7 @@ fn move_into_place(complete: &Path, data: &Path, durability: Durability) -> Resu
     if durability == Durability::Synced {
         sync_dir(data)?;
     }
-    remove_tree(complete)
+    Ok(remove_tree(complete)?)
 }
 
 #[cfg(test)]
@@ -243,7 +241,7 @@ mod tests {
         fs::write(data.join("written"), "changed").unwrap();
 
         let copy = VolumeCopy { volume: "site", target: "/srv", subpath: None, durability: Durability::Synced };
-        volumes.populate(copy, &MergedRoot::new(vec![layer]), "test").unwrap();
+        populate(&volumes, copy, &MergedRoot::new(vec![layer]), "test").unwrap();
 
         assert_eq!(fs::read_to_string(data.join("missing")).unwrap(), "from the image");
         assert_eq!(fs::read_to_string(data.join("written")).unwrap(), "changed");
@@ -268,7 +266,7 @@ mod tests {
             let spec = VolumeSpec { driver_opts, ..VolumeSpec::default() };
             volumes.create(Some(volume.into()), spec, Timestamp(1)).unwrap();
             let copy = VolumeCopy { volume, target: "/srv", subpath: None, durability: Durability::Synced };
-            let populate = |subpath| volumes.populate(VolumeCopy { subpath, ..copy }, &image, "test");
+            let populate = |subpath| super::populate(&volumes, VolumeCopy { subpath, ..copy }, &image, "test");
             let source = volumes.source(volume, "test").unwrap();
             let inode = rustix::fs::stat(&source).unwrap().st_ino;
             populate(None).unwrap();

@@ -12,10 +12,11 @@ use model::user::UserDatabase;
 use model::{Assignments, ContainerId, FileTarget, Propagation, SecretData, Setting, TemplateContext};
 use rustix::fs::Mode;
 use template::Budget;
+use volume::Volumes;
 
 use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, unpack_directory, write_payload};
-use super::{Volumes, fs_group, relabel, scratch, spec_mounts, templated, user_database};
+use super::{fs_group, relabel, scratch, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
 use crate::record::ContainerRecord;

@@ -10,9 +10,9 @@ use model::{ContainerId, Mount, MountSource};
 use nix::mount::MsFlags;
 use parking_lot::Mutex;
 use sys::keyed_lock::KeyedLocks;
+use volume::mounts::{is_mounted, unmount_all};
 
 use super::prepare::MountContext;
-use super::refcount::{is_mounted, unmount_all};
 use super::subpath::create_directory;
 use crate::paths::Paths;
 use crate::{Error, Result};

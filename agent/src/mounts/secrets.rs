@@ -12,9 +12,9 @@ use model::{ContainerSpec, FileTarget, SecretData, Setting};
 use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, fchmod};
 use sys::fs::{AtomicFile, Durability};
+use volume::remount::remount;
 
 use super::relabel::has_selinux;
-use super::remount::remount;
 use crate::{Error, Result};
 
 const RAMFS_MAGIC: i128 = 0x8584_58f6;

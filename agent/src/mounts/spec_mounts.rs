@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use model::{Mount, MountSource, Propagation, Recursive, Setting};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
+use volume::late_disk;
+use volume::mounts::{bind_fd, mount_layers};
 
 use super::prepare::{MountContext, bind, relabel_shared};
-use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
-use super::{fs_group, late_disk, scratch};
+use super::{fs_group, scratch};
 use crate::bundle::{MountPoint, RECURSIVE_READ_ONLY};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, docker_files};
@@ -240,7 +241,7 @@ fn mount_subpath(
     let mount = |point: &Path| {
         if is_file {
             // A file can only be mounted on a file.
-            fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(Error::io("create", point))?;
+            fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(volume::Error::io("create", point))?;
         }
         bind_fd(&found, point)
     };

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
+use volume::layout::remove_tree;
 
-use super::volumes::remove_tree;
 use crate::random;
 
 const COPIES: &str = ".orca-copies";

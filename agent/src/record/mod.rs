@@ -11,6 +11,7 @@ use model::{
     AttachConfig, Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, NetworkMode, PortSpec,
     RunRequest, STACK_LABEL, ServiceId, Task, TaskId, TaskStatus, Timestamp,
 };
+use volume::VolumeOwner;
 
 use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
 
@@ -87,6 +88,11 @@ impl Owner {
 }
 
 impl ContainerRecord {
+    /// Returns the names of the volumes that the container mounts.
+    pub fn volume_names(&self) -> impl Iterator<Item = &str> {
+        self.volumes.iter().map(|volume| volume.name.as_str())
+    }
+
     /// Returns the Compose project that the container belongs to.
     ///
     /// Like the other accessors below, this ignores the labels of the image: an image must not be able to make its
@@ -208,29 +214,6 @@ pub struct VolumeUse {
     pub name: String,
     /// Whether the volume is anonymous, and can therefore be removed with the container.
     pub anonymous: bool,
-}
-
-/// The service slot and mount target that an anonymous volume belongs to. Successive containers in the slot reuse the
-/// volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeOwner {
-    pub service: ServiceId,
-    /// The slot number of the replica.
-    pub slot: u32,
-    /// The name of the init step or sidecar that mounts the volume, or `None` for the main container.
-    pub member: Option<String>,
-    /// The mount path in the container.
-    pub target: String,
-    /// The version of the service spec for which the volume was created.
-    pub spec_version: u64,
-}
-
-impl VolumeOwner {
-    /// Returns whether both refer to the same service, slot, member and target, ignoring the spec version.
-    pub(crate) fn same_slot_and_target(&self, other: &Self) -> bool {
-        (self.service, self.slot, &self.member) == (other.service, other.slot, &other.member)
-            && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
-    }
 }
 
 /// Builds the externally visible status of a container from its record and state machine.

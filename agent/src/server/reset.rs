@@ -61,7 +61,7 @@ async fn remove_volumes(node: &Node) -> Vec<String> {
     }
 
     let volumes = node.volumes.clone();
-    let discard = move || volumes.standby_ids().into_iter().try_for_each(|id| volumes.discard_standby(id));
+    let discard = move || Ok(volumes.standby_ids().into_iter().try_for_each(|id| volumes.discard_standby(id))?);
     let discarded = crate::offload::blocking("deleting standby copies", discard).await;
     left_behind.extend(discarded.err().map(|error| format!("standby copies: {error}")));
     left_behind

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use model::access::ReadScope;
 use model::{Assignments, ContainerId, STACK_LABEL, ServiceEndpoint};
+use volume::VolumeRecord;
 
 use crate::Result;
-use crate::mounts::VolumeRecord;
 use crate::network::NetworkView;
 use crate::node::Node;
 use crate::record::{ContainerRecord, ContainerView, Owner};

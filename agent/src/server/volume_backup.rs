@@ -13,14 +13,13 @@ use model::VolumeSpec;
 use model::event::EventType;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
-use volume::exact;
+use volume::{BEFORE_RESTORE, Snapshot, Staging, VolumeRecord, exact};
 
 use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
-use crate::mounts::{BEFORE_RESTORE, Snapshot, Staging, VolumeRecord};
 use crate::node::Node;
 use crate::offload::block_on;
-use crate::{Error, Result, capture, clock};
+use crate::{Error, Result, capture};
 
 async fn run<T: Send + 'static>(
     service: &NodeService,
@@ -43,8 +42,8 @@ pub async fn create_volume_snapshot(
         let locked = block_on(node.containers.lock_volume(&volume));
         let name = if name.is_empty() { node.volumes.generate_snapshot_name(&volume, "") } else { name };
         match node.volumes.snapshot(&volume, &name) {
-            Err(Error::NoSuchSnapshot { .. }) => {}
-            Err(error) => return Err(error),
+            Err(volume::Error::NoSuchSnapshot { .. }) => {}
+            Err(error) => return Err(error.into()),
             Ok(_) => {
                 let reason = format!("a snapshot named {name} already exists; remove it or choose another name");
                 return Err(Error::Volume { name: volume, reason });
@@ -250,16 +249,11 @@ impl Replacement {
     /// Gives the files to the volume, which the caller has locked. Returns the snapshot with the previous files.
     pub fn apply(&self, node: &Node, prefix: &str) -> Result<Option<String>> {
         if self.existed || node.volumes.get(&self.name).is_some() {
-            return node.volumes.replace(&self.name, &self.staging, prefix);
+            return Ok(node.volumes.replace(&self.name, &self.staging, prefix)?);
         }
 
-        let record = VolumeRecord {
-            name: self.name.clone(),
-            spec: VolumeSpec { labels: self.labels.clone(), ..VolumeSpec::default() },
-            created_at: clock::wall(),
-            anonymous: false,
-            owner: None,
-        };
+        let spec = VolumeSpec { labels: self.labels.clone(), ..VolumeSpec::default() };
+        let record = VolumeRecord::new(&self.name, spec);
         let previous = node.volumes.create_from(record, &self.staging, prefix)?;
         block_on(node.containers.save_new_volume(&self.name)).map(|()| previous)
     }

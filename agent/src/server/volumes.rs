@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use api::node as wire;
 use model::event::EventType;
 use tonic::Status;
+use volume::plugins::PluginVolume;
+use volume::{VolumeOwner, VolumeRecord, Volumes};
 
 use super::{NodeService, blocking, has_labels};
 use crate::Error;
-use crate::mounts::plugins::PluginVolume;
-use crate::mounts::{VolumeRecord, Volumes};
 use crate::node::Node;
-use crate::record::VolumeOwner;
 
 pub async fn list_volumes(
     service: &NodeService,
@@ -172,7 +171,9 @@ pub async fn prune_volumes(
             }
             // The volume came into use or was removed in the meantime.
             Err(
-                Error::VolumeInUse { .. } | Error::VolumeBound { .. } | Error::VolumeMoving(_) | Error::NoSuchVolume(_),
+                Error::VolumeInUse { .. }
+                | Error::VolumeStore(volume::Error::VolumeBound { .. } | volume::Error::VolumeMoving(_))
+                | Error::NoSuchVolume(_),
             ) => {}
             Err(error) if reply.removed.is_empty() => return Err(error.into()),
             // Still report the volumes already removed. The next prune returns the error for this one.

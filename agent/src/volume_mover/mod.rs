@@ -114,7 +114,7 @@ impl VolumeMover {
 
             let volumes = self.node.volumes.clone();
             let needed = active.clone();
-            let discard = move || volumes.discard_incoming(|id| node.is_none() || needed.contains(&id));
+            let discard = move || Ok(volumes.discard_incoming(|id| node.is_none() || needed.contains(&id))?);
             if let Err(error) = blocking("deleting a partial copy", discard).await {
                 tracing::warn!(%error, "failed to delete the partial copy of a volume");
             }
@@ -180,19 +180,19 @@ impl VolumeMover {
         let moving = step.clone();
         match step.phase {
             MovePhase::Copying | MovePhase::Verifying => self.fetch(step, copies).await?,
-            MovePhase::Releasing => match blocking("releasing a volume", move || volumes.release(&moving)).await {
+            MovePhase::Releasing => match blocking("releasing a volume", move || Ok(volumes.release(&moving)?)).await {
                 Err(error @ Error::Volume { .. }) => return Err(Setback::Permanent(error.to_string())),
                 released => released?,
             },
             MovePhase::Activating if step.promotion.is_some() => self.promote(step).await?,
             MovePhase::Cleaning if step.promotion.is_some() => self.set_replaced_aside(step).await?,
             MovePhase::Activating => {
-                blocking("activating a volume", move || volumes.activate(&moving)).await?;
+                blocking("activating a volume", move || Ok(volumes.activate(&moving)?)).await?;
                 for name in step.volumes.keys() {
                     containers.save_new_volume(name).await?;
                 }
             }
-            MovePhase::Returning => blocking("taking a volume back", move || volumes.take_back(&moving)).await?,
+            MovePhase::Returning => blocking("taking a volume back", move || Ok(volumes.take_back(&moving)?)).await?,
             MovePhase::Cleaning => {
                 for name in step.volumes.keys() {
                     containers.remove_moved_volume(name, step.id, step.kept_name(name)).await?;

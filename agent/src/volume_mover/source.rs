@@ -10,10 +10,10 @@ use model::{MoveId, MovePhase, NodeId, StandbyId, VolumeMove};
 use tokio::io::AsyncReadExt;
 use tonic::transport::server::Connected;
 use volume::exact::{self, Connection, Writers};
+use volume::is_moved_with_volume;
 
 use super::stream::{BlockingStream, STANDBY_STEP};
 use super::{Assigned, VolumeMover};
-use crate::mounts::is_moved_with_volume;
 use crate::offload::block_on;
 use crate::{Error, Result};
 
@@ -112,7 +112,7 @@ impl VolumeMover {
         let is_current = || self.assigned.borrow().get(step.id) == Some(step);
         loop {
             match block_on(self.node.containers.lock_unmounted_volume(name)) {
-                Ok(_locked) => return self.node.volumes.fence(name, step.id, is_current),
+                Ok(_locked) => return Ok(self.node.volumes.fence(name, step.id, is_current)?),
                 Err(error) if start.elapsed() > STOP_TIMEOUT || !is_current() => return Err(error),
                 Err(_) => std::thread::sleep(Duration::from_millis(50)),
             }

@@ -12,11 +12,11 @@ use model::{MoveOutcome, MovePhase, MoveReport, NodeId, PortSpec, VolumeMove};
 use parking_lot::Mutex;
 use registry::Requester;
 use tokio::io::{AsyncRead, AsyncWrite};
+use volume::Volumes;
 use volume::exact::{MAX_PASSES, Omissions, Receiver, Writers};
 
 use super::stream::{BlockingStream, request};
 use super::{Setback, VolumeMover};
-use crate::mounts::Volumes;
 use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::{Error, Result, docker_files};
@@ -158,7 +158,11 @@ fn receive(
         }
         copy.flush()?;
     }
-    if step.phase == MovePhase::Verifying { volumes.mark_verified(step, &labels) } else { Ok(()) }
+
+    if step.phase == MovePhase::Verifying {
+        volumes.mark_verified(step, &labels)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

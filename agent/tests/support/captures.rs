@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use agent::Agent;
-use agent::capture::{Purpose, Request, VolumeHooks};
+use agent::capture::{Request, VolumeHooks};
 use model::{BackupHooks, Mount, MountSource};
+use volume::shadow_copies::Purpose;
 
 use super::{request, wait_until};
 

@@ -52,7 +52,6 @@ pub mod upgrade;
 
 pub use agent::archive::main as files_main;
 pub use agent::bundle::BUILT_IN_RUNTIME;
-pub use agent::mounts::late_disk;
 pub use agent::runtimes::warnings as runtime_warnings;
 pub use agent::{LogRetention, Logging, UsernsConfig, check_cgroup_parent, enter_user_manager};
 pub use config::Config;
@@ -62,3 +61,4 @@ pub use reexec::NETD_LOG;
 pub use reload::{ConfigSource, Reloaded};
 pub use serve::run;
 pub use tcp::TcpConfig;
+pub use volume::late_disk;

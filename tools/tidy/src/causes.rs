@@ -17,10 +17,12 @@ const PRODUCERS: &[&str] = &[
     "manager/src/node_proxy",
 ];
 
+const PRODUCING_FILES: &[&str] = &["agent/src/error.rs", "crates/volume/src/shadow_copies.rs"];
+
 pub fn violations() -> Vec<String> {
     let paths = PRODUCERS.iter().flat_map(|directory| files(&root().join(directory), ".rs"));
     let mut texts = Vec::from_iter(paths.filter(|path| !is_test(path)).map(|path| product_text(&path)));
-    texts.push(product_text(&root().join("agent/src/error.rs")));
+    texts.extend(PRODUCING_FILES.iter().map(|file| product_text(&root().join(file))));
     // The C library has the texts of ENOSPC and EDQUOT.
     texts.extend([28, 122].map(|code| std::io::Error::from_raw_os_error(code).to_string()));
 

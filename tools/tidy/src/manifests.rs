@@ -66,7 +66,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("registry", &["model", "image", "image-io", "oci", "sys", "http-client"]),
     ("image", &["model", "image-io", "oci", "sys"]),
     ("image-io", &["oci", "sys"]),
-    ("volume", &["model", "image-io", "oci", "sys"]),
+    ("volume", &["model", "image-io", "oci", "sys", "http-client"]),
     ("oci", &[]),
     ("cgroup", &["model", "sys"]),
     ("runtime", &["model", "cgroup", "sys"]),
@@ -92,6 +92,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "shim",
             "sys",
             "http-client",
+            "volume",
         ],
     ),
     (

@@ -2,9 +2,9 @@
 
 use api::backup::OrderedVolume;
 use model::VolumeSpec;
+use volume::Volumes;
 
 use crate::containers::mount_obstacle;
-use crate::mounts::Volumes;
 use crate::{Error, Result};
 
 /// Checks that the user may work on the `ordered` volumes.

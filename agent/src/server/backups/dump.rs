@@ -12,10 +12,11 @@ use model::{BackupMethod, BackupPolicy, DumpCommands};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use volume::shadow_copies::Purpose;
 
 use super::{Run, restore, save};
 use crate::Error;
-use crate::capture::{Purpose, VolumeHooks};
+use crate::capture::VolumeHooks;
 
 /// The number of parts that wait between a command and the backup helper, so that both work in parallel.
 const QUEUED_PARTS: usize = 8;

@@ -98,7 +98,7 @@ impl NodeBackups for NodeService {
     ) -> RpcResult<InspectDirectoryResponse> {
         let volumes = self.node().volumes.clone();
         let path = request.into_inner().path;
-        let compare = move || volumes.share_disk_with(Path::new(&path));
+        let compare = move || Ok(volumes.share_disk_with(Path::new(&path))?);
         let is_on_data_disk = on_dedicated_thread("reading a directory", compare).await?;
         Ok(Response::new(InspectDirectoryResponse { is_on_data_disk }))
     }

@@ -9,10 +9,10 @@ use backup::Password;
 use backup::job::{Restore, Restored};
 use model::event::EventType;
 use tonic::{Code, Status};
+use volume::{BEFORE_RESTORE, SetMember, Staging};
 
 use super::{Run, abandoned, access};
 use crate::containers::ExclusiveVolume;
-use crate::mounts::{BEFORE_RESTORE, SetMember, Staging};
 use crate::node::Node;
 use crate::offload::{block_on, blocking};
 use crate::server::volume_backup::{Replacement, announce_replacement};
@@ -71,14 +71,14 @@ fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Sta
     {
         let previous = match node.volumes.keep_paths(&volume.name, &volume.paths) {
             Ok(previous) => previous,
-            Err(error) => return not_started(error),
+            Err(error) => return not_started(error.into()),
         };
-        node.volumes.replace_paths(&volume.name, &replacement.staging.data(), &previous)?;
+        node.volumes.replace_paths(&volume.name, &replacement.staging.data(), &previous).map_err(Error::from)?;
         results[0].replaced = previous.name;
     } else {
         let members =
             replacements.iter().map(|it| SetMember { name: &it.name, staging: &it.staging, labels: &it.labels });
-        node.volumes.replace_together(&Vec::from_iter(members), |index| {
+        node.volumes.replace_together::<Error>(&Vec::from_iter(members), |index| {
             results[index].replaced = replacements[index].apply(node, BEFORE_RESTORE)?.unwrap_or_default();
             Ok(())
         })?;

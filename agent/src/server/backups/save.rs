@@ -8,10 +8,11 @@ use backup::Password;
 use backup::job::{Backup, Label, Origin, Saved};
 use model::{BackupMethod, BackupPolicy, Timestamp, VolumeClaims, VolumeId};
 use tonic::Status;
+use volume::VolumeRecord;
+use volume::shadow_copies::Purpose;
 
 use super::Run;
-use crate::capture::{Capture, Purpose, Request, VolumeHooks};
-use crate::mounts::VolumeRecord;
+use crate::capture::{Capture, Request, VolumeHooks};
 use crate::offload::blocking;
 use crate::{Error, clock};
 
@@ -61,7 +62,7 @@ pub(super) async fn check_identities(run: &Run, ordered: &[OrderedVolume]) -> Re
     }
 
     let volumes = run.node.volumes.clone();
-    Ok(blocking("reading volumes", move || volumes.verify(&claims)).await?)
+    Ok(blocking("reading volumes", move || Ok(volumes.verify(&claims)?)).await?)
 }
 
 /// Combines the volumes' policies. The shortest `max_pause` applies, because the volumes share one pause.

@@ -11,12 +11,12 @@ use model::{
 };
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use volume::StandbyState;
+use volume::shadow_copies::Space;
 
 use super::transfer::{Cache, Pull, Pulled};
 use super::{Duty, continues, is_disk_full};
-use crate::capture::Space;
 use crate::conditions::{capacity, space_after};
-use crate::mounts::StandbyState;
 use crate::offload::blocking;
 use crate::volume_mover::stream::{BlockingStream, STANDBY_STEP, request};
 use crate::volume_mover::target::{obstacle, requester};
@@ -143,7 +143,7 @@ impl VolumeMover {
 
         for name in names {
             let renamed = name.clone();
-            let aside = self.with_copy(id, move |volumes, _| volumes.standby(id)?.set_aside(&renamed)).await?;
+            let aside = self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.set_aside(&renamed)?)).await?;
             self.node.containers.save_aside_volume(&name, &aside).await?;
         }
         Ok(())
@@ -265,7 +265,7 @@ impl Holder {
         let id = self.id;
         let discard = self.mover.with_copy(id, move |volumes, cache| {
             *cache = Cache::default();
-            volumes.discard_standby(id)
+            Ok(volumes.discard_standby(id)?)
         });
         discard.await
     }

@@ -22,9 +22,9 @@ use std::time::Duration;
 use model::{LeaderClock, MovePhase, NodeId, StandbyAssignment, StandbyId, StandbyMode};
 use parking_lot::Mutex;
 use sys::keyed_lock::KeyedLocks;
+use volume::Volumes;
 
 use super::{Assigned, VolumeMover};
-use crate::mounts::Volumes;
 use crate::offload::blocking;
 use crate::{Error, Result};
 use transfer::Cache;

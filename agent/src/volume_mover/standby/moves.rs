@@ -58,7 +58,7 @@ impl VolumeMover {
     async fn set_incoming_aside(&self, name: &str, id: MoveId) -> Result<()> {
         let volumes = self.node.volumes.clone();
         let renamed = name.to_owned();
-        for aside in blocking("setting a volume aside", move || volumes.set_incoming_aside(&renamed, id)).await? {
+        for aside in blocking("setting a volume aside", move || Ok(volumes.set_incoming_aside(&renamed, id)?)).await? {
             self.node.containers.save_aside_volume(name, &aside).await?;
         }
         Ok(())
@@ -97,7 +97,7 @@ impl VolumeMover {
         let promote = self.with_copy(id, move |volumes, cache| {
             *cache = Cache::default();
             let files = volumes.standby(id)?;
-            let promoted = files.promote(moving.id, &moving.volumes);
+            let promoted = files.promote(moving.id, &moving.volumes).map_err(Error::from);
             if promoted.as_ref().is_err_and(is_disk_full) {
                 // This makes room for the next attempt.
                 files.remove_spares(|_| true)?;

@@ -10,10 +10,11 @@ use api::listener::Client;
 use model::{NodeId, StandbyAssignment, StandbyId};
 use tokio::task::JoinSet;
 use volume::exact::{self, Connection};
+use volume::shadow_copies::Purpose;
 
 use super::continues;
 use super::transfer::{self, Offer, OfferedVolume, Reply};
-use crate::capture::{Capture, Purpose, Request};
+use crate::capture::{Capture, Request};
 use crate::volume_mover::source::ASSIGNMENT_TIMEOUT;
 use crate::volume_mover::stream::BlockingStream;
 use crate::volume_mover::{RETRY_INTERVAL, VolumeMover};

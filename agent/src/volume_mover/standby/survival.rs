@@ -1,8 +1,8 @@
 //! Keeps the data of a node that leaves a cluster in which no manager could promote its standby copies.
 
 use model::{ClusterId, StandbyId, SurvivingVolumes};
+use volume::Departure;
 
-use crate::mounts::Departure;
 use crate::offload::blocking;
 use crate::volume_mover::VolumeMover;
 use crate::{Error, Result, clock};
@@ -15,7 +15,7 @@ impl VolumeMover {
     /// Fails if a file or the database cannot be written. The call can be repeated.
     pub async fn keep_data(&self, departure: Departure) -> Result<Vec<String>> {
         let volumes = self.node.volumes.clone();
-        let mark = move || volumes.mark_surviving(departure, clock::wall()).map(|()| volumes.standby_ids());
+        let mark = move || Ok(volumes.mark_surviving(departure, clock::wall()).map(|()| volumes.standby_ids())?);
         let ids = blocking("marking volumes", mark).await?;
 
         // A transfer from a lost source would otherwise hold its copy until it times out.
@@ -47,7 +47,7 @@ impl VolumeMover {
             }
 
             let kept = name.clone();
-            self.with_copy(id, move |volumes, _| volumes.standby(id)?.keep(&kept, departure)).await?;
+            self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.keep(&kept, departure)?)).await?;
             self.node.containers.save_new_volume(&name).await?;
             notes.push(format!(
                 "the standby copy of {date} is now the volume {name}, on which a deployment or a rebuild on this node \

@@ -13,9 +13,9 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use volume::exact::{self, Connection, Fingerprint, Receiver, Writers};
+use volume::{StandbyFiles, StandbyState, StandbyVolume};
 
 use super::is_disk_full;
-use crate::mounts::{StandbyFiles, StandbyState, StandbyVolume};
 use crate::{Error, Result};
 
 const PEER: &str = "the message of the other node";
@@ -202,7 +202,7 @@ impl Pull<'_> {
 
     fn drop_spares(&mut self) -> Result<()> {
         self.cache.receivers.clear();
-        self.files.remove_spares(|_| true)
+        Ok(self.files.remove_spares(|_| true)?)
     }
 }
 

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use agent::mounts::Departure;
 use api::client::IF_MANAGER_IS_LOST;
 use manager::state::State;
 use model::{Node, NodeRole, SurvivingVolumes};
 use tokio::task::JoinSet;
 use tonic::Status;
+use volume::Departure;
 
 use super::recover::CONNECT_TIMEOUT;
 use super::role::internal;

@@ -13,10 +13,12 @@ use model::VolumeSpec;
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, remove_synced, write_atomic};
 
-use super::volume_snapshots::SWAP_PREFIX;
-use super::volumes::{DATA, make_dir, sync_dir};
-use super::{Staging, VolumeRecord, Volumes};
-use crate::{Error, Result, clock, random};
+use super::Volumes;
+use super::snapshots::{SWAP_PREFIX, Staging};
+use crate::error::{Error, Result};
+use crate::layout::{DATA, make_dir, sync_dir};
+use crate::record::VolumeRecord;
+use crate::system::random_bytes;
 
 pub(super) const MARKER: &str = "mixed";
 const JOURNAL_PREFIX: &str = ".restore-";
@@ -83,14 +85,19 @@ impl Volumes {
     ///
     /// # Errors
     /// If `replace` fails in a set of several volumes, they are unusable until they are restored again.
-    pub fn replace_together(&self, set: &[SetMember<'_>], replace: impl FnMut(usize) -> Result<()>) -> Result<()> {
+    pub fn replace_together<E: From<Error>>(
+        &self,
+        set: &[SetMember<'_>],
+        replace: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<(), E> {
         set.iter().try_for_each(|member| self.check_replaceable(member.name))?;
 
-        let journal = self.root.join(format!("{JOURNAL_PREFIX}{:032x}", random::bits128()?));
-        let replaced = self.write_journal(&journal, set).and_then(|()| self.replace_marked(set, replace));
+        let journal = self.root.join(format!("{JOURNAL_PREFIX}{}", hex::encode(random_bytes::<16>()?)));
+        let replaced =
+            self.write_journal(&journal, set).map_err(E::from).and_then(|()| self.replace_marked(set, replace));
 
         // The caller deletes the new files, so the journal must not outlive a failure either.
-        replaced.and(remove_marker(&journal))
+        replaced.and(remove_marker(&journal).map_err(E::from))
     }
 
     /// Makes the new files durable, and then commits to using them.
@@ -111,17 +118,21 @@ impl Volumes {
         write_atomic(journal, &bytes, 0o600, Durability::Synced).map_err(Error::io("write", journal))
     }
 
-    fn replace_marked(&self, set: &[SetMember<'_>], replace: impl FnMut(usize) -> Result<()>) -> Result<()> {
+    fn replace_marked<E: From<Error>>(
+        &self,
+        set: &[SetMember<'_>],
+        replace: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut created = Vec::new();
         if set.len() > 1
             && let Err(error) = set.iter().try_for_each(|it| self.mark(it.name, it.staging, &mut created))
         {
             created.iter().try_for_each(|marker| remove_marker(marker))?;
-            return Err(error);
+            return Err(error.into());
         }
 
         (0..set.len()).try_for_each(replace)?;
-        set.iter().try_for_each(|member| self.accept_restored(member.name))
+        Ok(set.iter().try_for_each(|member| self.accept_restored(member.name))?)
     }
 
     /// Finishes the restores that the previous daemon had committed to. Returns the records of the new volumes.
@@ -169,13 +180,8 @@ impl Volumes {
         write_marker(&home.join(MARKER))?;
         sync_dir(&self.root)?;
 
-        let record = VolumeRecord {
-            name: entry.name.clone(),
-            spec: VolumeSpec { labels: entry.labels.clone(), ..VolumeSpec::default() },
-            created_at: clock::wall(),
-            anonymous: false,
-            owner: None,
-        };
+        let spec = VolumeSpec { labels: entry.labels.clone(), ..VolumeSpec::default() };
+        let record = VolumeRecord::new(&entry.name, spec);
         Ok(self.ensure(record.clone())?.then_some(record))
     }
 

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use model::{Timestamp, check_object_name};
 use rustix::fs::{CWD, RenameFlags};
 use sys::fs::{Durability, write_atomic};
-use volume::exact::Omissions;
 
-use super::volume_disk::is_blank;
-use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
-use super::{VolumeRecord, Volumes};
-use crate::{Error, Result, clock, random};
+use super::Volumes;
+use crate::error::{Error, Result};
+use crate::exact::{self, Omissions};
+use crate::layout::{DATA, REMOVED_PREFIX, SNAPSHOTS, is_blank, make_dir, remove_tree, sync_dir};
+use crate::record::VolumeRecord;
+use crate::system::{now, random_bytes};
 
-pub(super) const SNAPSHOTS: &str = "snapshots";
 /// The prefix of a directory `.swap-<INODE>-<SNAPSHOT>` whose files are exchanged with the volume's. If its `_data` has
 /// that inode number, it holds the volume's previous files.
 pub(super) const SWAP_PREFIX: &str = ".swap-";
@@ -49,7 +49,7 @@ impl Staging {
 
     /// Returns whether the disk has less free space than is reserved for running containers.
     pub fn is_disk_full(&self) -> bool {
-        image::content::DiskBudget::check_usable(&self.disk, &self.path).is_err()
+        image_io::content::DiskBudget::check_usable(&self.disk, &self.path).is_err()
     }
 
     /// Makes the files durable, and returns the directory to rename.
@@ -112,12 +112,12 @@ impl Volumes {
     }
 
     /// Returns the directory of the shadow copies (ADR 117).
-    pub(crate) fn shadows(&self) -> PathBuf {
+    pub fn shadows(&self) -> PathBuf {
         self.root.join(".shadows")
     }
 
     fn unused_staging(&self) -> Result<Staging> {
-        self.staging_at(self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)))
+        self.staging_at(self.root.join(format!("{REMOVED_PREFIX}{}", hex::encode(random_bytes::<16>()?))))
     }
 
     pub(super) fn staging_at(&self, path: PathBuf) -> Result<Staging> {
@@ -141,7 +141,7 @@ impl Volumes {
     /// Fails if the files cannot be read or the disk is full.
     pub fn stage_copy(&self, data: &Path) -> Result<Staging> {
         let mut staging = self.staging()?;
-        staging.omissions = volume::exact::copy(data, &staging.data())?;
+        staging.omissions = exact::copy(data, &staging.data())?;
         Ok(staging)
     }
 
@@ -175,8 +175,7 @@ impl Volumes {
 
     /// Returns an unused snapshot name that consists of `prefix` and the time in UTC, such as `20260131-235959`.
     pub fn generate_snapshot_name(&self, volume: &str, prefix: &str) -> String {
-        let time: String =
-            clock::wall().to_rfc3339().replace(['-', ':'], "").replace('T', "-").chars().take(15).collect();
+        let time: String = now().to_rfc3339().replace(['-', ':'], "").replace('T', "-").chars().take(15).collect();
         let suffixes = [String::new()].into_iter().chain((2..u32::MAX).map(|number| format!("-{number}")));
         let mut names = suffixes.map(|suffix| format!("{prefix}{time}{suffix}"));
         names.find(|name| !self.snapshot_dir(volume, name).exists()).unwrap_or_default()
@@ -254,8 +253,8 @@ impl Volumes {
         let fill = |from: &Path| {
             let disk = fs::File::open(&data).map_err(Error::io("open", &data))?;
             // Mirroring an empty directory deletes all files.
-            volume::exact::copy(&empty.data(), &data)?;
-            volume::exact::copy(from, &data)?;
+            exact::copy(&empty.data(), &data)?;
+            exact::copy(from, &data)?;
             rustix::fs::syncfs(disk).map_err(Error::io("sync", &data))?;
 
             fs::remove_file(&marker).map_err(Error::io("remove", &marker))?;

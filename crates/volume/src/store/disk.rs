@@ -10,16 +10,10 @@ use std::path::{Path, PathBuf};
 use sys::fs::{Durability, write_atomic};
 
 use super::Volumes;
-use super::driver::Driver;
-use super::refcount::{is_mounted, mount_table};
-use crate::{Error, Result};
-
-/// Returns the mount point and the type of the file system that holds `path`.
-pub(super) fn mount_of(path: &Path) -> Result<Option<(PathBuf, String)>> {
-    let Ok(path) = fs::canonicalize(path) else { return Ok(None) };
-    let mounts = mount_table()?.into_iter().filter(|(point, _)| path.starts_with(point));
-    Ok(Some(mounts.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default()))
-}
+use crate::driver::Driver;
+use crate::error::{Error, Result};
+use crate::layout::{is_blank, make_dir};
+use crate::mounts::{is_mounted, mount_of};
 
 /// Returns when `path` was created, in nanoseconds, or 0 if its file system does not record that.
 fn birth_time(path: &Path) -> u128 {
@@ -27,14 +21,9 @@ fn birth_time(path: &Path) -> u128 {
     created.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok()).unwrap_or_default().as_nanos()
 }
 
-/// Returns whether a directory has no more entries than a new file system.
-pub(super) fn is_blank(dir: &Path) -> bool {
-    fs::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|it| it.file_name() == "lost+found")))
-}
-
 impl Volumes {
     /// Returns the directory or block device with a volume's files, unless its options say that it is not local.
-    pub(super) fn backing_path(&self, name: &str) -> Option<PathBuf> {
+    pub fn backing_path(&self, name: &str) -> Option<PathBuf> {
         let record = self.get(name).filter(|record| record.spec.is_local())?;
         match Driver::from_spec(name, &record.spec).ok()? {
             Driver::Directory => Some(self.mountpoint(name)),
@@ -55,7 +44,7 @@ impl Volumes {
         {
             self.wait_for_host_disk(name)?;
             self.check_disk(name)?;
-            super::volumes::make_dir(&path)?;
+            make_dir(&path)?;
         }
         Ok(())
     }
@@ -70,13 +59,13 @@ impl Volumes {
     }
 
     /// Returns whether the `_data` of a volume is on a separate disk, where a rename cannot replace it.
-    pub(super) fn has_own_disk(&self, name: &str) -> Result<bool> {
+    pub fn has_own_disk(&self, name: &str) -> Result<bool> {
         let own = mount_of(&self.mountpoint(name))?;
         Ok(own.is_some() && own != mount_of(&self.root)?)
     }
 
     /// Returns whether `path` is on the file system that holds the volumes. Blocks the thread.
-    pub(crate) fn share_disk_with(&self, path: &Path) -> Result<bool> {
+    pub fn share_disk_with(&self, path: &Path) -> Result<bool> {
         let root = self.root.ancestors().find(|it| it.exists()).unwrap_or(&self.root);
         let device = |path: &Path| fs::metadata(path).map(|it| it.dev()).map_err(Error::io("read", path));
 
@@ -108,7 +97,7 @@ impl Volumes {
     }
 
     /// Checks that a volume's disk is mounted and holds its files.
-    pub(super) fn check_disk(&self, name: &str) -> Result<()> {
+    pub fn check_disk(&self, name: &str) -> Result<()> {
         self.check_mounted(name)?;
 
         // As in Docker, a volume that no service has written to may start again in a new, empty directory.
@@ -134,7 +123,7 @@ impl Volumes {
         let Some((point, kind)) = mount_of(&path)? else { return Ok(false) };
 
         let home = self.home(name);
-        super::volumes::make_dir(&home)?;
+        make_dir(&home)?;
         let is_separate = !fs::canonicalize(&home).map_err(Error::io("read", &home))?.starts_with(&point);
         let file = self.disk_file(name);
         let text = format!("{}\n{}\n", point.display(), birth_time(&path));

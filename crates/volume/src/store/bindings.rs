@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use model::{Mount, MountSource, STACK_LABEL, Timestamp, VolumeBinding, VolumeSpec};
 
 use super::Volumes;
-use crate::{Error, Result, clock};
+use crate::error::{Error, Result};
+use crate::layout::make_dir;
+use crate::system::now;
 
 fn services(binding: &VolumeBinding) -> Option<String> {
     (!binding.services.is_empty()).then(|| Vec::from_iter(binding.services.iter().cloned()).join(", "))
@@ -63,7 +65,7 @@ impl Volumes {
             return Ok(());
         }
 
-        super::volumes::make_dir(&self.home(name))?;
+        make_dir(&self.home(name))?;
         sys::fs::write_atomic(&marker, b"", 0o600, sys::fs::Durability::Synced).map_err(Error::io("write", &marker))
     }
 
@@ -153,7 +155,7 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn accept_restored(&self, name: &str) -> Result<()> {
-        self.replaced.lock().insert(name.to_owned(), clock::wall());
+        self.replaced.lock().insert(name.to_owned(), now());
         self.clear_mixed(name)?;
         self.record_disk(name)?;
         self.reload_id(name);

@@ -17,8 +17,8 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use sys::keyed_lock::KeyedLocks;
 use sys::mountinfo::{self, MountTable};
 
-use super::remount::remount;
-use crate::{Error, Result};
+use crate::error::{Error, Result};
+use crate::remount::remount;
 
 /// A set of reference-counted host mounts. Each reference is a named holder, such as a container ID.
 #[derive(Debug)]
@@ -169,14 +169,14 @@ fn mount_points() -> Result<Vec<PathBuf>> {
 }
 
 /// Returns all mount points in mount order, each with its file system type.
-pub(super) fn mount_table() -> Result<Vec<(PathBuf, String)>> {
+pub(crate) fn mount_table() -> Result<Vec<(PathBuf, String)>> {
     let table = MountTable::read().map_err(Error::io("read", Path::new(mountinfo::PATH)))?;
     Ok(table.mounts().map(|mount| (mount.point(), mount.fs_type.into_owned())).collect())
 }
 
 /// Returns `point` as it appears in the mount table. Only its parent is canonicalized, because the mount itself may
 /// belong to an unresponsive file server.
-pub(super) fn mount_table_path(point: &Path) -> PathBuf {
+pub(crate) fn mount_table_path(point: &Path) -> PathBuf {
     match (point.parent(), point.file_name()) {
         (Some(parent), Some(name)) => canonical(parent).join(name),
         _ => point.to_path_buf(),
@@ -224,4 +224,11 @@ pub fn bind_fd(found: &OwnedFd, point: &Path) -> Result<()> {
     let tree = open_tree(found, "", flags).map_err(Error::io("clone the mount for", point))?;
     move_mount(&tree, "", rustix::fs::CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
         .map_err(Error::io("mount on", point))
+}
+
+/// Returns the mount point and the type of the file system that holds `path`.
+pub fn mount_of(path: &Path) -> Result<Option<(PathBuf, String)>> {
+    let Ok(path) = fs::canonicalize(path) else { return Ok(None) };
+    let mounts = mount_table()?.into_iter().filter(|(point, _)| path.starts_with(point));
+    Ok(Some(mounts.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default()))
 }

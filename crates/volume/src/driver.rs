@@ -7,7 +7,7 @@ use model::VolumeSpec;
 use nix::errno::Errno;
 use nix::mount::MsFlags;
 
-use crate::{Error, Result};
+use crate::error::{Error, Result};
 
 /// The storage that backs a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,21 +12,16 @@ use std::path::PathBuf;
 use model::{MoveId, MovePhase, NodeId, VolumeMove, VolumeSpec};
 use sys::fs::{Durability, write_atomic};
 
-use super::volume_aside::write_marker;
-use super::volume_identity::{id_file, read_id, write_id};
-use super::volume_snapshots::SNAPSHOTS;
-use super::volumes::{DATA, make_dir, remove_tree, sync_dir};
-use super::{VolumeRecord, Volumes};
-use crate::{Error, Result, clock};
+use super::Volumes;
+use super::identity::{id_file, read_id, write_id};
+use crate::error::{Error, Result};
+use crate::layout::{ARRIVED, DATA, HANDOVER, SNAPSHOTS, make_dir, remove_tree, sync_dir, write_marker};
+use crate::record::VolumeRecord;
 
 const INCOMING_PREFIX: &str = ".incoming-";
 const VERIFIED: &str = ".verified";
 /// Marks an incoming copy for which the source may have given up its own.
 const COMMITTED: &str = ".committed";
-/// Marks a volume on which no task has started since it moved here.
-pub(super) const ARRIVED: &str = "arrived";
-/// Marks a released copy. It outlasts the fence, which goes as soon as restored managers do not know the move.
-pub(super) const HANDOVER: &str = "handover";
 
 /// The labels of each volume, by name.
 type Labels = BTreeMap<String, BTreeMap<String, String>>;
@@ -190,10 +185,7 @@ impl Volumes {
         self.ids.lock().remove(name);
         self.clear_handover(name)?;
 
-        let spec = VolumeSpec::default();
-        let record =
-            VolumeRecord { name: kept_name.into(), spec, created_at: clock::wall(), anonymous: false, owner: None };
-        self.install(record, &self.home(name))
+        self.install(VolumeRecord::new(kept_name, VolumeSpec::default()), &self.home(name))
     }
 
     fn incoming_root(&self, id: MoveId) -> PathBuf {
@@ -264,8 +256,7 @@ impl Volumes {
         let mut labels = parse_labels(&path, &fs::read(&path).map_err(Error::io("read", &path))?)?;
         for (name, id) in &moving.volumes {
             let spec = VolumeSpec { labels: labels.remove(name).unwrap_or_default(), ..VolumeSpec::default() };
-            let record =
-                VolumeRecord { name: name.clone(), spec, created_at: clock::wall(), anonymous: false, owner: None };
+            let record = VolumeRecord::new(name, spec);
             let dir = path.with_file_name(name);
             if dir.exists() {
                 // The managers choose a new identity if the source was removed.

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use model::{Timestamp, VolumeClaims, VolumeId, VolumeSpec};
 use sys::fs::{Durability, write_atomic};
 
-use super::refcount::is_mounted;
-use super::volumes::sync_dir;
-use super::{VolumeRecord, Volumes};
-use crate::{Error, Result, random};
+use super::Volumes;
+use crate::error::{Error, Result};
+use crate::layout::{SNAPSHOTS, make_dir, sync_dir};
+use crate::mounts::is_mounted;
+use crate::record::{VolumeRecord, is_anonymous_name};
+use crate::system::random_bytes;
 
 pub(super) fn id_file(data: &Path) -> PathBuf {
     data.with_file_name("id")
@@ -137,7 +139,7 @@ impl Volumes {
             }
 
             if self.record_disk(name)? && self.reload_id(name).is_none() {
-                let bits = random::bits128()?;
+                let bits = u128::from_ne_bytes(random_bytes()?);
                 let replaces = self.binding(name).replaces;
                 self.set_id(name, replaces.map_or(VolumeId::from_random(bits), |old| old.successor(bits)))?;
             }
@@ -153,7 +155,7 @@ impl Volumes {
             fs::remove_file(id_file(&data)).map_err(Error::io("remove", &id_file(&data)))?;
             self.ids.lock().remove(name);
         }
-        super::volumes::make_dir(&data)
+        make_dir(&data)
     }
 
     /// Reads the IDs of all volumes, and registers the volumes that are on disk but not in the database. Returns their
@@ -168,7 +170,7 @@ impl Volumes {
                     name: name.clone(),
                     spec: VolumeSpec::default(),
                     created_at: Timestamp(seconds.saturating_mul(1_000_000_000)),
-                    anonymous: super::is_anonymous_name(&name),
+                    anonymous: is_anonymous_name(&name),
                     owner: None,
                 };
                 // Directories that are not volumes, such as those being removed, have invalid names.
@@ -189,7 +191,7 @@ impl Volumes {
 fn has_local_data(data: &Path) -> bool {
     let has_files = || fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some());
     id_file(data).exists()
-        || data.with_file_name(super::volume_snapshots::SNAPSHOTS).exists()
+        || data.with_file_name(SNAPSHOTS).exists()
         || is_mounted(data).is_ok_and(|mounted| !mounted) && has_files()
 }
 

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use sys::keyed_lock::KeyedLocks;
 use tokio::sync::watch;
 
-use crate::{Error, Result};
+use crate::error::{Error, Result};
 use protocol::{Endpoint, Failure, field, within};
 
 pub use dead_mounts::is_dead_in_container;
@@ -53,8 +53,8 @@ pub struct Plugins {
 /// Identifies a volume of a plugin.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PluginVolume {
-    driver: String,
-    name: String,
+    pub(crate) driver: String,
+    pub(crate) name: String,
 }
 
 impl PluginVolume {

@@ -11,9 +11,9 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, StatFs};
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 
-use crate::mounts::refcount::{mount_table, mount_table_path};
-use crate::offload::on_dedicated_thread;
-use crate::{Error, Result};
+use crate::error::{Error, Result};
+use crate::mounts::{mount_table, mount_table_path};
+use crate::system::on_dedicated_thread;
 
 /// How long to wait for a check. A dead mount fails immediately.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
@@ -47,7 +47,7 @@ impl DeadMounts {
     pub async fn detach(&self, path: String) {
         let checking = self.checking.clone();
         let detached = self.detached.clone();
-        let work = on_dedicated_thread("checking a mount", move || {
+        let work = on_dedicated_thread("checking a mount", move || -> Result<()> {
             if !checking.lock().insert(path.clone()) {
                 return Ok(());
             }
@@ -62,7 +62,7 @@ impl DeadMounts {
             Ok(())
         });
 
-        if let Ok(Err(error)) = tokio::time::timeout(CHECK_WAIT, work).await {
+        if let Ok(Err(error)) = tokio::time::timeout(CHECK_WAIT, work).await.map(Result::flatten) {
             tracing::warn!(%error, "failed to detach the dead mount of a volume plugin");
         }
     }

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
-use model::{Timestamp, VolumeSpec};
 use serde_json::{Value, json};
 
 use super::protocol::{Endpoint, Failure, field, text, unavailable, within};
 use super::{Outcome, PluginVolume, Plugins, TIMEOUT, discovery};
-use crate::mounts::{VolumeRecord, Volumes};
 
 /// The time limit of the calls that need no access to storage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -151,67 +149,21 @@ impl Plugins {
         };
         within(QUERY_WAIT, ask).await.ok()
     }
-}
 
-impl Volumes {
-    /// Returns the volumes that plugins have listed and that this node has no record of, such as those that another
-    /// node has created. They are external, because their options are unknown.
-    pub fn unrecorded(&self) -> BTreeMap<String, VolumeRecord> {
-        let mut found = BTreeMap::new();
-        for (driver, plugin) in self.plugins.active.lock().iter() {
-            for name in plugin.volumes.keys() {
-                found.entry(name.clone()).or_insert_with(|| VolumeRecord {
-                    name: name.clone(),
-                    spec: VolumeSpec { driver: Some(driver.clone()), external: true, ..VolumeSpec::default() },
-                    created_at: Timestamp(0),
-                    anonymous: false,
-                    owner: None,
-                });
-            }
+    /// Returns the volumes in the plugins' last lists, sorted by driver.
+    pub(crate) fn listed(&self) -> Vec<PluginVolume> {
+        let mut listed = Vec::new();
+        for (driver, plugin) in self.active.lock().iter() {
+            listed
+                .extend(plugin.volumes.keys().map(|name| PluginVolume { driver: driver.clone(), name: name.clone() }));
         }
-
-        found.retain(|name, _| self.get(name).is_none());
-        found
+        listed
     }
 
-    /// Returns the volume with this name, and asks the plugins if there is no record of it.
-    pub async fn look_up(&self, name: &str) -> Option<VolumeRecord> {
-        if self.get(name).is_none() {
-            self.plugins.refresh().await;
-        }
-        self.get(name).or_else(|| self.unrecorded().remove(name))
-    }
-
-    /// Makes a mount that names no driver use a plugin's volume of that name, instead of a new, empty one.
-    pub fn resolve_driver(&self, wanted: &mut VolumeRecord) {
-        if wanted.spec.is_plain()
-            && let Some(listed) = self.unrecorded().remove(&wanted.name)
-        {
-            wanted.spec = listed.spec;
-        }
-    }
-
-    /// Returns the name of a volume's driver.
-    pub fn driver_name(&self, name: &str) -> String {
-        let plugin = self.records.lock().get(name).and_then(|record| record.spec.driver.clone());
-        plugin.unwrap_or_else(|| model::LOCAL_DRIVER.into())
-    }
-
-    /// Returns the path that `inspect` shows. For a plugin's volume, it is the last known one, and may be empty.
-    pub fn shown_path(&self, name: &str, driver: &str) -> String {
-        if driver == model::LOCAL_DRIVER {
-            return self.mountpoint(name).display().to_string();
-        }
-
-        let volume = PluginVolume { driver: driver.into(), name: name.into() };
-        let listed = self.plugins.active.lock().get(driver).and_then(|plugin| plugin.volumes.get(name).cloned());
-        self.plugins.ledger.path(&volume).or(listed).unwrap_or_default()
-    }
-
-    /// Returns a warning for each plugin that has volumes on this node and does not respond.
-    pub fn plugin_warnings(&self) -> Vec<String> {
-        let needed = BTreeSet::from_iter(self.list().into_iter().filter_map(|record| record.spec.driver));
-        let missing = needed.into_iter().filter(|driver| !self.plugins.is_active(driver));
-        missing.map(|it| format!("volume driver {it} does not respond; start it to use its volumes")).collect()
+    /// Returns where a volume was mounted, or else the mount point in its plugin's last list.
+    pub(crate) fn last_path(&self, volume: &PluginVolume) -> Option<String> {
+        let listed =
+            self.active.lock().get(&volume.driver).and_then(|plugin| plugin.volumes.get(&volume.name).cloned());
+        self.ledger.path(volume).or(listed)
     }
 }

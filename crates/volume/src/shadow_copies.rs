@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,21 +14,28 @@ use model::dockerignore::IgnoreRules;
 use model::{BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
-use volume::exact::{Omissions, Shadow, Writers};
 
-use super::Purpose;
-use crate::mounts::Volumes;
-use crate::{Error, Result, clock};
+use crate::error::{Error, Result};
+use crate::exact::{Omissions, Shadow, Writers};
+use crate::layout::{DATA, make_private_dir};
+use crate::store::Volumes;
+use crate::system::now;
 
-const DATA: &str = "_data";
 /// The file that records when a shadow expires, in nanoseconds since the Unix epoch.
 const KEEP_UNTIL: &str = "keep-until";
 /// The number of bytes that a pass may write between two measurements of the disk.
 const MEASURE_BYTES: u64 = 4 << 20;
 
+/// What a capture is for. Each purpose has separate shadows, so that a long upload does not hold up a standby.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Purpose {
+    Backup,
+    Standby,
+}
+
 /// How much of a disk is free, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Space {
+pub enum Space {
     /// Less than half of the amount at which disk pressure begins.
     Critical,
     Pressure,
@@ -39,7 +45,7 @@ pub(crate) enum Space {
 }
 
 /// Measures the disk at a path as if the given number of bytes had been added to it.
-pub(crate) type MeasureSpace = fn(&Path, u64) -> Space;
+pub type MeasureSpace = fn(&Path, u64) -> Space;
 
 impl Purpose {
     fn name(self) -> &'static str {
@@ -61,7 +67,7 @@ impl Purpose {
 }
 
 /// All shadows of the node.
-pub(super) struct Shadows {
+pub struct Shadows {
     volumes: Arc<Volumes>,
     measure: MeasureSpace,
     slots: Mutex<BTreeMap<PathBuf, Arc<Slot>>>,
@@ -153,7 +159,7 @@ impl Shadows {
 
         for slot in slots {
             let unclaimed = slot.turn.try_lock().ok();
-            let has_expired = unclaimed.is_some() && *slot.keep_until.lock() <= clock::wall();
+            let has_expired = unclaimed.is_some() && *slot.keep_until.lock() <= now();
             let is_unwanted = has_expired || !self.has_volume(&slot);
             let required = if unclaimed.is_some() { Space::Low } else { Space::Pressure };
             if !is_unwanted && (!slot.dir.join(DATA).exists() || (self.measure)(&slot.dir, 0) >= required) {
@@ -201,7 +207,7 @@ impl Slot {
 }
 
 /// The exclusive right to update and read a shadow.
-pub(super) struct Claim {
+pub struct Claim {
     shadows: Arc<Shadows>,
     slot: Arc<Slot>,
     epoch: u64,
@@ -353,7 +359,7 @@ impl Claim {
     fn renew(&self) -> Timestamp {
         let mut keep_until = self.slot.keep_until.lock();
         if !self.keep_for.is_zero() && self.has_shadow() {
-            *keep_until = clock::wall().plus(self.keep_for);
+            *keep_until = now().plus(self.keep_for);
         }
         *keep_until
     }
@@ -363,10 +369,6 @@ impl Drop for Claim {
     fn drop(&mut self) {
         self.renew();
     }
-}
-
-pub(super) fn make_private_dir(dir: &Path) -> Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("create", dir))
 }
 
 #[cfg(test)]

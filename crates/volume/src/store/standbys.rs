@@ -11,15 +11,16 @@ use std::time::Duration;
 use model::{MoveId, StandbyId, Timestamp, VolumeClaims, VolumeSpec};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
-use volume::exact::{Fingerprint, listing_digest};
 
-use super::volume_aside::{has_marker, new_record, write_marker};
-use super::volume_disk::is_blank;
-use super::volume_identity::write_id;
-use super::volume_moves::ARRIVED;
-use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
-use super::{Departure, Volumes};
-use crate::{Error, Result};
+use super::Volumes;
+use super::identity::write_id;
+use super::survival::Departure;
+use crate::error::{Error, Result};
+use crate::exact::{Fingerprint, listing_digest};
+use crate::layout::{
+    ARRIVED, DATA, REMOVED_PREFIX, has_marker, is_blank, make_dir, remove_tree, sync_dir, write_marker,
+};
+use crate::record::VolumeRecord;
 
 const PREFIX: &str = ".standby-";
 const STATE: &str = "state.json";
@@ -220,7 +221,7 @@ impl StandbyFiles<'_> {
     /// Fails if a tree is missing, if a name is taken, or with [`Error::Io`].
     pub fn promote(&self, id: MoveId, claims: &VolumeClaims) -> Result<()> {
         for (name, identity) in claims {
-            let record = self.spec(name).map(|spec| new_record(name, spec));
+            let record = self.spec(name).map(|spec| VolumeRecord::new(name, spec));
             if self.volumes.is_promoted(name, id) {
                 // A crash may have lost the record.
                 self.volumes.records.lock().extend(record.map(|record| (name.clone(), record)));
@@ -247,7 +248,7 @@ impl StandbyFiles<'_> {
     pub fn keep(&self, name: &str, departure: Departure) -> Result<()> {
         let (tree, spec) = self.complete(name).zip(self.spec(name)).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         departure.mark(&tree, self.state.as_of)?;
-        self.volumes.install(new_record(name, spec), &tree)
+        self.volumes.install(VolumeRecord::new(name, spec), &tree)
     }
 
     /// Turns the complete tree of a volume into a volume with another name, which it returns. The caller saves the

@@ -1,8 +1,27 @@
 //! The node's volumes. Each is stored in `<DATA>/volumes/<NAME>/_data`, which is created on first use.
+//!
+//! Each submodule adds the methods for one subject to [`Volumes`]:
+//! - `identity`, `bindings`: which data a volume has, and which services need it
+//! - `disk`: the disk that holds its files
+//! - `plugin_volumes`: the volumes of plugins
+//! - `snapshots`, `paths`, `sets`: replace all files, some files, or the files of several volumes
+//! - `moves`, `standbys`: copies that come from or go to another node
+//! - `preserved`, `survival`: copies that outlive their service or their cluster
+
+mod bindings;
+mod disk;
+mod identity;
+mod moves;
+mod paths;
+mod plugin_volumes;
+mod preserved;
+mod sets;
+mod snapshots;
+mod standbys;
+mod survival;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,57 +31,41 @@ use parking_lot::Mutex;
 use sys::fs::Durability;
 use sys::keyed_lock::KeyedLocks;
 
-use super::driver::{Driver, FileSystem};
-use super::plugins::Plugins;
-use super::refcount::{RefCountedMounts, unmount_all};
-use super::remount::remount;
-use crate::record::{ContainerRecord, VolumeOwner};
-use crate::{Error, Result, random};
+use crate::driver::{Driver, FileSystem};
+use crate::error::{Error, Result};
+use crate::late_disk;
+use crate::layout::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
+use crate::mounts::{RefCountedMounts, unmount_all};
+use crate::plugins::Plugins;
+use crate::record::{VolumeOwner, VolumeRecord, anonymous_name, is_anonymous_name};
+use crate::remount::remount;
 
-pub(super) const DATA: &str = "_data";
+pub use moves::is_moved_with_volume;
+pub use sets::{BEFORE_RESTORE, SetMember};
+pub use snapshots::{Snapshot, Staging};
+pub use standbys::{StandbyFiles, StandbyState, StandbyVolume};
+pub use survival::Departure;
+
 const STAGING_DIR: &str = ".filling";
 /// Docker's label for an anonymous volume. Such a volume stays anonymous when it is migrated under its name.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
-/// The directory name prefix for a volume that is being removed. No valid volume name starts with it.
-pub(super) const REMOVED_PREFIX: &str = ".gone-";
-
-/// A volume as stored in the database.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeRecord {
-    pub name: String,
-    /// The options that the volume was created with.
-    pub spec: VolumeSpec,
-    pub created_at: Timestamp,
-    /// Whether the volume is anonymous, and can therefore be removed with its container.
-    pub anonymous: bool,
-    /// The service slot that the volume was created for. The slot's next container reuses the volume.
-    pub owner: Option<VolumeOwner>,
-}
-
-impl VolumeRecord {
-    /// Returns whether `spec` has options for this volume's plugin, and the node knows none.
-    pub fn lacks_options_of(&self, spec: &VolumeSpec) -> bool {
-        let has_same_plugin = spec.driver.is_some() && spec.driver == self.spec.driver;
-        has_same_plugin && self.spec.driver_opts.is_empty() && !spec.driver_opts.is_empty()
-    }
-}
 
 /// The node's volumes. Methods that access the disk are blocking.
 #[derive(Debug)]
 pub struct Volumes {
     pub plugins: Arc<Plugins>,
-    pub(super) root: PathBuf,
+    root: PathBuf,
     /// A cache of the ID files, by volume name.
-    pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
+    ids: Mutex<BTreeMap<String, model::VolumeId>>,
     /// What the managers last said about each volume name.
-    pub(super) bindings: Mutex<BTreeMap<String, model::VolumeBinding>>,
+    bindings: Mutex<BTreeMap<String, model::VolumeBinding>>,
     /// When a restore or an import last replaced the files of each volume.
-    pub(super) replaced: Mutex<BTreeMap<String, model::Timestamp>>,
+    replaced: Mutex<BTreeMap<String, model::Timestamp>>,
     /// The names that are reserved for volumes that move to this node.
-    pub(super) incoming: Mutex<BTreeSet<String>>,
-    pub(super) records: Mutex<BTreeMap<String, VolumeRecord>>,
+    incoming: Mutex<BTreeSet<String>>,
+    records: Mutex<BTreeMap<String, VolumeRecord>>,
     /// Per-volume locks, held while a volume is mounted and populated.
-    pub(super) volume_locks: KeyedLocks<String, Mutex<()>>,
+    volume_locks: KeyedLocks<String, Mutex<()>>,
     mounts: RefCountedMounts,
 }
 
@@ -151,10 +154,10 @@ impl Volumes {
         self.records.lock().get(name).cloned()
     }
 
-    /// Returns the volumes that a container mounts.
-    pub fn for_container(&self, container: &ContainerRecord) -> Vec<VolumeRecord> {
+    /// Returns those of the volumes in `names` that exist.
+    pub fn get_all<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<VolumeRecord> {
         let records = self.records.lock();
-        container.volumes.iter().filter_map(|volume| records.get(&volume.name).cloned()).collect()
+        names.filter_map(|name| records.get(name).cloned()).collect()
     }
 
     /// Returns the volume's data directory.
@@ -304,12 +307,12 @@ impl Volumes {
 
     /// Runs `work` on the directory of a volume, while no other container can mount or populate the volume. For a plain
     /// volume, `work` also gets an unused path on the same filesystem.
-    pub(super) fn with_source<T>(
+    pub fn with_source<T, E: From<Error>>(
         &self,
         name: &str,
         holder: &str,
-        work: impl FnOnce(&Path, Option<&Path>) -> Result<T>,
-    ) -> Result<T> {
+        work: impl FnOnce(&Path, Option<&Path>) -> Result<T, E>,
+    ) -> Result<T, E> {
         // Wait outside the lock, so that the waits of several containers do not add up.
         self.wait_for_host_disk(name)?;
         self.create_device(name)?;
@@ -323,10 +326,13 @@ impl Volumes {
 
         match Driver::from_spec(name, &record.spec)? {
             Driver::Path(path) => match rustix::fs::access(&path, rustix::fs::Access::EXISTS) {
-                Ok(()) => self.record_separate_disk(name, &path).and_then(|()| work(&path, None)),
+                Ok(()) => {
+                    self.record_separate_disk(name, &path)?;
+                    work(&path, None)
+                }
                 Err(errno) => {
                     let reason = format!("cannot open device {}: {errno}", path.display());
-                    Err(Error::Volume { name: name.into(), reason })
+                    Err(Error::Volume { name: name.into(), reason }.into())
                 }
             },
             Driver::Plugin => {
@@ -349,13 +355,13 @@ impl Volumes {
     }
 
     /// Waits briefly for the disks that `/etc/fstab` expects for a volume that is a host path. Blocks the thread.
-    pub(super) fn wait_for_host_disk(&self, name: &str) -> Result<()> {
+    fn wait_for_host_disk(&self, name: &str) -> Result<()> {
         if self.is_host_path(name)
             && let Some(record) = self.get(name)
             && record.spec.driver.is_none()
             && let Some(device) = record.spec.driver_opts.get("device")
         {
-            super::late_disk::wait_for(|| super::late_disk::check(Path::new(device), None))?;
+            late_disk::wait_for(|| late_disk::check(Path::new(device), None))?;
         }
         Ok(())
     }
@@ -392,15 +398,15 @@ impl Volumes {
     }
 
     /// Unregisters the volumes that the previous daemon detached without deleting their records, and returns their
-    /// names. A volume that one of `containers` mounts stays, because it may have been about to be recreated.
-    pub fn unregister_detached(&self, containers: &[ContainerRecord]) -> Vec<String> {
+    /// names. A volume that `is_mounted` by a container stays, because it may have been about to be recreated.
+    pub fn unregister_detached(&self, is_mounted: impl Fn(&str) -> bool) -> Vec<String> {
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         let dirs = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let trash: Vec<String> = dirs.filter(|dir| dir.starts_with(REMOVED_PREFIX)).collect();
         let is_detached = |record: &VolumeRecord| {
             trash.iter().any(|dir| dir.starts_with(&trash_prefix(record)))
                 && !self.root.join(&record.name).exists()
-                && !containers.iter().flat_map(|container| &container.volumes).any(|used| used.name == record.name)
+                && !is_mounted(&record.name)
         };
 
         let names: Vec<String> = self.list().into_iter().filter(is_detached).map(|record| record.name).collect();
@@ -458,29 +464,6 @@ impl DetachedVolume {
         // Unmount first, so that the contents of mounted filesystems are not deleted.
         unmount_all(&self.trash_dir).and_then(|()| remove_tree(&self.trash_dir))
     }
-}
-
-/// Returns whether `name` has the form of an [`anonymous_name`].
-pub fn is_anonymous_name(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
-pub fn anonymous_name() -> Result<String> {
-    Ok(hex::encode(random::bits256()?))
-}
-
-pub(super) fn make_dir(dir: &Path) -> Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(Error::io("create", dir))
-}
-
-/// Makes the names in a directory durable.
-pub(super) fn sync_dir(dir: &Path) -> Result<()> {
-    fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
-}
-
-pub(super) fn remove_tree(dir: &Path) -> Result<()> {
-    Ok(image_io::tree::remove::remove_directory(dir)?)
 }
 
 fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
@@ -573,11 +556,11 @@ mod tests {
 
         // The next daemon still finds the record in its database.
         volumes.ensure(record).unwrap();
-        assert_eq!(volumes.unregister_detached(&[]), ["data"]);
+        assert_eq!(volumes.unregister_detached(|_| false), ["data"]);
         assert_eq!(volumes.get("data"), None);
 
         volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(2)).unwrap();
-        assert!(volumes.unregister_detached(&[]).is_empty(), "a later volume with the same name stays");
+        assert!(volumes.unregister_detached(|_| false).is_empty(), "a later volume with the same name stays");
     }
 
     #[test]
@@ -605,7 +588,9 @@ mod tests {
                 entered.send(()).unwrap();
                 rustix::fs::openat(mount, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             };
-            std::thread::spawn(move || volumes.with_source("silent", holder, |path, _| Ok(list(path).is_ok())).is_ok())
+            std::thread::spawn(move || {
+                volumes.with_source::<_, Error>("silent", holder, |path, _| Ok(list(path).is_ok())).is_ok()
+            })
         };
 
         let waiting = [uses("one"), uses("two")];
@@ -627,7 +612,7 @@ mod tests {
         silent.server.take();
         assert!(waiting.into_iter().all(|thread| thread.join().is_ok()));
         assert_eq!(in_time.unwrap(), [true, true]);
-        assert!(!super::super::refcount::is_mounted(&root.join("memory").join(DATA)).unwrap());
+        assert!(!crate::mounts::is_mounted(&root.join("memory").join(DATA)).unwrap());
     }
 
     #[test]

@@ -7,11 +7,13 @@ use std::fs;
 use std::path::Path;
 
 use sys::fs::{Durability, write_atomic};
-use volume::exact::copy_paths;
 
-use super::volume_sets::MARKER;
-use super::{BEFORE_RESTORE, Snapshot, Volumes};
-use crate::{Error, Result, clock};
+use super::Volumes;
+use super::sets::{BEFORE_RESTORE, MARKER};
+use super::snapshots::Snapshot;
+use crate::error::{Error, Result};
+use crate::exact::copy_paths;
+use crate::system::now;
 
 /// The JSON list of the paths in a partial snapshot, next to its `_data`.
 const PATHS: &str = "paths";
@@ -96,7 +98,7 @@ impl Volumes {
             return Err(error);
         }
 
-        self.replaced.lock().insert(volume.to_owned(), clock::wall());
+        self.replaced.lock().insert(volume.to_owned(), now());
         self.clear_mixed(volume)
     }
 }

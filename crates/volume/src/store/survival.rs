@@ -8,8 +8,8 @@ use std::path::Path;
 use model::{ClusterId, NodeId, SurvivingVolume, SurvivingVolumes, Timestamp};
 
 use super::Volumes;
-use super::volume_aside::write_marker;
-use crate::Result;
+use crate::error::Result;
+use crate::layout::write_marker;
 
 /// The membership that a node is giving up.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +33,7 @@ impl Volumes {
     /// Marks the node's own volumes as current at `now`, except for copies that services have not used.
     ///
     /// # Errors
-    /// Returns [`crate::Error::Io`].
+    /// Returns [`Error::Io`](crate::Error::Io).
     pub fn mark_surviving(&self, departure: Departure, now: Timestamp) -> Result<()> {
         for name in self.node_local_names() {
             let is_spare = self.binding(&name).elsewhere.is_some();

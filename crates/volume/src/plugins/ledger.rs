@@ -15,9 +15,9 @@ use sys::fs::{Durability, write_atomic};
 
 use super::protocol::{Endpoint, Failure, text, within};
 use super::{Outcome, PluginVolume, Plugins, TIMEOUT};
-use crate::mounts::volumes::make_dir;
-use crate::offload::blocking;
-use crate::{Error, Result, random};
+use crate::error::{Error, Result};
+use crate::layout::make_dir;
+use crate::system::random_bytes;
 
 /// How long the exit of a container waits for its unmounts. The next task may need the storage on another node.
 const RELEASE_WAIT: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ impl Ledger {
 
     /// Stores an unused entry, and returns its ID.
     async fn add(&self, volume: &PluginVolume, holder: String) -> Result<String> {
-        let id = hex::encode(random::bits256()?);
+        let id = hex::encode(random_bytes::<32>()?);
         let entry = Entry { volume: volume.clone(), holder, is_used: false, path: None, refusals: 0 };
         let content = json!(entry).to_string();
         self.write(&id, content).await?;
@@ -112,11 +112,11 @@ impl Ledger {
     async fn write(&self, id: &str, content: String) -> Result<()> {
         let dir = self.dir.clone();
         let file = dir.join(id);
-        blocking("recording a mount", move || {
+        let write = move || {
             make_dir(&dir)?;
             write_atomic(&file, content.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &file))
-        })
-        .await
+        };
+        tokio::task::spawn_blocking(sys::crash::inherit(write)).await.map_err(|_| Error::Thread("recording a mount"))?
     }
 
     /// Marks an entry as used, and stores its path, where a later daemon may have to detach a dead mount.

@@ -5,26 +5,10 @@ use std::path::Path;
 
 use model::{VolumeSpec, aside_name};
 
-use super::volume_moves::{ARRIVED, HANDOVER};
-use super::volumes::sync_dir;
-use super::{VolumeRecord, Volumes};
-use crate::{Error, Result, clock};
-
-pub(super) fn new_record(name: &str, spec: VolumeSpec) -> VolumeRecord {
-    VolumeRecord { name: name.into(), spec, created_at: clock::wall(), anonymous: false, owner: None }
-}
-
-/// Stores a short text durably in `dir`, as a symlink, which needs no data block.
-pub(super) fn write_marker(dir: &Path, name: &str, text: &str) -> Result<()> {
-    let path = dir.join(name);
-    sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
-    std::os::unix::fs::symlink(text, &path).map_err(Error::io("create", &path))?;
-    sync_dir(dir)
-}
-
-pub(super) fn has_marker(dir: &Path, name: &str, text: &str) -> bool {
-    fs::read_link(dir.join(name)).is_ok_and(|found| found.as_os_str() == text)
-}
+use super::Volumes;
+use crate::error::{Error, Result};
+use crate::layout::{ARRIVED, HANDOVER};
+use crate::record::VolumeRecord;
 
 impl Volumes {
     /// Gives the files of an unmounted volume to a new one, and returns its name. The caller updates both records.
@@ -50,7 +34,7 @@ impl Volumes {
         loop {
             let aside = aside_name(&format!("{name:.240}"), reason);
             if self.get(&aside).is_none() && !self.home(&aside).exists() {
-                return self.install(new_record(&aside, spec), dir).map(|()| aside);
+                return self.install(VolumeRecord::new(&aside, spec), dir).map(|()| aside);
             }
             reason = reason.wrapping_add(1 << 96);
         }

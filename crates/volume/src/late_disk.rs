@@ -13,9 +13,8 @@ use std::{fs, io};
 use sys::fs::{Durability, write_atomic};
 use sys::mountinfo::unescape;
 
-use super::refcount::mount_table;
-use super::volume_disk::mount_of;
-use crate::{Error, Result};
+use crate::error::{Error, Result};
+use crate::mounts::{mount_of, mount_table};
 
 const FSTAB: &str = "/etc/fstab";
 /// Keeps a restarting unit below systemd's default limit of 5 starts in 10 s. A stop
@@ -24,7 +23,7 @@ const WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Repeats a check for disks until it passes, for a limited time. Blocks the thread.
-pub(crate) fn wait_for(mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
+pub fn wait_for(mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
     let mut result = attempt();
     let deadline = Instant::now() + WAIT;
     while result.is_err() {
@@ -81,7 +80,7 @@ fn update_record(path: &Path, record: &Path) -> Result<()> {
 }
 
 /// Checks that the disks that were below `path` at its last use are mounted, and records those that are there now.
-pub(super) fn track_below(path: &Path, record: &Path) -> Result<()> {
+pub fn track_below(path: &Path, record: &Path) -> Result<()> {
     let resolved = resolve(path);
     let mut points = boot_mounts(&read_fstab());
     points.retain(|point| {
@@ -131,7 +130,7 @@ fn read_fstab() -> String {
 }
 
 /// Writes one path per line, or removes the record if there are none.
-pub(super) fn write_record(record: &Path, points: &[PathBuf]) -> Result<()> {
+pub fn write_record(record: &Path, points: &[PathBuf]) -> Result<()> {
     if points.is_empty() {
         return fs::remove_file(record).map_err(Error::io("remove", record));
     }
