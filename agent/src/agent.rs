@@ -40,7 +40,7 @@ use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::session::{ManagerUpdates, ReverseTunnel, Session, Source};
 use crate::task::DesiredState;
-use crate::volume_mover::VolumeMover;
+use crate::volume_mover::{NodeParts, VolumeMover};
 use crate::{Reexec, Result, executable};
 
 /// The configuration for starting an [`Agent`].
@@ -329,7 +329,7 @@ impl Agent {
         loops.spawn(containers.clone().retry_addresses());
         loops.spawn(remove_build_containers(containers.clone()));
 
-        let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
+        let mover = Arc::new(VolumeMover::new(mover_parts(&node), managers.clone()));
         if safe_mode {
             tracing::warn!("{}", model::NodeConditions::SAFE_MODE);
         } else {
@@ -555,6 +555,19 @@ fn without_dropped_endpoints(mut saved: Assignments, networks: &NetworkControlle
         db.save_networks(&saved);
     }
     saved
+}
+
+fn mover_parts(node: &Node) -> NodeParts {
+    NodeParts {
+        containers: node.containers.clone(),
+        volumes: node.volumes.clone(),
+        captures: node.captures.clone(),
+        networks: node.networks.clone(),
+        barrier: node.barrier.clone(),
+        description: node.description.clone(),
+        has_room: crate::conditions::has_room,
+        free_bytes: crate::conditions::free_bytes,
+    }
 }
 
 #[cfg(test)]

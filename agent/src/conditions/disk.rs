@@ -86,6 +86,16 @@ pub(crate) fn space_after(path: &Path, bytes: u64) -> Space {
     }
 }
 
+/// Returns whether the file system at `path` is well clear of disk pressure. May block.
+pub(crate) fn has_room(path: &Path) -> bool {
+    space_after(path, 0) == Space::Ample
+}
+
+/// Returns the free bytes of the file system at `path`. May block.
+pub(crate) fn free_bytes(path: &Path) -> u64 {
+    capacity(path).unwrap_or_default().bytes.free
+}
+
 /// Overwrites one byte of the lock file, whose content has no meaning.
 fn write(data_dir: &Path) -> WriteProbe {
     let file = OpenOptions::new().write(true).open(data_dir.join(identity::LOCK));

@@ -26,7 +26,7 @@ pub use detect::{Capacity, Disk};
 use detect::{Detector, Sample, parse_meminfo};
 use disk::DiskProbe;
 pub use disk::capacity;
-pub(crate) use disk::space_after;
+pub(crate) use disk::{free_bytes, has_room, space_after};
 use links::Links;
 pub(crate) use links::avoid_unreachable;
 pub use reclaim::{collect_images, reclaim_under_pressure};

@@ -9,17 +9,23 @@ mod stream;
 mod target;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    LeaderClock, MoveId, MoveOutcome, MovePhase, MoveReport, NodeId, StandbyAssignment, StandbyId, VolumeMove,
+    LeaderClock, MoveId, MoveOutcome, MovePhase, MoveReport, NodeDescription, NodeId, StandbyAssignment, StandbyId,
+    VolumeMove,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use volume::Volumes;
 
+use crate::barrier::DescriptionBarrier;
+use crate::capture::Captures;
+use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
-use crate::node::Node;
+use crate::network::NetworkController;
 use crate::offload::blocking;
 use crate::{Error, Result, clock};
 
@@ -59,9 +65,23 @@ impl From<Error> for Setback {
     }
 }
 
+/// The components of the node that moves and standby copies need.
+pub(crate) struct NodeParts {
+    pub containers: ContainerManager,
+    pub volumes: Arc<Volumes>,
+    pub captures: Arc<Captures>,
+    pub networks: Arc<NetworkController>,
+    pub barrier: Arc<DescriptionBarrier>,
+    pub description: watch::Sender<NodeDescription>,
+    /// Returns whether the disk at a path is well clear of disk pressure.
+    pub has_room: fn(&Path) -> bool,
+    /// Returns the free bytes of the disk at a path.
+    pub free_bytes: fn(&Path) -> u64,
+}
+
 /// Sends, receives, activates and deletes the volumes that move from or to this node.
 pub struct VolumeMover {
-    node: Arc<Node>,
+    node: NodeParts,
     managers: watch::Receiver<ManagerEndpoints>,
     assigned: watch::Sender<Assigned>,
     reports: watch::Sender<BTreeMap<MoveId, MoveReport>>,
@@ -71,7 +91,7 @@ pub struct VolumeMover {
 }
 
 impl VolumeMover {
-    pub(crate) fn new(node: Arc<Node>, managers: watch::Receiver<ManagerEndpoints>) -> Self {
+    pub(crate) fn new(node: NodeParts, managers: watch::Receiver<ManagerEndpoints>) -> Self {
         let (assigned, reports, connections) = Default::default();
         Self { node, managers, assigned, reports, connections, standbys: standby::Standbys::default() }
     }

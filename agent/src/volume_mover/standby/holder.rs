@@ -1,7 +1,6 @@
 //! Refreshes, reports and deletes the standby copies on this node.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,11 +11,9 @@ use model::{
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use volume::StandbyState;
-use volume::shadow_copies::Space;
 
 use super::transfer::{Cache, Pull, Pulled};
 use super::{Duty, continues, is_disk_full};
-use crate::conditions::{capacity, space_after};
 use crate::offload::blocking;
 use crate::volume_mover::stream::{BlockingStream, STANDBY_STEP, request};
 use crate::volume_mover::target::{obstacle, requester};
@@ -32,11 +29,6 @@ const MIN_WAIT: Duration = Duration::from_millis(100);
 const FULL_DISK_WAIT: Duration = Duration::from_secs(900);
 const DISK_FULL: &str = "the holder's disk has no space to spare for the standby copy, which takes up to twice the \
                          size of its volumes";
-
-/// Returns whether the disk is well clear of disk pressure.
-fn has_room(path: &Path) -> bool {
-    space_after(path, 0) == Space::Ample
-}
 
 /// Returns the time between two checks of the tasks' needs.
 pub(super) fn check_interval(standby: &StandbyAssignment) -> Duration {
@@ -282,7 +274,8 @@ impl Holder {
 
     async fn free_bytes(&self) -> Result<u64> {
         let path = self.mover.node.containers.paths().volumes();
-        blocking("measuring the disk", move || Ok(capacity(&path).unwrap_or_default().bytes.free)).await
+        let measure = self.mover.node.free_bytes;
+        blocking("measuring the disk", move || Ok(measure(&path))).await
     }
 
     async fn time_until_due(&self, standby: &StandbyAssignment) -> Result<Duration> {
@@ -346,6 +339,7 @@ impl Holder {
         let before = standby.clone();
         let stream = BlockingStream::new(stream, self.mover.until(move |now| !continues(&before, now.refreshed(id))));
         let received = stream.received.clone();
+        let has_room = self.mover.node.has_room;
         let transfer = self.mover.with_copy(id, move |volumes, cache| {
             let connection = request(stream, id.bits(), STANDBY_STEP)?;
             let pull = Pull { files: volumes.standby(id)?, cache, names, has_room };
