@@ -19,7 +19,6 @@ use tonic::service::Routes;
 use volume::Volumes;
 
 use crate::assignment_loop::AssignmentLoop;
-use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::db::{Db, LoadedState, startable_assignments};
 use crate::events::Events;
@@ -40,7 +39,8 @@ use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::session::{ManagerUpdates, ReverseTunnel, Session, Source};
 use crate::task::DesiredState;
-use crate::volume_mover::{NodeParts, VolumeMover};
+use crate::volumes::capture::Captures;
+use crate::volumes::mover::{NodeParts, VolumeMover};
 use crate::{Reexec, Result, executable};
 
 /// The configuration for starting an [`Agent`].

@@ -16,7 +16,7 @@ use crate::managers::SessionStatus;
 use crate::node::Node;
 use crate::proxy::config::{LocalFacts, isolation, proxy_config, stored_proxy_config};
 use crate::session::{ManagerUpdates, MessageId, Source, Submitted};
-use crate::volume_mover::VolumeMover;
+use crate::volumes::mover::VolumeMover;
 use crate::worker::{host_warnings, is_of_project, refresh_own_backends};
 
 /// The components that follow the assignments.

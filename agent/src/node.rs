@@ -10,7 +10,6 @@ use volume::Volumes;
 
 use crate::barrier::DescriptionBarrier;
 use crate::bundle::HostInfo;
-use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::events::Events;
 use crate::history::Recorder;
@@ -18,6 +17,7 @@ use crate::images::ImageSources;
 use crate::logs::retained::RetainedLogs;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
+use crate::volumes::capture::Captures;
 
 /// The components and settings that request handlers work with. [`Agent::start`](crate::Agent::start) assembles them.
 pub struct Node {

@@ -19,7 +19,8 @@ use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
 use crate::node::Node;
 use crate::offload::block_on;
-use crate::{Error, Result, capture};
+use crate::volumes::capture;
+use crate::{Error, Result};
 
 async fn run<T: Send + 'static>(
     service: &NodeService,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::Agent;
-use agent::capture::{Request, VolumeHooks};
+use agent::volumes::capture::{Request, VolumeHooks};
 use model::{BackupHooks, Mount, MountSource};
 use volume::shadow_copies::Purpose;
 

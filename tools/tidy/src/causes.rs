@@ -9,9 +9,8 @@ const TABLE: &str = "crates/explain/src/causes.rs";
 
 /// The directories whose errors end a backup or a transfer to a standby copy.
 const PRODUCERS: &[&str] = &[
-    "agent/src/capture",
     "agent/src/server/backups",
-    "agent/src/volume_mover",
+    "agent/src/volumes",
     "crates/backup/src",
     "manager/src/backups",
     "manager/src/node_proxy",

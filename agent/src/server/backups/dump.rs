@@ -16,7 +16,7 @@ use volume::shadow_copies::Purpose;
 
 use super::{Run, restore, save};
 use crate::Error;
-use crate::capture::VolumeHooks;
+use crate::volumes::capture::VolumeHooks;
 
 /// The number of parts that wait between a command and the backup helper, so that both work in parallel.
 const QUEUED_PARTS: usize = 8;

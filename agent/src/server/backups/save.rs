@@ -12,8 +12,8 @@ use volume::VolumeRecord;
 use volume::shadow_copies::Purpose;
 
 use super::Run;
-use crate::capture::{Capture, Request, VolumeHooks};
 use crate::offload::blocking;
+use crate::volumes::capture::{Capture, Request, VolumeHooks};
 use crate::{Error, clock};
 
 /// How long a shadow copy waits for a scheduled backup that is late.

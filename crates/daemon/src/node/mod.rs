@@ -55,7 +55,7 @@ use agent::containers::ContainerManager;
 use agent::images::PeerImageServer;
 use agent::managers::{ManagerEndpoints, SessionStatus};
 use agent::network::NetworkController;
-use agent::volume_mover::VolumeMover;
+use agent::volumes::mover::VolumeMover;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::tls::{ClientAuth, Identity, ServerConfig};

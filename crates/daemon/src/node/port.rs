@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use agent::images::PeerImageServer;
-use agent::volume_mover::VolumeMover;
+use agent::volumes::mover::VolumeMover;
 use api::listener::{Caller, Client, Stage};
 use api::tls::ServerConfig;
 use model::NodeRole;

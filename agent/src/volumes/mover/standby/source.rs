@@ -14,10 +14,10 @@ use volume::shadow_copies::Purpose;
 
 use super::continues;
 use super::transfer::{self, Offer, OfferedVolume, Reply};
-use crate::capture::{Capture, Request};
-use crate::volume_mover::source::ASSIGNMENT_TIMEOUT;
-use crate::volume_mover::stream::BlockingStream;
-use crate::volume_mover::{RETRY_INTERVAL, VolumeMover};
+use crate::volumes::capture::{Capture, Request};
+use crate::volumes::mover::source::ASSIGNMENT_TIMEOUT;
+use crate::volumes::mover::stream::BlockingStream;
+use crate::volumes::mover::{RETRY_INTERVAL, VolumeMover};
 use crate::{Error, Result, clock};
 
 /// How often the source writes to the holder during a capture, which also shows whether the capture is still wanted.
@@ -60,7 +60,7 @@ impl VolumeMover {
     }
 
     /// Serves one capture if `peer` is the holder of the copy `id`, and otherwise closes the connection.
-    pub(in crate::volume_mover) async fn serve_standby(self: Arc<Self>, client: Client, peer: NodeId, id: StandbyId) {
+    pub(in crate::volumes::mover) async fn serve_standby(self: Arc<Self>, client: Client, peer: NodeId, id: StandbyId) {
         // The holder may have received its assignment first.
         let assigned = self.until(move |now| now.served(id, peer).is_some());
         let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, assigned).await;

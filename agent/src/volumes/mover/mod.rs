@@ -22,11 +22,11 @@ use tokio::task::JoinSet;
 use volume::Volumes;
 
 use crate::barrier::DescriptionBarrier;
-use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
 use crate::network::NetworkController;
 use crate::offload::blocking;
+use crate::volumes::capture::Captures;
 use crate::{Error, Result, clock};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,9 +15,9 @@ use volume::StandbyState;
 use super::transfer::{Cache, Pull, Pulled};
 use super::{Duty, continues, is_disk_full};
 use crate::offload::blocking;
-use crate::volume_mover::stream::{BlockingStream, STANDBY_STEP, request};
-use crate::volume_mover::target::{obstacle, requester};
-use crate::volume_mover::{Assigned, ERROR_MAX, VolumeMover};
+use crate::volumes::mover::stream::{BlockingStream, STANDBY_STEP, request};
+use crate::volumes::mover::target::{obstacle, requester};
+use crate::volumes::mover::{Assigned, ERROR_MAX, VolumeMover};
 use crate::{Error, Result, clock};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

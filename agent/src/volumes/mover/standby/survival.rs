@@ -4,7 +4,7 @@ use model::{ClusterId, StandbyId, SurvivingVolumes};
 use volume::Departure;
 
 use crate::offload::blocking;
-use crate::volume_mover::VolumeMover;
+use crate::volumes::mover::VolumeMover;
 use crate::{Error, Result, clock};
 
 impl VolumeMover {

@@ -379,7 +379,7 @@ fn holder_keeps_checking_its_needs_while_the_source_is_lost() {
     assert!(assigned(SOURCE, StandbyMode::Keep).kept_ready(ID).is_none());
 
     let interval = Duration::from_secs(3600);
-    let wait = |mode| holder::check_interval(&StandbyAssignment { interval, ..assignment(mode) });
+    let wait = |mode| refresh::check_interval(&StandbyAssignment { interval, ..assignment(mode) });
     assert_eq!(wait(StandbyMode::Refresh), interval);
     assert_eq!(wait(StandbyMode::Keep), Duration::from_secs(30));
 }

@@ -2,14 +2,14 @@
 //!
 //! - `source`: captures the volumes for their holder
 //! - `backoff`: spaces out captures that exceed their pause
-//! - `holder`: refreshes, reports and deletes a copy
+//! - `refresh`: refreshes, reports and deletes a copy
 //! - `transfer`: the protocol between the two
 //! - `moves`: promotes a copy, or starts a move from it
 //! - `survival`: turns the copies into volumes when the managers are lost
 
 mod backoff;
-mod holder;
 mod moves;
+mod refresh;
 mod source;
 mod survival;
 #[cfg(test)]

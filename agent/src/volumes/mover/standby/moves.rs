@@ -6,15 +6,15 @@ use volume::exact::Receiver;
 use super::is_disk_full;
 use super::transfer::Cache;
 use crate::offload::blocking;
-use crate::volume_mover::target::Copies;
-use crate::volume_mover::{Setback, VolumeMover};
+use crate::volumes::mover::target::Copies;
+use crate::volumes::mover::{Setback, VolumeMover};
 use crate::{Error, Result};
 
 const NO_COPY: &str = "the node has no complete standby copy of the volumes; restore a backup instead";
 
 impl VolumeMover {
     /// Lets a move continue from the spare trees of its standby copy. It only reads the complete ones.
-    pub(in crate::volume_mover) async fn start_from_standby(&self, step: &VolumeMove, copies: &Copies) {
+    pub(in crate::volumes::mover) async fn start_from_standby(&self, step: &VolumeMove, copies: &Copies) {
         let Some(id) = step.standby.filter(|_| copies.lock().is_empty()) else { return };
         let moving = step.clone();
         let copies = copies.clone();
@@ -37,7 +37,7 @@ impl VolumeMover {
     }
 
     /// Takes the `Cleaning` step of a promotion.
-    pub(in crate::volume_mover) async fn set_replaced_aside(&self, step: &VolumeMove) -> Result<()> {
+    pub(in crate::volumes::mover) async fn set_replaced_aside(&self, step: &VolumeMove) -> Result<()> {
         for (name, promoted) in &step.volumes {
             self.set_incoming_aside(name, step.id).await?;
 
@@ -65,7 +65,7 @@ impl VolumeMover {
     }
 
     /// Takes the `Activating` step of a promotion.
-    pub(in crate::volume_mover) async fn promote(&self, step: &VolumeMove) -> Result<(), Setback> {
+    pub(in crate::volumes::mover) async fn promote(&self, step: &VolumeMove) -> Result<(), Setback> {
         let id = step.standby.ok_or_else(|| Setback::Permanent(NO_COPY.into()))?;
         let mut pending = Vec::from_iter(step.volumes.keys().cloned());
         pending.retain(|name| !self.node.volumes.is_promoted(name, step.id));
