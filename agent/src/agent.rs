@@ -434,7 +434,7 @@ impl Agent {
         let _ = std::fs::remove_file(self.paths.metrics());
         let _ = std::fs::remove_file(self.paths.closed_ports());
         let _ = self.node.networks.netns().remove();
-        let _ = image_io::tree::remove::remove_directory(&self.node.volumes.shadows());
+        let _ = image_io::tree::remove::remove_directory(&self.node.volumes.shadow_copies_dir());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);

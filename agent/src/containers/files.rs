@@ -40,16 +40,16 @@ pub struct FileTask {
 /// Releases volume mounts when dropped.
 pub struct MountGuard {
     executor: Arc<crate::executor::Executor>,
-    holder: String,
+    consumer: String,
     _copy: Option<ActiveCopy>,
 }
 
 impl Drop for MountGuard {
     fn drop(&mut self) {
         let executor = self.executor.clone();
-        let holder = std::mem::take(&mut self.holder);
+        let consumer = std::mem::take(&mut self.consumer);
         // Use a dedicated thread, because unmounting a network filesystem can block.
-        let release = move || executor.volumes().release_mounts(&holder);
+        let release = move || executor.volumes().release_mounts(&consumer);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
             tracing::warn!(%error, "failed to release volumes; they stay mounted until the daemon restarts");
         }
@@ -75,17 +75,22 @@ impl ContainerManager {
             return Err(Error::Files { container: record.name, invalid: false, reason });
         }
 
-        let holder = format!("files-{}", crate::random::bits128()?);
+        let consumer = format!("files-{}", crate::random::bits128()?);
         let copy = (scope == FileScope::Write).then(|| self.shared.announce_copy(&record));
-        let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone(), _copy: copy };
-        let source = self.rootfs_source(&record, scope, holder).await?;
+        let mount_guard = MountGuard { executor: executor.clone(), consumer: consumer.clone(), _copy: copy };
+        let source = self.rootfs_source(&record, scope, consumer).await?;
         let stored_ids = crate::bundle::KeepId::of(&record.spec, executor.host()).map(|kept| kept.map);
         let request = ArchiveRequest { site: source, stored_ids, task };
         let (process, output) = HelperProcess::start(executor.file_helper_command(), &record.name, &request).await?;
         Ok(FileTask { process, output, start_lock, mount_guard })
     }
 
-    async fn rootfs_source(&self, record: &ContainerRecord, scope: FileScope, holder: String) -> Result<RootfsSource> {
+    async fn rootfs_source(
+        &self,
+        record: &ContainerRecord,
+        scope: FileScope,
+        consumer: String,
+    ) -> Result<RootfsSource> {
         let executor = &self.shared.executor;
         let lock = self.bundle(record.id).join(LOCK_FILE);
         match (scope, self.pid(record.id)) {
@@ -96,7 +101,7 @@ impl ContainerManager {
             (scope, None) if scope != FileScope::Layers => {
                 let with_mounts = scope != FileScope::RootfsOnly;
                 let writable = scope == FileScope::Write;
-                executor.clone().stopped_rootfs_source(record.clone(), with_mounts, writable, holder).await
+                executor.clone().stopped_rootfs_source(record.clone(), with_mounts, writable, consumer).await
             }
             _ => executor.clone().layers_source(record.clone()).await,
         }

@@ -514,8 +514,8 @@ impl ContainerManager {
     /// Removes an unused volume from this node. A plugin keeps its data.
     ///
     /// # Errors
-    /// Returns [`Error::VolumeInUse`], [`volume::Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the
-    /// volume does not exist and `force` is false.
+    /// Returns [`Error::VolumeInUse`], [`volume::Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`]
+    /// if the volume does not exist and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
         let _not_copied = self.lock_volume(name).await;
         if !self.shared.closed.load(Ordering::Acquire) {

@@ -131,11 +131,11 @@ impl State {
 
 /// Returns whether no file on the exclusive storage of an expanded task has changed. Blocks the thread.
 fn is_unchanged(executor: &Executor, task: &Task, since: Timestamp) -> Result<bool> {
-    let holder = format!("storage-check-{}", task.id);
+    let consumer = format!("storage-check-{}", task.id);
     let anonymous = executor.volumes().by_slot().remove(&(task.service, task.slot)).unwrap_or_default();
     let named = task.spec.mounts().filter_map(Mount::exclusive_volume);
     for name in BTreeSet::from_iter(named.chain(anonymous.iter().map(String::as_str))) {
-        if !is_volume_unchanged(executor.volumes(), name, since, &holder)? {
+        if !is_volume_unchanged(executor.volumes(), name, since, &consumer)? {
             return Ok(false);
         }
     }

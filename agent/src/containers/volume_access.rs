@@ -16,8 +16,8 @@ use crate::{Error, Result};
 
 /// How often the node looks for the missing data of a service.
 const MISSING_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The grace period of a container whose volume is set aside.
-const ASIDE_GRACE: Duration = Duration::from_secs(10);
+/// The grace period of a container whose volume is preserved.
+const PRESERVE_GRACE: Duration = Duration::from_secs(10);
 
 /// The lock of one volume. Container starts and health probes share it.
 #[derive(Debug, Default)]
@@ -175,7 +175,7 @@ impl ContainerManager {
     }
 
     /// Frees the name of a volume for the promotion `id`: stops its containers, and keeps its files under another name.
-    pub(crate) async fn set_volume_aside(&self, name: &str, id: MoveId) -> Result<()> {
+    pub(crate) async fn preserve_volume(&self, name: &str, id: MoveId) -> Result<()> {
         let volumes = self.shared.executor.volumes();
         if volumes.get(name).is_some() && volumes.home(name).exists() {
             let executor = self.shared.executor.clone();
@@ -185,25 +185,29 @@ impl ContainerManager {
 
             let running = self.lock_volume(name).await.running;
             let stops =
-                Vec::from_iter(running.into_iter().map(|container| self.stop(container, Some(ASIDE_GRACE), None)));
+                Vec::from_iter(running.into_iter().map(|container| self.stop(container, Some(PRESERVE_GRACE), None)));
             // The lock below names any container that has not stopped.
-            let _ = tokio::time::timeout(2 * ASIDE_GRACE, futures::future::join_all(stops)).await;
+            let _ = tokio::time::timeout(2 * PRESERVE_GRACE, futures::future::join_all(stops)).await;
 
             let _unmounted = self.lock_unmounted_volume(name).await?;
             let executor = self.shared.executor.clone();
             let renamed = name.to_owned();
-            let rename = move || Ok(executor.volumes().set_aside(&renamed, id.bits())?);
-            let aside = crate::offload::blocking("setting a volume aside", rename).await?;
+            let rename = move || Ok(executor.volumes().preserve(&renamed, id.bits())?);
+            let preserved = crate::offload::blocking("preserving a volume", rename).await?;
             self.remove_moved_volume(name, id, None).await?;
-            return self.save_aside_volume(name, &aside).await;
+            return self.save_preserved_volume(name, &preserved).await;
         }
         self.remove_moved_volume(name, id, None).await
     }
 
-    /// Saves the record of `aside`, which is a copy of the volume `name`. Only a user removes it.
-    pub(crate) async fn save_aside_volume(&self, name: &str, aside: &str) -> Result<()> {
-        tracing::warn!(volume = name, aside, "set a copy of a volume aside; remove it with `orca volume rm {aside}`");
-        self.save_new_volume(aside).await
+    /// Saves the record of `preserved`, which is a copy of the volume `name`. Only a user removes it.
+    pub(crate) async fn save_preserved_volume(&self, name: &str, preserved: &str) -> Result<()> {
+        tracing::warn!(
+            volume = name,
+            preserved,
+            "preserved a copy of a volume; remove it with `orca volume rm {preserved}`"
+        );
+        self.save_new_volume(preserved).await
     }
 
     /// Deletes the copy that a move has left behind. The containers of ended tasks still refer to it, and stay for

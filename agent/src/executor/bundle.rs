@@ -136,7 +136,7 @@ impl Executor {
             kernel: self.host.kernel,
             hostname: &self.host.hostname,
             architecture: &self.host.architecture,
-            holder: &record.id.to_string(),
+            consumer: &record.id.to_string(),
             map,
             volumes_have_host_ids: KeepId::of(spec, &self.host).is_some(),
             scratch_owner: self.scratch_owner(record),

@@ -59,7 +59,7 @@ impl Executor {
     }
 
     async fn release_host_mounts(&self, id: ContainerId) {
-        if !self.volumes.mounts().has_holder(&id.to_string()) {
+        if !self.volumes.mounts().has_consumer(&id.to_string()) {
             return;
         }
         let volumes = self.volumes.clone();
@@ -89,18 +89,18 @@ impl Executor {
 
     /// Registers the mounts in use by a container that the previous daemon started.
     pub fn adopt_mounts(&self, record: &ContainerRecord) {
-        let holder = record.id.to_string();
-        self.volumes.adopt(record.volumes.iter().map(|volume| volume.name.as_str()), &holder);
+        let consumer = record.id.to_string();
+        self.volumes.adopt(record.volumes.iter().map(|volume| volume.name.as_str()), &consumer);
         let held = self.volumes.mounts();
         for (index, mount) in record.spec.mounts.iter().enumerate() {
             use model::MountSource::{Image, Scratch, Volume};
             if let Volume { subpath: Some(_), .. } | Image { subpath: Some(_), .. } | Scratch { subpath: Some(_), .. } =
                 &mount.source
             {
-                held.adopt(&held.subpath_point(record.id, index), &holder);
+                held.adopt(&held.subpath_point(record.id, index), &consumer);
             }
             if let model::MountSource::Image { id: Some(id), .. } = &mount.source {
-                held.adopt(&held.image_point(id), &holder);
+                held.adopt(&held.image_point(id), &consumer);
             }
         }
     }
@@ -123,7 +123,7 @@ impl Executor {
     }
 
     /// Describes how the file helper should mount a stopped container's layers. Changes persist only if `writable` is
-    /// true. Volume filesystems stay mounted until the name `holder` is released.
+    /// true. Volume filesystems stay mounted until the name `consumer` is released.
     ///
     /// # Errors
     /// Fails if a layer is corrupt or a bind mount source is missing.
@@ -132,7 +132,7 @@ impl Executor {
         record: ContainerRecord,
         with_mounts: bool,
         writable: bool,
-        holder: String,
+        consumer: String,
     ) -> Result<RootfsSource> {
         let request = Arc::new(());
         let pending = Arc::downgrade(&request);
@@ -152,16 +152,16 @@ impl Executor {
                 kernel: self.host.kernel,
                 hostname: &self.host.hostname,
                 architecture: &self.host.architecture,
-                holder: &holder,
+                consumer: &consumer,
                 map: None,
                 volumes_have_host_ids: false,
                 scratch_owner: self.scratch_owner(&record),
             };
 
             let points = if with_mounts { mounts::prepare_persistent(&record, &sources) } else { Ok(Vec::new()) };
-            // A request that was cancelled during a slow mount has released its holder too early.
+            // A request that was cancelled during a slow mount has released its consumer too early.
             if pending.strong_count() == 0 {
-                self.volumes.release_mounts(&holder);
+                self.volumes.release_mounts(&consumer);
             }
 
             let mut points = points?;

@@ -135,10 +135,10 @@ impl Executor {
         }
 
         // Both volumes are plain, so no mount has to be released.
-        let holder = format!("inherit-{}", record.id);
+        let consumer = format!("inherit-{}", record.id);
         self.inheritances(record)
             .iter()
-            .try_for_each(|inheritance| inherit::inherit(&self.volumes, inheritance, &holder))
+            .try_for_each(|inheritance| inherit::inherit(&self.volumes, inheritance, &consumer))
     }
 
     /// Returns the container's volumes that have yet to take over from an anonymous one. An init step or a sidecar may
@@ -168,13 +168,13 @@ impl Executor {
 
         // A host directory has host IDs, so it cannot take the files of a container with a user namespace.
         let is_remapped = bundle::userns::id_map(&record.spec, &self.host).is_some();
-        let holder = format!("populate-{}", record.id);
+        let consumer = format!("populate-{}", record.id);
         let awaited = self.inheritances(record);
         let populated = volume_copies(record)
             .filter(|copy| awaited.iter().all(|it| it.mount.writable_volume() != Some(copy.volume)))
             .filter(|copy| !(is_remapped && self.volumes.is_host_path(copy.volume)))
-            .try_for_each(|copy| populate(&self.volumes, copy, &root, &holder));
-        self.volumes.release_mounts(&holder);
+            .try_for_each(|copy| populate(&self.volumes, copy, &root, &consumer));
+        self.volumes.release_mounts(&consumer);
         populated?;
 
         if !awaited.is_empty() {

@@ -75,19 +75,19 @@ fn is_tree_unchanged(path: &Path, since: Timestamp, depth: usize) -> io::Result<
 }
 
 /// Returns whether a volume is local, and none of its files was modified at or after `since`. A volume that is a
-/// separate file system is mounted under the name `holder` during the walk. Blocks the thread.
+/// separate file system is mounted under the name `consumer` during the walk. Blocks the thread.
 ///
 /// # Errors
 /// Fails if the volume's disk is missing, or if a file cannot be inspected.
-pub fn is_volume_unchanged(volumes: &Volumes, name: &str, since: Timestamp, holder: &str) -> Result<bool> {
+pub fn is_volume_unchanged(volumes: &Volumes, name: &str, since: Timestamp, consumer: &str) -> Result<bool> {
     let Some(path) = volumes.backing_path(name) else { return Ok(false) };
     volumes.check_disk(name)?;
     if !is_dataless(&path) {
         return is_path_unchanged(&path, since);
     }
 
-    let found = volumes.source(name, holder).map_err(Error::from).and_then(|root| is_path_unchanged(&root, since));
-    volumes.release_mounts(holder);
+    let found = volumes.source(name, consumer).map_err(Error::from).and_then(|root| is_path_unchanged(&root, since));
+    volumes.release_mounts(consumer);
     found
 }
 

@@ -89,7 +89,7 @@ pub fn check_inheritance<'a>(volumes: &Volumes, inheritance: &'a Inheritance) ->
 ///
 /// # Errors
 /// See [`check_inheritance`]. Also fails if a disk is missing, or the files cannot be copied.
-pub fn inherit(volumes: &Volumes, inheritance: &Inheritance, holder: &str) -> Result<()> {
+pub fn inherit(volumes: &Volumes, inheritance: &Inheritance, consumer: &str) -> Result<()> {
     let anonymous = &inheritance.anonymous;
     let marker = volumes.home(anonymous).join(SUPERSEDED);
     volumes.check_disk(anonymous)?;
@@ -97,7 +97,7 @@ pub fn inherit(volumes: &Volumes, inheritance: &Inheritance, holder: &str) -> Re
     if let Some(named) = check_inheritance(volumes, inheritance)? {
         let files = MergedRoot::new(vec![volumes.mountpoint(anonymous)]);
         let copy = VolumeCopy { volume: named, target: "/", subpath: None, durability: Durability::Synced };
-        volumes.with_source(named, holder, |data, staging| {
+        volumes.with_source(named, consumer, |data, staging| {
             // Another replica may have filled the volume before this one got its lock.
             check_inheritance(volumes, inheritance)?;
             write_marker(&marker, named)?;

@@ -78,17 +78,17 @@ pub fn volume_copies(record: &ContainerRecord) -> impl Iterator<Item = VolumeCop
 }
 
 /// Copies the directory that `root` has at the target into the volume, with its owner and mode, if the volume is
-/// empty. A volume that is a separate filesystem stays mounted until the name `holder` is released.
+/// empty. A volume that is a separate filesystem stays mounted until the name `consumer` is released.
 ///
 /// # Errors
 /// Fails if the volume cannot be mounted or written.
-pub fn populate(volumes: &Volumes, copy: VolumeCopy<'_>, root: &MergedRoot, holder: &str) -> Result<()> {
+pub fn populate(volumes: &Volumes, copy: VolumeCopy<'_>, root: &MergedRoot, consumer: &str) -> Result<()> {
     // A target that cannot be resolved is reported when it is mounted.
     if !root.metadata(copy.target).is_ok_and(|found| found.is_some_and(|found| found.is_dir)) {
         return Ok(());
     }
 
-    volumes.with_source(copy.volume, holder, |data, staging| fill(volumes, copy, root, data, staging))
+    volumes.with_source(copy.volume, consumer, |data, staging| fill(volumes, copy, root, data, staging))
 }
 
 /// Populates a volume whose lock the caller holds. `data` and `staging` come from [`Volumes::with_source`].

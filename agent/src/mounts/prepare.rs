@@ -42,7 +42,7 @@ pub struct MountContext<'a> {
     pub architecture: &'a str,
     /// The name under which reference-counted mounts are held: the container ID for a run, or a unique name for a file
     /// operation.
-    pub holder: &'a str,
+    pub consumer: &'a str,
     /// The container's ID mappings, or `None` if it uses the host's user namespace.
     pub map: Option<&'a IdMap>,
     /// Whether `map` applies to the owners of the files in volumes, because their mounts are not idmapped.
@@ -61,7 +61,7 @@ pub struct Images<'a> {
 impl MountContext<'_> {
     /// Returns whether the mounts are for running the container, as opposed to only accessing its files.
     pub(super) fn for_run(&self, record: &ContainerRecord) -> bool {
-        self.holder == record.id.to_string()
+        self.consumer == record.id.to_string()
     }
 
     /// Maps a container UID and GID to host IDs.
@@ -136,7 +136,7 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
 
     for volume in &record.volumes {
         if !mounts.iter().any(|mount| mount.target == volume.target) {
-            let source = context.volumes.source(&volume.name, context.holder)?;
+            let source = context.volumes.source(&volume.name, context.consumer)?;
             relabel_shared(record, &source, context)?;
             points.push(bind(&volume.target, source, false, Propagation::Rprivate));
         }

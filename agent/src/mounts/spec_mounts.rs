@@ -28,7 +28,7 @@ pub fn prepare_mount(
         MountSource::Volume { subpath, spec, .. } => {
             let volume = record.volumes.iter().find(|volume| volume.target == mount.target);
             let volume = volume.ok_or_else(|| Error::NoSuchVolume(mount.target.clone()))?;
-            let source = sources.volumes.source(&volume.name, sources.holder)?;
+            let source = sources.volumes.source(&volume.name, sources.consumer)?;
             relabel_shared(record, &source, sources)?;
             fs_group::share_volume(record, mount, &volume.name, &source, sources)?;
             if let Some(subpath) = subpath.as_ref().filter(|_| spec.create_subpath) {
@@ -189,7 +189,7 @@ fn tmpfs_setting(option: &str) -> &str {
     }
 }
 
-/// Mounts an image's files, holding the mount under the name `sources.holder`, and returns the mount point.
+/// Mounts an image's files, holding the mount under the name `sources.consumer`, and returns the mount point.
 fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Result<PathBuf> {
     let found = sources.images.store.get(id.unwrap_or(image))?;
     let layers = sources.images.store.prepare(&found, sources.images.unpacker)?;
@@ -197,7 +197,7 @@ fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Res
     let point = held.image_point(&found.id.to_string());
     held.acquire(
         &point,
-        sources.holder,
+        sources.consumer,
         |point| if layers.is_empty() { Ok(()) } else { mount_layers(&layers, point) },
     )?;
     Ok(point)
@@ -236,7 +236,7 @@ fn mount_subpath(
     // File operations on a stopped container use a separate mount point.
     let point = match sources.for_run(record) {
         true => held.subpath_point(record.id, index),
-        false => held.image_point(&format!("{}-{index}", sources.holder)),
+        false => held.image_point(&format!("{}-{index}", sources.consumer)),
     };
     let mount = |point: &Path| {
         if is_file {
@@ -246,7 +246,7 @@ fn mount_subpath(
         bind_fd(&found, point)
     };
 
-    held.acquire(&point, sources.holder, mount)?;
+    held.acquire(&point, sources.consumer, mount)?;
     Ok(point)
 }
 

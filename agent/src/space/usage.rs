@@ -16,7 +16,7 @@ pub enum Use {
     Logs,
     Volumes,
     Snapshots,
-    Shadows,
+    ShadowCopies,
     Standbys,
     Transfers,
     RaftLog,
@@ -31,7 +31,7 @@ impl Use {
         Self::Logs,
         Self::Volumes,
         Self::Snapshots,
-        Self::Shadows,
+        Self::ShadowCopies,
         Self::Standbys,
         Self::Transfers,
         Self::RaftLog,
@@ -47,7 +47,7 @@ impl Use {
             Self::Logs => "logs",
             Self::Volumes => "volumes",
             Self::Snapshots => "snapshots",
-            Self::Shadows => "shadow copies",
+            Self::ShadowCopies => "shadow copies",
             Self::Standbys => "standby copies",
             Self::Transfers => "moves and restores",
             Self::RaftLog => "Raft log",
@@ -66,7 +66,7 @@ impl Use {
             Self::Snapshots => {
                 "`orca volume snapshot ls` lists them, and `orca volume snapshot rm VOLUME NAME` deletes one"
             }
-            Self::Shadows => "Orca deletes them under disk pressure",
+            Self::ShadowCopies => "Orca deletes them under disk pressure",
             Self::Standbys => "keep them on another node",
             Self::Transfers => "Orca deletes them when they end",
             Self::RaftLog | Self::Other | Self::Outside => "",
@@ -157,7 +157,7 @@ fn classify(components: &[&str]) -> Option<Use> {
         ["containers", _, file] if file.contains("-json.log") => Use::Logs,
         ["containers", ..] => Use::Containers,
 
-        ["volumes", ".shadows"] => Use::Shadows,
+        ["volumes", ".shadows"] => Use::ShadowCopies,
         ["volumes", name] if name.starts_with(".standby-") => Use::Standbys,
         ["volumes", name] if name.starts_with('.') => Use::Transfers,
         ["volumes"] | ["volumes", _] | ["volumes", _, "snapshots"] => return None,
@@ -182,7 +182,7 @@ mod tests {
             ("logs/task/file", Use::Logs),
             ("volumes/data/_data/snapshots/file", Use::Volumes),
             ("volumes/data/snapshots/old/_data/file", Use::Snapshots),
-            ("volumes/.shadows/backup/data/_data/file", Use::Shadows),
+            ("volumes/.shadows/backup/data/_data/file", Use::ShadowCopies),
             ("volumes/.standby-1/a/data/_data/file", Use::Standbys),
             ("volumes/.incoming-1/data/_data/file", Use::Transfers),
             ("projects/raft/log.redb", Use::RaftLog),

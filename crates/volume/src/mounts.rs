@@ -20,13 +20,13 @@ use sys::mountinfo::{self, MountTable};
 use crate::error::{Error, Result};
 use crate::remount::remount;
 
-/// A set of reference-counted host mounts. Each reference is a named holder, such as a container ID.
+/// A set of reference-counted host mounts. Each reference is a named consumer, such as a container ID.
 #[derive(Debug)]
 pub struct RefCountedMounts {
     root: PathBuf,
-    /// The holders of each mount point. This lock is never held while mounting, so an unresponsive file server blocks
+    /// The consumers of each mount point. This lock is never held while mounting, so an unresponsive file server blocks
     /// only the callers that need that server.
-    holders: Mutex<BTreeMap<PathBuf, BTreeSet<String>>>,
+    consumers: Mutex<BTreeMap<PathBuf, BTreeSet<String>>>,
     /// Per-mount-point locks, held while mounting or unmounting. The keys are paths as they appear in the mount table.
     mount_locks: KeyedLocks<PathBuf, Mutex<()>>,
 }
@@ -34,7 +34,7 @@ pub struct RefCountedMounts {
 impl RefCountedMounts {
     /// Creates an empty set. Image and subpath mount points are created in `root`.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, holders: Mutex::default(), mount_locks: KeyedLocks::default() }
+        Self { root, consumers: Mutex::default(), mount_locks: KeyedLocks::default() }
     }
 
     /// Returns the mount point for an image.
@@ -47,11 +47,11 @@ impl RefCountedMounts {
         self.root.join(format!("{container}-{index}"))
     }
 
-    /// Adds `holder` as a user of `point`, first calling `make` to mount it if it is not mounted.
+    /// Adds `consumer` as a user of `point`, first calling `make` to mount it if it is not mounted.
     ///
     /// # Errors
-    /// Returns any error from `make`, in which case `holder` is not added.
-    pub fn acquire(&self, point: &Path, holder: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    /// Returns any error from `make`, in which case `consumer` is not added.
+    pub fn acquire(&self, point: &Path, consumer: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let lock = self.mount_locks.get(mount_table_path(point));
         let _alone = lock.lock();
         // Do not access a path that is already mounted, because its file server may be unresponsive.
@@ -65,47 +65,48 @@ impl RefCountedMounts {
             make(point)?;
         }
 
-        self.adopt(point, holder);
+        self.adopt(point, consumer);
         Ok(())
     }
 
-    /// Adds `holder` as a user of `point` without mounting it, for example for a container that the previous daemon
+    /// Adds `consumer` as a user of `point` without mounting it, for example for a container that the previous daemon
     /// started.
-    pub fn adopt(&self, point: &Path, holder: &str) {
-        self.holders.lock().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
+    pub fn adopt(&self, point: &Path, consumer: &str) {
+        self.consumers.lock().entry(point.to_path_buf()).or_default().insert(consumer.to_owned());
     }
 
-    /// Returns whether `holder` uses any mount. Never waits for a file system.
-    pub fn has_holder(&self, holder: &str) -> bool {
-        self.holders.lock().values().any(|users| users.contains(holder))
+    /// Returns whether `consumer` uses any mount. Never waits for a file system.
+    pub fn has_consumer(&self, consumer: &str) -> bool {
+        self.consumers.lock().values().any(|users| users.contains(consumer))
     }
 
-    /// Releases all mounts of `holder`, and unmounts those that have no other holder.
-    pub fn release(&self, holder: &str) {
-        let of_holder = |(point, users): (&PathBuf, &BTreeSet<String>)| users.contains(holder).then(|| point.clone());
-        let points: Vec<PathBuf> = self.holders.lock().iter().filter_map(of_holder).collect();
+    /// Releases all mounts of `consumer`, and unmounts those that have no other consumer.
+    pub fn release(&self, consumer: &str) {
+        let of_consumer =
+            |(point, users): (&PathBuf, &BTreeSet<String>)| users.contains(consumer).then(|| point.clone());
+        let points: Vec<PathBuf> = self.consumers.lock().iter().filter_map(of_consumer).collect();
         for point in points {
             let lock = self.mount_locks.get(mount_table_path(&point));
             let _alone = lock.lock();
-            if self.remove_holder(&point, holder) {
+            if self.remove_consumer(&point, consumer) {
                 self.unmount(&point);
             }
         }
     }
 
-    /// Removes `holder` from `point`, and returns whether it was the last holder.
-    fn remove_holder(&self, point: &Path, holder: &str) -> bool {
-        let mut holders = self.holders.lock();
-        let Some(users) = holders.get_mut(point) else { return false };
-        users.remove(holder);
+    /// Removes `consumer` from `point`, and returns whether it was the last consumer.
+    fn remove_consumer(&self, point: &Path, consumer: &str) -> bool {
+        let mut consumers = self.consumers.lock();
+        let Some(users) = consumers.get_mut(point) else { return false };
+        users.remove(consumer);
         let last = users.is_empty();
         if last {
-            holders.remove(point);
+            consumers.remove(point);
         }
         last
     }
 
-    /// Unmounts everything below the mount root or `volumes` that has no holder, such as mounts left by the previous
+    /// Unmounts everything below the mount root or `volumes` that has no consumer, such as mounts left by the previous
     /// daemon.
     pub fn unmount_unused(&self, volumes: &Path) {
         for root in [self.root.as_path(), volumes] {
@@ -113,9 +114,9 @@ impl RefCountedMounts {
                 mounted_at(root).unwrap_or_default().into_iter().rev().filter(|point| *point != canonical(root))
             {
                 let lock = self.mount_locks.get(point.clone());
-                // Skip a point that is being mounted, because it is about to get a holder.
+                // Skip a point that is being mounted, because it is about to get a consumer.
                 let Some(_alone) = lock.try_lock() else { continue };
-                if !self.holders.lock().keys().any(|held| mount_table_path(held) == point) {
+                if !self.consumers.lock().keys().any(|held| mount_table_path(held) == point) {
                     self.unmount(&point);
                 }
             }

@@ -1,4 +1,4 @@
-//! The shadows on disk, in `volumes/.shadows/PURPOSE/NAME`.
+//! The shadow copies on disk, in `volumes/.shadows/PURPOSE/NAME`.
 //!
 //! They are outside the volume's directory, so that moving or removing a volume never races with a pass.
 
@@ -16,17 +16,17 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::error::{Error, Result};
-use crate::exact::{Omissions, Shadow, Writers};
+use crate::exact::{Omissions, ShadowCopy, Writers};
 use crate::layout::{DATA, make_private_dir};
 use crate::store::Volumes;
 use crate::system::now;
 
-/// The file that records when a shadow expires, in nanoseconds since the Unix epoch.
+/// The file that records when a shadow copy expires, in nanoseconds since the Unix epoch.
 const KEEP_UNTIL: &str = "keep-until";
 /// The number of bytes that a pass may write between two measurements of the disk.
 const MEASURE_BYTES: u64 = 4 << 20;
 
-/// What a capture is for. Each purpose has separate shadows, so that a long upload does not hold up a standby.
+/// What a capture is for. Each purpose has separate shadow copies, so that a long upload does not hold up a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
     Backup,
@@ -55,8 +55,8 @@ impl Purpose {
         }
     }
 
-    /// Returns the space that a shadow must leave. A backup may cause disk pressure until it has been uploaded. A
-    /// standby needs a margin, or its shadow would be deleted and copied again in every interval.
+    /// Returns the space that a shadow copy must leave. A backup may cause disk pressure until it has been uploaded. A
+    /// standby needs a margin, or its shadow copy would be deleted and copied again in every interval.
     fn space_to_leave(self, is_new: bool) -> Space {
         match self {
             Self::Backup => Space::Pressure,
@@ -66,22 +66,22 @@ impl Purpose {
     }
 }
 
-/// All shadows of the node.
-pub struct Shadows {
+/// All shadow copies of the node.
+pub struct ShadowCopies {
     volumes: Arc<Volumes>,
     measure: MeasureSpace,
     slots: Mutex<BTreeMap<PathBuf, Arc<Slot>>>,
 }
 
-/// The shadow of one volume for one purpose.
+/// The shadow copy of one volume for one purpose.
 struct Slot {
     volume: String,
     purpose: Purpose,
     dir: PathBuf,
-    /// Locked for as long as the shadow is claimed.
+    /// Locked for as long as the shadow copy is claimed.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Locked while the files are written or deleted.
-    files: Mutex<Shadow>,
+    files: Mutex<ShadowCopy>,
     /// Changes before files are deleted.
     epoch: AtomicU64,
     keep_until: Mutex<Timestamp>,
@@ -90,7 +90,7 @@ struct Slot {
     has_warned: AtomicBool,
 }
 
-impl Shadows {
+impl ShadowCopies {
     pub fn new(volumes: Arc<Volumes>, measure: MeasureSpace) -> Self {
         Self { volumes, measure, slots: Mutex::default() }
     }
@@ -104,13 +104,13 @@ impl Shadows {
     }
 
     fn slot(&self, volume: &str, purpose: Purpose) -> Arc<Slot> {
-        let dir = self.volumes.shadows().join(purpose.name()).join(volume);
+        let dir = self.volumes.shadow_copies_dir().join(purpose.name()).join(volume);
         let slot = Slot {
             volume: volume.to_owned(),
             purpose,
             dir: dir.clone(),
             turn: Arc::default(),
-            files: Mutex::new(Shadow::new(dir.join(DATA))),
+            files: Mutex::new(ShadowCopy::new(dir.join(DATA))),
             epoch: AtomicU64::new(0),
             keep_until: Mutex::new(Timestamp::NEVER),
             created_at: Mutex::new(self.created_at(volume)),
@@ -119,10 +119,12 @@ impl Shadows {
         self.slots.lock().entry(dir).or_insert_with(|| Arc::new(slot)).clone()
     }
 
-    /// Registers the shadows of the previous daemon. Their first pass checks every file.
+    /// Registers the shadow copies of the previous daemon. Their first pass checks every file.
     pub fn load(&self) {
         for purpose in [Purpose::Backup, Purpose::Standby] {
-            for entry in fs::read_dir(self.volumes.shadows().join(purpose.name())).into_iter().flatten().flatten() {
+            for entry in
+                fs::read_dir(self.volumes.shadow_copies_dir().join(purpose.name())).into_iter().flatten().flatten()
+            {
                 let slot = self.slot(&entry.file_name().to_string_lossy(), purpose);
                 let saved = fs::read_to_string(slot.dir.join(KEEP_UNTIL)).unwrap_or_default();
                 let mut keep_until = slot.keep_until.lock();
@@ -131,7 +133,7 @@ impl Shadows {
         }
     }
 
-    /// Waits until no capture holds a shadow, and claims it.
+    /// Waits until no capture holds a shadow copy, and claims it.
     pub async fn claim(self: &Arc<Self>, volume: &str, purpose: Purpose, keep_for: Duration) -> Result<Claim> {
         // This also keeps an invalid name out of the path.
         self.created_at(volume).ok_or_else(|| Error::NoSuchVolume(volume.into()))?;
@@ -141,7 +143,7 @@ impl Shadows {
         *slot.created_at.lock() = self.created_at(volume);
         let epoch = slot.epoch.load(Ordering::SeqCst);
         Ok(Claim {
-            shadows: self.clone(),
+            shadow_copies: self.clone(),
             slot,
             epoch,
             keep_for,
@@ -151,10 +153,10 @@ impl Shadows {
         })
     }
 
-    /// Deletes the shadows that have expired, have lost their volume, or take space that containers need.
+    /// Deletes the shadow copies that have expired, have lost their volume, or take space that containers need.
     pub fn sweep(&self) {
         let mut slots = Vec::from_iter(self.slots.lock().values().cloned());
-        // Unused shadows go first, and among them those of backups, which are needed less often.
+        // Unused shadow copies go first, and among them those of backups, which are needed less often.
         slots.sort_by_cached_key(|slot| (slot.turn.try_lock().is_err(), slot.purpose));
 
         for slot in slots {
@@ -195,7 +197,7 @@ impl Slot {
         self.epoch.fetch_add(1, Ordering::SeqCst);
         let Some(mut files) = files else { return false };
 
-        *files = Shadow::new(self.dir.join(DATA));
+        *files = ShadowCopy::new(self.dir.join(DATA));
         let removed = remove_directory(&self.dir);
         if let Err(error) = &removed
             && !self.has_warned.swap(true, Ordering::Relaxed)
@@ -206,13 +208,13 @@ impl Slot {
     }
 }
 
-/// The exclusive right to update and read a shadow.
+/// The exclusive right to update and read a shadow copy.
 pub struct Claim {
-    shadows: Arc<Shadows>,
+    shadow_copies: Arc<ShadowCopies>,
     slot: Arc<Slot>,
     epoch: u64,
     keep_for: Duration,
-    /// The paths that the shadow omits.
+    /// The paths that the shadow copy omits.
     pub exclusions: IgnoreRules,
     /// Whether the volume itself is read instead.
     is_forgone: AtomicBool,
@@ -233,50 +235,51 @@ impl Claim {
         *self.slot.keep_until.lock() = Timestamp::NEVER;
     }
 
-    /// Gives up the shadow, and returns the volume's directory. The caller must [`release`](Self::release) it. Blocks
-    /// the thread.
+    /// Gives up the shadow copy, and returns the volume's directory. The caller must [`release`](Self::release) it.
+    /// Blocks the thread.
     pub fn open_original(&self) -> Result<PathBuf> {
         self.is_forgone.store(true, Ordering::SeqCst);
         self.expire();
         self.source()
     }
 
-    /// Returns whether the shadow is used.
-    pub fn has_shadow(&self) -> bool {
+    /// Returns whether the shadow copy is used.
+    pub fn has_shadow_copy(&self) -> bool {
         !self.is_forgone.load(Ordering::SeqCst)
     }
 
-    fn holder(&self) -> String {
+    fn consumer(&self) -> String {
         self.slot.dir.display().to_string()
     }
 
     fn source(&self) -> Result<PathBuf> {
-        self.shadows.volumes.existing_source(self.volume(), &self.holder())
+        self.shadow_copies.volumes.existing_source(self.volume(), &self.consumer())
     }
 
     /// Unmounts the volume if it was mounted only for this claim. Blocks the thread.
     pub fn release(&self) {
-        self.shadows.volumes.mounts().release(&self.holder());
+        self.shadow_copies.volumes.mounts().release(&self.consumer());
     }
 
-    /// Returns the disk space of the shadow in bytes. Blocks the thread.
+    /// Returns the disk space of the shadow copy in bytes. Blocks the thread.
     pub fn size(&self) -> u64 {
         self.slot.files.lock().size()
     }
 
-    /// Returns how many more bytes the disk can hold before the shadow has to go, in whole MiB. Blocks the thread.
+    /// Returns how many more bytes the disk can hold before the shadow copy has to go, in whole MiB. Blocks the thread.
     pub fn spare_bytes(&self) -> u64 {
-        let fits = |bytes| (self.shadows.measure)(&self.slot.dir, bytes) >= self.slot.purpose.space_to_leave(false);
+        let fits =
+            |bytes| (self.shadow_copies.measure)(&self.slot.dir, bytes) >= self.slot.purpose.space_to_leave(false);
         (20..60).rev().fold(0, |spare: u64, bit| if fits(spare | (1 << bit)) { spare | (1 << bit) } else { spare })
     }
 
     fn is_revoked(&self) -> bool {
-        self.has_shadow() && self.slot.epoch.load(Ordering::SeqCst) != self.epoch
+        self.has_shadow_copy() && self.slot.epoch.load(Ordering::SeqCst) != self.epoch
     }
 
     /// Checks that the volume exists, and that nothing has been deleted since the claim began.
     pub fn check(&self) -> Result<()> {
-        if !self.shadows.has_volume(&self.slot) {
+        if !self.shadow_copies.has_volume(&self.slot) {
             return Err(Error::NoSuchVolume(self.slot.volume.clone()));
         }
         if self.is_revoked() { Err(self.no_space("a copy of it")) } else { Ok(()) }
@@ -290,7 +293,7 @@ impl Claim {
         Error::Volume { name: self.slot.volume.clone(), reason }
     }
 
-    /// Checks that the disk has space for the shadow. Blocks the thread.
+    /// Checks that the disk has space for the shadow copy. Blocks the thread.
     pub fn reserve(&self) -> Result<()> {
         self.with_files(|files, source| self.prepare(files, source))
     }
@@ -305,8 +308,8 @@ impl Claim {
         })
     }
 
-    /// Runs `work` on the shadow and the volume's directory.
-    fn with_files<T>(&self, work: impl FnOnce(&mut Shadow, &Path) -> Result<T>) -> Result<T> {
+    /// Runs `work` on the shadow copy and the volume's directory.
+    fn with_files<T>(&self, work: impl FnOnce(&mut ShadowCopy, &Path) -> Result<T>) -> Result<T> {
         let mut files = self.slot.files.lock();
         self.check()?;
         files.exclude(self.exclusions.clone());
@@ -316,35 +319,35 @@ impl Claim {
         self.check().and(done)
     }
 
-    /// Creates the directory of a new shadow if the copy will fit, and saves the expiry.
-    fn prepare(&self, files: &Shadow, source: &Path) -> Result<()> {
+    /// Creates the directory of a new shadow copy if the copy will fit, and saves the expiry.
+    fn prepare(&self, files: &ShadowCopy, source: &Path) -> Result<()> {
         let data = self.data();
         if !data.exists() {
             make_private_dir(&data)?;
             self.check_fit(files, source).inspect_err(|_| drop(fs::remove_dir(&data)))?;
         }
 
-        // If a crash damages the file, the shadow only expires early.
+        // If a crash damages the file, the shadow copy only expires early.
         let path = self.slot.dir.join(KEEP_UNTIL);
         fs::write(&path, self.renew().0.to_string()).map_err(Error::io("write", &path))
     }
 
-    fn check_fit(&self, files: &Shadow, source: &Path) -> Result<()> {
+    fn check_fit(&self, files: &ShadowCopy, source: &Path) -> Result<()> {
         let bytes = files.space_needed(source)?;
-        if (self.shadows.measure)(&self.slot.dir, bytes) < self.slot.purpose.space_to_leave(true) {
+        if (self.shadow_copies.measure)(&self.slot.dir, bytes) < self.slot.purpose.space_to_leave(true) {
             return Err(self.no_space(&format!("a copy of {} MiB", bytes.div_ceil(1 << 20))));
         }
         Ok(())
     }
 
-    fn copy(&self, files: &mut Shadow, source: &Path, writers: Writers, stop: &AtomicBool) -> Result<Omissions> {
+    fn copy(&self, files: &mut ShadowCopy, source: &Path, writers: Writers, stop: &AtomicBool) -> Result<Omissions> {
         let mut unmeasured = MEASURE_BYTES;
         let mut has_space = true;
         let copied = files.update(source, writers, &mut |bytes| {
             unmeasured += bytes;
             if unmeasured >= MEASURE_BYTES {
                 unmeasured = 0;
-                has_space = (self.shadows.measure)(&self.slot.dir, 0) >= self.slot.purpose.space_to_leave(false);
+                has_space = (self.shadow_copies.measure)(&self.slot.dir, 0) >= self.slot.purpose.space_to_leave(false);
             }
             has_space && !stop.load(Ordering::Relaxed) && !self.is_revoked()
         });
@@ -355,10 +358,10 @@ impl Claim {
         copied.map_err(|error| Error::Volume { name: self.slot.volume.clone(), reason: error.to_string() })
     }
 
-    /// Starts the time for which the shadow is kept again, and returns its end.
+    /// Starts the time for which the shadow copy is kept again, and returns its end.
     fn renew(&self) -> Timestamp {
         let mut keep_until = self.slot.keep_until.lock();
-        if !self.keep_for.is_zero() && self.has_shadow() {
+        if !self.keep_for.is_zero() && self.has_shadow_copy() {
             *keep_until = now().plus(self.keep_for);
         }
         *keep_until
@@ -386,30 +389,30 @@ mod tests {
         static SPACE: Cell<Space> = const { Cell::new(Space::Ample) };
     }
 
-    fn open(dir: &TempDir) -> Arc<Shadows> {
+    fn open(dir: &TempDir) -> Arc<ShadowCopies> {
         let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
         volumes.create(Some("data".into()), Default::default(), Timestamp(1)).unwrap();
         fs::write(volumes.local_data("data").unwrap().join("file"), "content").unwrap();
 
-        let shadows = Arc::new(Shadows::new(Arc::new(volumes), |_, _| SPACE.get()));
-        shadows.load();
-        shadows
+        let shadow_copies = Arc::new(ShadowCopies::new(Arc::new(volumes), |_, _| SPACE.get()));
+        shadow_copies.load();
+        shadow_copies
     }
 
-    fn copy(shadows: &Arc<Shadows>, purpose: Purpose, keep_for: Duration) -> Result<Claim> {
-        let claim = shadows.claim("data", purpose, keep_for).now_or_never().unwrap()?;
+    fn copy(shadow_copies: &Arc<ShadowCopies>, purpose: Purpose, keep_for: Duration) -> Result<Claim> {
+        let claim = shadow_copies.claim("data", purpose, keep_for).now_or_never().unwrap()?;
         claim.update(Writers::Running, &AtomicBool::new(false)).map(|_| claim)
     }
 
     #[test]
-    fn shadow_stays_while_it_is_held_or_wanted_and_goes_with_its_volume() {
+    fn shadow_copy_stays_while_it_is_held_or_wanted_and_goes_with_its_volume() {
         let dir = tempfile::tempdir().unwrap();
-        let shadows = open(&dir);
-        let manual = copy(&shadows, Purpose::Backup, Duration::ZERO).unwrap();
+        let shadow_copies = open(&dir);
+        let manual = copy(&shadow_copies, Purpose::Backup, Duration::ZERO).unwrap();
         let backup = manual.data();
-        let standby = copy(&shadows, Purpose::Standby, DAY).unwrap().data();
-        assert!(shadows.claim("data", Purpose::Backup, DAY).now_or_never().is_none());
-        shadows.sweep();
+        let standby = copy(&shadow_copies, Purpose::Standby, DAY).unwrap().data();
+        assert!(shadow_copies.claim("data", Purpose::Backup, DAY).now_or_never().is_none());
+        shadow_copies.sweep();
         assert!(backup.join("file").exists());
 
         let restarted = open(&dir);
@@ -426,58 +429,58 @@ mod tests {
     }
 
     #[test]
-    fn shadows_give_way_as_the_disk_fills() {
+    fn shadow_copies_give_way_as_the_disk_fills() {
         let dir = tempfile::tempdir().unwrap();
-        let shadows = open(&dir);
-        let held = copy(&shadows, Purpose::Backup, DAY).unwrap();
-        let idle = copy(&shadows, Purpose::Standby, DAY).unwrap().data();
+        let shadow_copies = open(&dir);
+        let held = copy(&shadow_copies, Purpose::Backup, DAY).unwrap();
+        let idle = copy(&shadow_copies, Purpose::Standby, DAY).unwrap().data();
 
         SPACE.set(Space::Pressure);
-        shadows.sweep();
+        shadow_copies.sweep();
         assert!(!idle.exists());
         held.check().unwrap();
 
         SPACE.set(Space::Critical);
-        shadows.sweep();
+        shadow_copies.sweep();
         assert!(!held.data().exists());
         assert!(held.check().unwrap_err().to_string().contains("no space"));
 
         SPACE.set(Space::Low);
-        assert!(copy(&shadows, Purpose::Standby, DAY).is_err());
+        assert!(copy(&shadow_copies, Purpose::Standby, DAY).is_err());
         assert!(!idle.exists());
 
         SPACE.set(Space::Ample);
-        copy(&shadows, Purpose::Standby, DAY).unwrap();
+        copy(&shadow_copies, Purpose::Standby, DAY).unwrap();
         assert!(idle.join("file").exists());
     }
 
     #[test]
-    fn volume_that_is_read_directly_loses_its_shadow_and_needs_no_space() {
+    fn volume_that_is_read_directly_loses_its_shadow_copy_and_needs_no_space() {
         let dir = tempfile::tempdir().unwrap();
-        let shadows = open(&dir);
-        let shadow = copy(&shadows, Purpose::Backup, DAY).unwrap().data();
-        let claim = || shadows.claim("data", Purpose::Backup, DAY).now_or_never().unwrap().unwrap();
+        let shadow_copies = open(&dir);
+        let shadow_copy = copy(&shadow_copies, Purpose::Backup, DAY).unwrap().data();
+        let claim = || shadow_copies.claim("data", Purpose::Backup, DAY).now_or_never().unwrap().unwrap();
 
         assert!(claim().open_original().unwrap().join("file").exists());
-        shadows.sweep();
-        assert!(!shadow.exists());
+        shadow_copies.sweep();
+        assert!(!shadow_copy.exists());
 
-        copy(&shadows, Purpose::Backup, DAY).unwrap();
+        copy(&shadow_copies, Purpose::Backup, DAY).unwrap();
         let direct = claim();
         direct.open_original().unwrap();
         SPACE.set(Space::Critical);
-        shadows.sweep();
-        assert!(!shadow.exists());
+        shadow_copies.sweep();
+        assert!(!shadow_copy.exists());
         direct.check().unwrap();
     }
 
     #[test]
     fn deleted_data_is_not_captured_as_an_empty_volume() {
         let dir = tempfile::tempdir().unwrap();
-        let shadows = open(&dir);
-        shadows.volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
-        remove_directory(&shadows.volumes.mountpoint("data")).unwrap();
+        let shadow_copies = open(&dir);
+        shadow_copies.volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
+        remove_directory(&shadow_copies.volumes.mountpoint("data")).unwrap();
 
-        assert!(copy(&shadows, Purpose::Standby, DAY).is_err());
+        assert!(copy(&shadow_copies, Purpose::Standby, DAY).is_err());
     }
 }

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shortest_pause_applies_and_only_a_schedule_keeps_the_shadows() {
+    fn shortest_pause_applies_and_only_a_schedule_keeps_the_shadow_copies() {
         let volume = |schedule: &str, seconds| {
             let max_pause = Duration::from_secs(seconds);
             let policy = BackupPolicy { schedule: schedule.into(), max_pause, ..BackupPolicy::new("offsite") };

@@ -61,7 +61,7 @@ impl Captures {
         }
 
         let _postponed = NotifyOnDrop(&self.hook_postponed);
-        let _claim = self.shadows.claim(&hooks.volume, Purpose::Backup, Duration::ZERO).await?;
+        let _claim = self.shadow_copies.claim(&hooks.volume, Purpose::Backup, Duration::ZERO).await?;
 
         let mut after = Vec::new();
         let mut ended = self.run_before(std::slice::from_ref(hooks), &mut after).await;

@@ -60,7 +60,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Returns the volume that names the file. A claim on its shadow gives the right to run the hook.
+    /// Returns the volume that names the file. A claim on its shadow copy gives the right to run the hook.
     fn key(&self) -> &str {
         &self.hooks.volume
     }
@@ -152,7 +152,7 @@ impl Captures {
     }
 
     async fn resume(&self, key: &str) -> Result<()> {
-        let claim = self.shadows.claim(key, Purpose::Backup, Duration::ZERO);
+        let claim = self.shadow_copies.claim(key, Purpose::Backup, Duration::ZERO);
         // A long upload must not hold up the hooks of other volumes.
         let Ok(claim) = tokio::time::timeout(RETRY_INTERVAL, claim).await else { return Ok(()) };
 
@@ -171,7 +171,7 @@ impl Captures {
     }
 
     fn pending_dir(&self) -> PathBuf {
-        self.volumes.shadows().join("after")
+        self.volumes.shadow_copies_dir().join("after")
     }
 
     async fn save(&self, pending: &Pending) -> Result<()> {

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use volume::Volumes;
 use volume::exact::Omissions;
-use volume::shadow_copies::{Claim, MeasureSpace, Purpose, Shadows};
+use volume::shadow_copies::{Claim, MeasureSpace, Purpose, ShadowCopies};
 
 use crate::containers::{ContainerManager, ExclusiveVolume};
 use crate::offload::{blocking, on_dedicated_thread};
@@ -35,7 +35,7 @@ use originals::Original;
 pub(crate) use passes::stage;
 use passes::{Moment, Passes, SHORT_PASS};
 
-/// The time between two checks for shadows that have to go.
+/// The time between two checks for shadow copies that have to go.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a capture waits for the starts, health probes and other operations on a volume.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -50,10 +50,10 @@ pub struct Request {
     pub hooks: Vec<VolumeHooks>,
     /// The volumes that are read while their writers run. Only for [`Purpose::Backup`].
     pub live: BTreeSet<String>,
-    /// The paths that each volume's shadow omits.
+    /// The paths that each volume's shadow copy omits.
     pub exclusions: BTreeMap<String, IgnoreRules>,
-    /// How long the shadows stay after the capture is dropped. With zero, they stay only if an earlier request wants
-    /// them.
+    /// How long the shadow copies stay after the capture is dropped. With zero, they stay only if an earlier request
+    /// wants them.
     pub keep_for: Duration,
 }
 
@@ -108,7 +108,7 @@ impl Capture {
 pub struct Captures {
     containers: ContainerManager,
     volumes: Arc<Volumes>,
-    shadows: Arc<Shadows>,
+    shadow_copies: Arc<ShadowCopies>,
     /// Signals that an `after` hook could not run yet.
     hook_postponed: Notify,
     /// The volumes whose last backup read them directly, and was interrupted.
@@ -117,8 +117,8 @@ pub struct Captures {
 
 impl Captures {
     pub(crate) fn new(containers: ContainerManager, volumes: Arc<Volumes>, measure: MeasureSpace) -> Self {
-        let shadows = Arc::new(Shadows::new(volumes.clone(), measure));
-        Self { containers, volumes, shadows, hook_postponed: Notify::new(), interrupted: Arc::default() }
+        let shadow_copies = Arc::new(ShadowCopies::new(volumes.clone(), measure));
+        Self { containers, volumes, shadow_copies, hook_postponed: Notify::new(), interrupted: Arc::default() }
     }
 
     /// Copies volumes at one moment. The caller must not have locked them.
@@ -134,7 +134,7 @@ impl Captures {
 
         let mut claims = Vec::new();
         for name in &request.volumes {
-            let mut claim = self.shadows.claim(name, request.purpose, request.keep_for).await?;
+            let mut claim = self.shadow_copies.claim(name, request.purpose, request.keep_for).await?;
             claim.exclusions = request.exclusions.remove(name).unwrap_or_default();
             claims.push(claim);
         }
@@ -164,7 +164,7 @@ impl Captures {
         let closed = closing.await;
         let ended = self.run_all_after(&mut after).await;
         let release = move || {
-            claims.iter().filter(|claim| !claim.has_shadow()).for_each(Claim::release);
+            claims.iter().filter(|claim| !claim.has_shadow_copy()).for_each(Claim::release);
             Ok(())
         };
         let released = on_dedicated_thread("releasing volumes", release).await;
@@ -173,7 +173,7 @@ impl Captures {
         }
     }
 
-    /// Runs the `before` hooks, and updates the shadows that are needed.
+    /// Runs the `before` hooks, and updates the shadow copies that are needed.
     async fn take(
         &self,
         request: &Request,
@@ -182,12 +182,12 @@ impl Captures {
         close: oneshot::Sender<Closed>,
     ) -> Result<Capture> {
         let originals = self.open_originals(request, claims).await?;
-        let shadowed = Vec::from_iter(request.volumes.iter().filter(|name| !originals.contains_key(*name)).cloned());
+        let with_copies = Vec::from_iter(request.volumes.iter().filter(|name| !originals.contains_key(*name)).cloned());
 
         let copied = claims.clone();
         let passes = Passes::new(move |writers, stop| {
             let mut omissions = Omissions::default();
-            for claim in copied.iter().filter(|claim| claim.has_shadow()) {
+            for claim in copied.iter().filter(|claim| claim.has_shadow_copy()) {
                 omissions.merge(&claim.update(writers, stop)?);
             }
             Ok(omissions)
@@ -198,7 +198,7 @@ impl Captures {
         if request.hooks.iter().any(|hooks| !hooks.commands.before.is_empty()) {
             passes.catch_up().await?;
         }
-        let Moment { wall, instant, pause, omissions } = self.finish(request, &shadowed, &passes).await?;
+        let Moment { wall, instant, pause, omissions } = self.finish(request, &with_copies, &passes).await?;
 
         let headroom = headroom(request, claims.clone(), pause.unwrap_or_default()).await?;
         let directory = |claim: &Claim| originals.get(claim.volume()).map_or(claim.data(), |it| it.directory.clone());
@@ -248,39 +248,39 @@ impl Captures {
         })
     }
 
-    /// Gives up a shadow before its `keep_for` has passed. Waits until no capture holds it.
+    /// Gives up a shadow copy before its `keep_for` has passed. Waits until no capture holds it.
     pub async fn discard(&self, volume: &str, purpose: Purpose) {
-        if let Ok(claim) = self.shadows.claim(volume, purpose, Duration::ZERO).await {
+        if let Ok(claim) = self.shadow_copies.claim(volume, purpose, Duration::ZERO).await {
             claim.expire();
         }
     }
 
-    /// Deletes shadows that have to go, and runs postponed `after` hooks. Runs until the agent shuts down.
+    /// Deletes shadow copies that have to go, and runs postponed `after` hooks. Runs until the agent shuts down.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.sweep_shadows(), self.run_postponed_hooks());
+        tokio::join!(self.sweep_shadow_copies(), self.run_postponed_hooks());
     }
 
-    async fn sweep_shadows(&self) {
-        let run = |work: fn(&Shadows)| {
-            let shadows = self.shadows.clone();
+    async fn sweep_shadow_copies(&self) {
+        let run = |work: fn(&ShadowCopies)| {
+            let shadow_copies = self.shadow_copies.clone();
             blocking("deleting copies of volumes", move || {
-                work(&shadows);
+                work(&shadow_copies);
                 Ok(())
             })
         };
 
         // These fail only while the daemon shuts down.
-        let _ = run(Shadows::load).await;
+        let _ = run(ShadowCopies::load).await;
         loop {
-            if !self.shadows.is_empty() {
-                let _ = run(Shadows::sweep).await;
+            if !self.shadow_copies.is_empty() {
+                let _ = run(ShadowCopies::sweep).await;
             }
             tokio::time::sleep(SWEEP_INTERVAL).await;
         }
     }
 }
 
-/// Measures how close the shadows of a backup are to their limits.
+/// Measures how close the shadow copies of a backup are to their limits.
 async fn headroom(request: &Request, claims: Arc<[Claim]>, pause: Duration) -> Result<BackupHeadroom> {
     if request.purpose != Purpose::Backup {
         return Ok(BackupHeadroom::default());
@@ -288,9 +288,9 @@ async fn headroom(request: &Request, claims: Arc<[Claim]>, pause: Duration) -> R
 
     let max_pause = request.max_pause;
     on_dedicated_thread("measuring volumes", move || {
-        let shadowed = || claims.iter().filter(|claim| claim.has_shadow());
-        let copy_bytes = shadowed().map(Claim::size).fold(0, u64::saturating_add);
-        let spare_bytes = shadowed().next().map_or(0, Claim::spare_bytes);
+        let with_copies = || claims.iter().filter(|claim| claim.has_shadow_copy());
+        let copy_bytes = with_copies().map(Claim::size).fold(0, u64::saturating_add);
+        let spare_bytes = with_copies().next().map_or(0, Claim::spare_bytes);
         Ok(BackupHeadroom { pause, max_pause, copy_bytes, spare_bytes })
     })
     .await

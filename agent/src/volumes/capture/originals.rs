@@ -11,7 +11,7 @@ use crate::containers::{VolumeChange, VolumeWatch};
 use crate::offload::on_dedicated_thread;
 use crate::{Error, Result};
 
-/// A volume that is read without a shadow.
+/// A volume that is read without a shadow copy.
 pub(super) struct Original {
     pub directory: PathBuf,
     watch: VolumeWatch,
@@ -33,7 +33,7 @@ impl Original {
 }
 
 impl Captures {
-    /// Returns the volumes of `request` that need no shadow, by name.
+    /// Returns the volumes of `request` that need no shadow copy, by name.
     pub(super) async fn open_originals(
         &self,
         request: &Request,
@@ -47,8 +47,8 @@ impl Captures {
         for (index, name) in request.volumes.iter().enumerate() {
             let is_live = request.live.contains(name);
             // A writer that starts often, such as a scheduled job, would interrupt every attempt.
-            let prefers_shadow = self.interrupted.lock().remove(name) && !is_live;
-            if prefers_shadow && on_claim(claims, index, Claim::reserve).await.is_ok() {
+            let prefers_shadow_copy = self.interrupted.lock().remove(name) && !is_live;
+            if prefers_shadow_copy && on_claim(claims, index, Claim::reserve).await.is_ok() {
                 continue;
             }
 

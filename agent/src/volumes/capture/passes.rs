@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, try_join_all};
 use model::{ContainerId, Timestamp};
 use parking_lot::Mutex;
-use volume::exact::{MAX_PASSES, Omissions, Shadow, Writers};
+use volume::exact::{MAX_PASSES, Omissions, ShadowCopy, Writers};
 use volume::{Staging, Volumes};
 
 use super::failure;
@@ -133,12 +133,12 @@ pub(crate) fn stage(
     let data = volumes.local_data(name)?;
     let staging = Arc::new(volumes.staging()?);
 
-    let shadow = Mutex::new(Shadow::new(staging.data()));
+    let shadow_copy = Mutex::new(ShadowCopy::new(staging.data()));
     let directory = staging.clone();
     let passes = Passes::new(move |writers, stop| {
         // An abandoned pass must end before its directory is deleted.
         let _in_use = &directory;
-        Ok(shadow.lock().update(&data, writers, &mut |_| !stop.load(Ordering::Relaxed))?)
+        Ok(shadow_copy.lock().update(&data, writers, &mut |_| !stop.load(Ordering::Relaxed))?)
     });
 
     block_on(passes.catch_up())?;

@@ -54,12 +54,12 @@ impl Assigned {
 }
 
 /// Why a step is not done.
-enum Setback {
+enum StepError {
     Temporary(String),
     Permanent(String),
 }
 
-impl From<Error> for Setback {
+impl From<Error> for StepError {
     fn from(error: Error) -> Self {
         Self::Temporary(error.to_string())
     }
@@ -155,8 +155,8 @@ impl VolumeMover {
             if step.actor() == assigned.node {
                 let (outcome, error) = match self.take_step(step, &copies).await {
                     Ok(()) => (MoveOutcome::Done, String::new()),
-                    Err(Setback::Temporary(error)) => (MoveOutcome::Retrying, error),
-                    Err(Setback::Permanent(error)) => (MoveOutcome::Failed, error),
+                    Err(StepError::Temporary(error)) => (MoveOutcome::Retrying, error),
+                    Err(StepError::Permanent(error)) => (MoveOutcome::Failed, error),
                 };
 
                 let error = self.explain_space(error).await;
@@ -194,18 +194,18 @@ impl VolumeMover {
         self.reports.send_if_modified(|reports| reports.insert(report.id, report.clone()) != Some(report))
     }
 
-    async fn take_step(&self, step: &VolumeMove, copies: &target::Copies) -> Result<(), Setback> {
+    async fn take_step(&self, step: &VolumeMove, copies: &target::Copies) -> Result<(), StepError> {
         let containers = &self.node.containers;
         let volumes = self.node.volumes.clone();
         let moving = step.clone();
         match step.phase {
             MovePhase::Copying | MovePhase::Verifying => self.fetch(step, copies).await?,
             MovePhase::Releasing => match blocking("releasing a volume", move || Ok(volumes.release(&moving)?)).await {
-                Err(error @ Error::Volume { .. }) => return Err(Setback::Permanent(error.to_string())),
+                Err(error @ Error::Volume { .. }) => return Err(StepError::Permanent(error.to_string())),
                 released => released?,
             },
             MovePhase::Activating if step.promotion.is_some() => self.promote(step).await?,
-            MovePhase::Cleaning if step.promotion.is_some() => self.set_replaced_aside(step).await?,
+            MovePhase::Cleaning if step.promotion.is_some() => self.preserve_replaced(step).await?,
             MovePhase::Activating => {
                 blocking("activating a volume", move || Ok(volumes.activate(&moving)?)).await?;
                 for name in step.volumes.keys() {

@@ -30,7 +30,7 @@ async fn read_request(client: &mut Client) -> Option<(NodeId, u128, u32)> {
 
 impl VolumeMover {
     /// Serves a connection to the cluster port. It is closed unless the managers have made the client the target of a
-    /// move from this node, or the holder of a standby copy of its volumes.
+    /// move from this node, or a standby node for its volumes.
     pub async fn serve(self: Arc<Self>, mut client: Client) {
         let Ok(Some((peer, id, step))) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, read_request(&mut client)).await
         else {

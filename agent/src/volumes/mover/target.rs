@@ -16,7 +16,7 @@ use volume::Volumes;
 use volume::exact::{MAX_PASSES, Omissions, Receiver, Writers};
 
 use super::stream::{BlockingStream, request};
-use super::{Setback, VolumeMover};
+use super::{StepError, VolumeMover};
 use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::{Error, Result, docker_files};
@@ -57,7 +57,7 @@ pub(super) fn requester(confined_stacks: &BTreeSet<String>) -> Requester {
 
 impl VolumeMover {
     /// Takes a `Copying` or `Verifying` step.
-    pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
+    pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), StepError> {
         self.start_from_standby(step, copies).await;
 
         let prepare = async {
@@ -65,27 +65,27 @@ impl VolumeMover {
             let paths = self.node.containers.paths().clone();
             let check = move || Ok(obstacle(&paths, &checked.bind_sources, &checked.host_ports));
             if let Some(reason) = blocking("checking a move", check).await? {
-                return Err(Setback::Permanent(format!("{reason}: correct that, or choose another node")));
+                return Err(StepError::Permanent(format!("{reason}: correct that, or choose another node")));
             }
 
             for image in step.images.iter().filter(|_| step.phase == MovePhase::Copying) {
                 let fetched = self.node.containers.prefetch_image(image, requester(&step.confined_stacks)).await;
                 fetched.map_err(|error| match error {
                     Error::Image(image::Error::NoSuchImage(_)) => {
-                        Setback::Permanent(format!("the target lacks the image {image}: pull or load it there"))
+                        StepError::Permanent(format!("the target lacks the image {image}: pull or load it there"))
                     }
                     Error::Image(error) | Error::Registry(registry::Error::Image(error)) if error.is_disk_full() => {
-                        Setback::Permanent(DISK_FULL.into())
+                        StepError::Permanent(DISK_FULL.into())
                     }
-                    error => Setback::Temporary(format!("cannot fetch the image {image}: {error}")),
+                    error => StepError::Temporary(format!("cannot fetch the image {image}: {error}")),
                 })?;
             }
-            self.connect(step.source).await.map_err(Setback::Temporary)
+            self.connect(step.source).await.map_err(StepError::Temporary)
         };
 
         let mut stream = tokio::select! {
             stream = prepare => BlockingStream::new(stream?, self.superseded(step)),
-            () = self.superseded(step) => return Err(Setback::Temporary("the step is no longer needed".into())),
+            () = self.superseded(step) => return Err(StepError::Temporary("the step is no longer needed".into())),
         };
         let received = stream.received.clone();
         let volumes = self.node.volumes.clone();
@@ -93,13 +93,13 @@ impl VolumeMover {
         let copies = copies.clone();
         let mut work = std::pin::pin!(blocking("copying a volume", move || {
             Ok(receive(&volumes, &moving, &mut copies.lock(), &mut stream).map_err(|error| match error {
-                Error::Image(image::Error::Peer(reason)) => Setback::Permanent(reason),
-                error if stream.is_broken() => Setback::Temporary(error.to_string()),
-                Error::Image(error) if error.is_disk_full() => Setback::Permanent(DISK_FULL.into()),
+                Error::Image(image::Error::Peer(reason)) => StepError::Permanent(reason),
+                error if stream.is_broken() => StepError::Temporary(error.to_string()),
+                Error::Image(error) if error.is_disk_full() => StepError::Permanent(DISK_FULL.into()),
                 Error::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
-                    Setback::Permanent(DISK_FULL.into())
+                    StepError::Permanent(DISK_FULL.into())
                 }
-                error => Setback::Permanent(format!("on the target: {error}")),
+                error => StepError::Permanent(format!("on the target: {error}")),
             }))
         }));
 

@@ -25,7 +25,7 @@ pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
 pub fn abandon(files: &Files) -> Result<(), Error> {
     files.delete(FileKind::Index, files.list(FileKind::Index)?.into_keys())?;
     for kind in [FileKind::Snapshot, FileKind::Key] {
-        parallel::try_map(files.list(kind)?.into_keys(), |id| files.set_aside(&kind.name(id)))?;
+        parallel::try_map(files.list(kind)?.into_keys(), |id| files.move_to_lost(&kind.name(id)))?;
     }
-    files.set_aside(CONFIG)
+    files.move_to_lost(CONFIG)
 }

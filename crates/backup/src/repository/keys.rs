@@ -232,7 +232,7 @@ pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
 
     let mut parts = Vec::new();
     if is_config_suspect {
-        files.set_aside(CONFIG)?;
+        files.move_to_lost(CONFIG)?;
     }
     if keyring.config.is_none() {
         write_config(files, &master)?;
@@ -248,7 +248,7 @@ pub fn repair(files: &Files, job: &Repair) -> Result<Option<Repaired>, Error> {
     let id = found.map_or_else(|| add_key(files, &master, password, &NODE), Ok)?;
 
     // restic stops at a key file that it cannot parse.
-    keyring.corrupt.iter().try_for_each(|id| files.set_aside(&FileKind::Key.name(*id)))?;
+    keyring.corrupt.iter().try_for_each(|id| files.move_to_lost(&FileKind::Key.name(*id)))?;
     if !admits_operator || found.is_none() || !keyring.corrupt.is_empty() {
         parts.push("the key files".to_owned());
     }

@@ -123,7 +123,7 @@ impl Files {
     }
 
     /// Moves a config, key or snapshot to [`LOST`], if it exists.
-    pub fn set_aside(&self, name: &str) -> Result<(), Error> {
+    pub fn move_to_lost(&self, name: &str) -> Result<(), Error> {
         let Some(data) = if_intact(self.read(name, 0..MAX_SNAPSHOT_BYTES))? else { return Ok(()) };
         let kind = name.split_once('/').map_or(name, |(directory, _)| directory);
         self.write(&format!("{LOST}/{kind}-{}", Id::of(&data)), data.to_vec())?;

@@ -8,7 +8,7 @@
 //!
 //! - [`Walk`] and [`Mirror`]: read and write a tree entry by entry
 //! - [`copy`]: copies a tree on one machine, and [`copy_paths`] some parts of it
-//! - [`Shadow`]: keeps such a copy up to date
+//! - [`ShadowCopy`]: keeps such a copy up to date
 //! - [`send`] and [`Receiver`]: bring a copy on another machine up to date, and verify it
 //! - [`export`] and [`import`]: write and read a tar archive with a checksum
 
@@ -22,7 +22,7 @@ mod paths;
 mod ranges;
 mod receive;
 mod send;
-mod shadow;
+mod shadow_copy;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -35,6 +35,6 @@ pub use omissions::Omissions;
 pub use paths::copy_paths;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Fingerprint, fingerprint, fingerprint_of_copy, listing_digest, send};
-pub use shadow::Shadow;
+pub use shadow_copy::ShadowCopy;
 pub use walk::{Inode, Walk, Writers};
 pub use wire::Connection;

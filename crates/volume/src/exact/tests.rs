@@ -94,56 +94,57 @@ fn copies_and_archives_preserve_everything() {
 }
 
 #[test]
-fn shadow_follows_hidden_changes_and_leaves_other_files_alone() {
+fn shadow_copy_follows_hidden_changes_and_leaves_other_files_alone() {
     let source = sample();
     let copy = tempdir().unwrap();
-    let update = |shadow: &mut Shadow, writers| shadow.update(source.path(), writers, &mut |_| true).unwrap();
+    let update =
+        |shadow_copy: &mut ShadowCopy, writers| shadow_copy.update(source.path(), writers, &mut |_| true).unwrap();
     // Recently changed files are always compared.
     std::thread::sleep(std::time::Duration::from_millis(2100));
-    let mut shadow = Shadow::new(copy.path().into());
-    update(&mut shadow, Writers::Running);
+    let mut shadow_copy = ShadowCopy::new(copy.path().into());
+    update(&mut shadow_copy, Writers::Running);
     assert_is_sample(source.path(), copy.path());
     let identities = || shell(copy.path(), "stat -c '%i %z' setuid many/2 empty");
     let before = identities();
 
     shell(source.path(), "echo 9 >many/1; truncate -s 5000 z; truncate -s 1000000 z; touch -d @1000 many/1 z");
     let mut steps = 0..4;
-    shadow.update(source.path(), Writers::Stopped, &mut |_| steps.next().is_some()).unwrap_err();
-    update(&mut shadow, Writers::Stopped);
+    shadow_copy.update(source.path(), Writers::Stopped, &mut |_| steps.next().is_some()).unwrap_err();
+    update(&mut shadow_copy, Writers::Stopped);
     assert_is_sample(source.path(), copy.path());
 
     // After a power cut, a file may have its metadata but not its content.
     shell(copy.path(), "echo 0 >many/3; touch -d @1000 many/3");
-    update(&mut Shadow::new(copy.path().into()), Writers::Running);
+    update(&mut ShadowCopy::new(copy.path().into()), Writers::Running);
     assert_is_sample(source.path(), copy.path());
     assert_eq!(identities(), before);
 }
 
 #[test]
-fn shadow_neither_holds_nor_counts_excluded_paths() {
+fn shadow_copy_neither_holds_nor_counts_excluded_paths() {
     let source = tempdir().unwrap();
     let copy = tempdir().unwrap();
     shell(source.path(), "mkdir -p cache/keep tmp d; touch cache/keep/a d/a.log d/b; seq 200000 | tee tmp/a >cache/a");
-    let mut shadow = Shadow::new(copy.path().into());
-    shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+    let mut shadow_copy = ShadowCopy::new(copy.path().into());
+    shadow_copy.update(source.path(), Writers::Running, &mut |_| true).unwrap();
 
     let patterns = ["cache", "!cache/keep", "/tmp", "**/*.log"].map(String::from);
-    shadow.exclude(model::dockerignore::IgnoreRules::from_patterns(&patterns).unwrap());
-    shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+    shadow_copy.exclude(model::dockerignore::IgnoreRules::from_patterns(&patterns).unwrap());
+    shadow_copy.update(source.path(), Writers::Running, &mut |_| true).unwrap();
 
     let paths =
         Vec::from_iter(Walk::new(copy.path()).unwrap().map(|it| String::from_utf8(it.unwrap().0.path).unwrap()));
     assert_eq!(paths, ["", "cache", "cache/keep", "cache/keep/a", "d", "d/b"]);
-    assert!(shadow.size() < 100_000);
-    assert_eq!(shadow.space_needed(source.path()).unwrap(), shadow.size());
+    assert!(shadow_copy.size() < 100_000);
+    assert_eq!(shadow_copy.space_needed(source.path()).unwrap(), shadow_copy.size());
 }
 
 #[test]
-fn shadow_inside_its_source_is_refused() {
+fn shadow_copy_inside_its_source_is_refused() {
     let source = tempdir().unwrap();
     shell(source.path(), "mkdir copy");
 
-    let updated = Shadow::new(source.path().join("copy")).update(source.path(), Writers::Running, &mut |_| true);
+    let updated = ShadowCopy::new(source.path().join("copy")).update(source.path(), Writers::Running, &mut |_| true);
     assert!(updated.unwrap_err().to_string().contains("contains the directory"));
 }
 
@@ -285,12 +286,12 @@ proptest! {
         shell(source.path(), "mkdir a; echo 1 >b; ln b c; ln b a/a");
         let mut receiver = Receiver::new(copy.path().into());
         let local = tempdir().unwrap();
-        let mut shadow = Shadow::new(local.path().into());
+        let mut shadow_copy = ShadowCopy::new(local.path().into());
         for changes in [Vec::new()].into_iter().chain(rounds) {
             shell(source.path(), &format!("set +e\n{}\ntrue", changes.join("\n")));
             pass(source.path(), &mut receiver, u64::MAX).unwrap();
             prop_assert_eq!(listing(copy.path()), listing(source.path()));
-            shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+            shadow_copy.update(source.path(), Writers::Running, &mut |_| true).unwrap();
             prop_assert_eq!(listing(local.path()), listing(copy.path()));
             prop_assert_eq!(pass(source.path(), &mut receiver, u64::MAX).unwrap(), 0);
         }

@@ -29,7 +29,8 @@ const REFUSALS_MAX: u32 = 12;
 #[derive(Debug, Serialize, Deserialize)]
 struct Entry {
     volume: PluginVolume,
-    holder: String,
+    #[serde(rename = "holder")]
+    consumer: String,
     #[serde(skip)]
     is_used: bool,
     path: Option<String>,
@@ -63,7 +64,7 @@ impl Ledger {
         Self { dir, entries: Mutex::new(entries) }
     }
 
-    /// Returns whether a volume has a holder.
+    /// Returns whether a volume has a consumer.
     pub fn is_used(&self, volume: &PluginVolume) -> bool {
         self.entries.lock().values().any(|entry| entry.is_used && entry.volume == *volume)
     }
@@ -73,7 +74,7 @@ impl Ledger {
         self.entries.lock().values().filter(|entry| entry.volume == *volume).find_map(|entry| entry.path.clone())
     }
 
-    /// Returns the drivers of the volumes that have a holder.
+    /// Returns the drivers of the volumes that have a consumer.
     pub fn used_drivers(&self) -> BTreeSet<String> {
         self.entries.lock().values().filter(|entry| entry.is_used).map(|entry| entry.volume.driver.clone()).collect()
     }
@@ -88,10 +89,10 @@ impl Ledger {
         entries.iter().filter(|(_, it)| !it.is_used && it.volume == *volume).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Marks the mounts of `holder`, and returns the volumes of those that have changed.
-    fn set_used(&self, holder: &str, is_used: bool) -> BTreeSet<PluginVolume> {
+    /// Marks the mounts of `consumer`, and returns the volumes of those that have changed.
+    fn set_used(&self, consumer: &str, is_used: bool) -> BTreeSet<PluginVolume> {
         let mut changed = BTreeSet::new();
-        for entry in self.entries.lock().values_mut().filter(|it| it.holder == holder && it.is_used != is_used) {
+        for entry in self.entries.lock().values_mut().filter(|it| it.consumer == consumer && it.is_used != is_used) {
             entry.is_used = is_used;
             changed.insert(entry.volume.clone());
         }
@@ -99,9 +100,9 @@ impl Ledger {
     }
 
     /// Stores an unused entry, and returns its ID.
-    async fn add(&self, volume: &PluginVolume, holder: String) -> Result<String> {
+    async fn add(&self, volume: &PluginVolume, consumer: String) -> Result<String> {
         let id = hex::encode(random_bytes::<32>()?);
-        let entry = Entry { volume: volume.clone(), holder, is_used: false, path: None, refusals: 0 };
+        let entry = Entry { volume: volume.clone(), consumer, is_used: false, path: None, refusals: 0 };
         let content = json!(entry).to_string();
         self.write(&id, content).await?;
 
@@ -150,15 +151,15 @@ impl Ledger {
 }
 
 impl Plugins {
-    /// Mounts a volume until `holder` is released, and returns its path. Blocks the thread.
+    /// Mounts a volume until `consumer` is released, and returns its path. Blocks the thread.
     ///
     /// # Errors
     /// Fails if the plugin does, if the mount cannot be recorded, or if the node is stopping.
-    pub fn mount(self: &Arc<Self>, name: &str, spec: &VolumeSpec, holder: &str) -> Result<PathBuf> {
+    pub fn mount(self: &Arc<Self>, name: &str, spec: &VolumeSpec, consumer: &str) -> Result<PathBuf> {
         const WHAT: &str = "mounting a volume";
 
         let volume = PluginVolume { driver: spec.driver_name().into(), name: name.into() };
-        let mount = self.clone().try_mount(volume, spec.clone(), holder.to_owned());
+        let mount = self.clone().try_mount(volume, spec.clone(), consumer.to_owned());
         let mut is_stopping = self.is_stopping.subscribe();
         let stopped = async move { is_stopping.wait_for(|it| *it).await.is_ok() };
 
@@ -176,7 +177,7 @@ impl Plugins {
         Ok(path)
     }
 
-    async fn try_mount(self: Arc<Self>, volume: PluginVolume, spec: VolumeSpec, holder: String) -> Result<PathBuf> {
+    async fn try_mount(self: Arc<Self>, volume: PluginVolume, spec: VolumeSpec, consumer: String) -> Result<PathBuf> {
         let prepare = async {
             let alone = self.locks.get(volume.clone()).lock_owned().await;
             let endpoint = self.connect(&volume.driver).await?;
@@ -187,7 +188,7 @@ impl Plugins {
         };
         let (_alone, endpoint) = within(TIMEOUT, prepare).await.map_err(|failure| volume.error(failure))?;
 
-        let id = self.ledger.add(&volume, holder).await?;
+        let id = self.ledger.add(&volume, consumer).await?;
         let mounted = self.call_in_turn(&endpoint, "VolumeDriver.Mount", &volume, &id).await;
         if matches!(mounted, Err(Failure::Refused(_) | Failure::Unavailable(_))) {
             self.ledger.remove(&id).await;
@@ -214,20 +215,20 @@ impl Plugins {
         self.is_stopping.send_replace(true);
     }
 
-    /// Keeps the mounts that the previous daemon made for `holder`.
-    pub fn adopt(&self, holder: &str) {
-        self.ledger.set_used(holder, true);
+    /// Keeps the mounts that the previous daemon made for `consumer`.
+    pub fn adopt(&self, consumer: &str) {
+        self.ledger.set_used(consumer, true);
     }
 
-    /// Releases the mounts of `holder`. They are unmounted in the background.
-    pub fn release(&self, holder: &str) {
-        self.ledger.set_used(holder, false);
+    /// Releases the mounts of `consumer`. They are unmounted in the background.
+    pub fn release(&self, consumer: &str) {
+        self.ledger.set_used(consumer, false);
     }
 
-    /// Releases the mounts of `holder`, and waits briefly until they are unmounted.
-    pub async fn unmount(self: &Arc<Self>, holder: &str) {
+    /// Releases the mounts of `consumer`, and waits briefly until they are unmounted.
+    pub async fn unmount(self: &Arc<Self>, consumer: &str) {
         let mut tasks = Vec::new();
-        for volume in self.ledger.set_used(holder, false) {
+        for volume in self.ledger.set_used(consumer, false) {
             tasks.push(tokio::spawn(self.clone().try_unmount(volume)));
         }
         let _ = tokio::time::timeout(RELEASE_WAIT, futures::future::join_all(tasks)).await;

@@ -90,20 +90,20 @@ impl Volumes {
         &self.mounts
     }
 
-    /// Releases the mounts of `holder`, including those of plugins.
-    pub fn release_mounts(&self, holder: &str) {
-        self.mounts.release(holder);
-        self.plugins.release(holder);
+    /// Releases the mounts of `consumer`, including those of plugins.
+    pub fn release_mounts(&self, consumer: &str) {
+        self.mounts.release(consumer);
+        self.plugins.release(consumer);
     }
 
-    /// Registers the running container `holder` as a user of the volumes in `names`. Only volumes that are mounted
+    /// Registers the running container `consumer` as a user of the volumes in `names`. Only volumes that are mounted
     /// filesystems are tracked.
-    pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, holder: &str) {
-        self.plugins.adopt(holder);
+    pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, consumer: &str) {
+        self.plugins.adopt(consumer);
         for name in names {
             let driver = self.get(name).map(|record| Driver::from_spec(name, &record.spec));
             if let Some(Ok(Driver::Mounted(_))) = driver {
-                self.mounts.adopt(&self.mountpoint(name), holder);
+                self.mounts.adopt(&self.mountpoint(name), consumer);
             }
         }
     }
@@ -299,10 +299,10 @@ impl Volumes {
     }
 
     /// Returns the directory to mount for a volume, creating it if necessary. A volume that is a separate filesystem
-    /// stays mounted until the name `holder` is released.
-    pub fn source(&self, name: &str, holder: &str) -> Result<PathBuf> {
+    /// stays mounted until the name `consumer` is released.
+    pub fn source(&self, name: &str, consumer: &str) -> Result<PathBuf> {
         self.check_not_mixed(name)?;
-        self.with_source(name, holder, |path, _| Ok(path.to_owned()))
+        self.with_source(name, consumer, |path, _| Ok(path.to_owned()))
     }
 
     /// Runs `work` on the directory of a volume, while no other container can mount or populate the volume. For a plain
@@ -310,7 +310,7 @@ impl Volumes {
     pub fn with_source<T, E: From<Error>>(
         &self,
         name: &str,
-        holder: &str,
+        consumer: &str,
         work: impl FnOnce(&Path, Option<&Path>) -> Result<T, E>,
     ) -> Result<T, E> {
         // Wait outside the lock, so that the waits of several containers do not add up.
@@ -337,11 +337,11 @@ impl Volumes {
             },
             Driver::Plugin => {
                 // The timeouts of several containers must not add up.
-                let mount = || self.plugins.mount(name, &record.spec, holder);
+                let mount = || self.plugins.mount(name, &record.spec, consumer);
                 work(&parking_lot::MutexGuard::unlocked(&mut alone, mount)?, None)
             }
             Driver::Mounted(system) => {
-                self.mounts.acquire(&data, holder, |point| mount_on(point, &system))?;
+                self.mounts.acquire(&data, consumer, |point| mount_on(point, &system))?;
                 work(&data, None)
             }
             Driver::Directory => {
@@ -372,7 +372,7 @@ impl Volumes {
         names.for_each(|name| drop(records.remove(name)));
     }
 
-    /// Unregisters a volume and moves its directory aside, so that its name can be reused immediately. Pass the result
+    /// Unregisters a volume and renames its directory, so that its name can be reused immediately. Pass the result
     /// to [`discard`](Self::discard) to delete the files.
     ///
     /// The caller must check that the volume is unused, under a lock that prevents new users.
@@ -579,7 +579,7 @@ mod tests {
         create("memory", [("type".to_owned(), "tmpfs".to_owned())].into());
 
         let (entered, has_entered) = std::sync::mpsc::channel();
-        let uses = |holder: &'static str| {
+        let uses = |consumer: &'static str| {
             let volumes = volumes.clone();
             let entered = entered.clone();
             let list = move |path: &Path| {
@@ -589,7 +589,7 @@ mod tests {
                 rustix::fs::openat(mount, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             };
             std::thread::spawn(move || {
-                volumes.with_source::<_, Error>("silent", holder, |path, _| Ok(list(path).is_ok())).is_ok()
+                volumes.with_source::<_, Error>("silent", consumer, |path, _| Ok(list(path).is_ok())).is_ok()
             })
         };
 
@@ -602,7 +602,7 @@ mod tests {
             let sources = ["plain", "memory"].map(|name| free.source(name, "other").is_ok());
             free.clean_up();
             free.mounts().release("other");
-            // Release a holder that has exited. Unmounting does not contact the server.
+            // Release a consumer that has exited. Unmounting does not contact the server.
             free.mounts().release("one");
             done.send(sources)
         });

@@ -278,12 +278,12 @@ impl Volumes {
         self.verify(&moving.volumes)
     }
 
-    /// Sets aside the verified copies of a volume that were never activated. Returns the names of the new volumes,
+    /// Preserves the verified copies of a volume that were never activated. Returns the names of the new volumes,
     /// whose records the caller saves.
     ///
     /// # Errors
     /// Returns [`Error::Name`] or [`Error::Io`].
-    pub fn set_incoming_aside(&self, name: &str, reason: MoveId) -> Result<Vec<String>> {
+    pub fn preserve_incoming(&self, name: &str, reason: MoveId) -> Result<Vec<String>> {
         Self::check(name, &VolumeSpec::default())?;
 
         let mut names = Vec::new();
@@ -291,7 +291,7 @@ impl Volumes {
             let is_incoming = entry.file_name().to_string_lossy().starts_with(INCOMING_PREFIX);
             let dir = entry.path().join(name);
             if is_incoming && entry.path().join(COMMITTED).exists() && dir.is_dir() {
-                names.push(self.install_aside(name, VolumeSpec::default(), &dir, reason.bits())?);
+                names.push(self.install_preserved(name, VolumeSpec::default(), &dir, reason.bits())?);
             }
         }
         Ok(names)
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_target_sets_its_verified_copy_aside() {
+    fn lost_target_preserves_its_verified_copy() {
         let dir = tempfile::tempdir().unwrap();
         let moving = moving();
         let volumes = restart(&dir);
@@ -434,10 +434,10 @@ mod tests {
         volumes.mark_verified(&moving, b"{}").unwrap();
         volumes.set_moves(moving.target, &[moving.next(MovePhase::Releasing)]);
 
-        let aside = volumes.set_incoming_aside("data", MoveId::from_random(2)).unwrap();
+        let preserved = volumes.preserve_incoming("data", MoveId::from_random(2)).unwrap();
         volumes.discard_incoming(|_| false).unwrap();
-        assert!(volumes.local_data(&aside[0]).unwrap().join("rows").exists());
-        assert_eq!(volumes.reload_id(&aside[0]), None);
+        assert!(volumes.local_data(&preserved[0]).unwrap().join("rows").exists());
+        assert_eq!(volumes.reload_id(&preserved[0]), None);
         assert!(!volumes.incoming_root(moving.id).exists());
     }
 

@@ -15,26 +15,32 @@ impl Volumes {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
-    pub fn set_aside(&self, name: &str, reason: u128) -> Result<String> {
+    pub fn preserve(&self, name: &str, reason: u128) -> Result<String> {
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
-        let aside = self.install_aside(name, record.spec, &self.home(name), reason)?;
+        let preserved = self.install_preserved(name, record.spec, &self.home(name), reason)?;
         self.ids.lock().remove(name);
 
         // Otherwise the fence goes when the move ends.
-        let _ = fs::remove_file(self.fence_path(&aside));
-        Ok(aside)
+        let _ = fs::remove_file(self.fence_path(&preserved));
+        Ok(preserved)
     }
 
     /// Makes `dir`, which has a copy of the volume `name`, a volume without an identity. Returns its name.
-    pub(super) fn install_aside(&self, name: &str, spec: VolumeSpec, dir: &Path, mut reason: u128) -> Result<String> {
+    pub(super) fn install_preserved(
+        &self,
+        name: &str,
+        spec: VolumeSpec,
+        dir: &Path,
+        mut reason: u128,
+    ) -> Result<String> {
         for path in ["id", "device-id", "disk", ARRIVED, HANDOVER].map(|file| dir.join(file)) {
             sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
         }
 
         loop {
-            let aside = aside_name(&format!("{name:.240}"), reason);
-            if self.get(&aside).is_none() && !self.home(&aside).exists() {
-                return self.install(VolumeRecord::new(&aside, spec), dir).map(|()| aside);
+            let preserved = aside_name(&format!("{name:.240}"), reason);
+            if self.get(&preserved).is_none() && !self.home(&preserved).exists() {
+                return self.install(VolumeRecord::new(&preserved, spec), dir).map(|()| preserved);
             }
             reason = reason.wrapping_add(1 << 96);
         }
@@ -64,14 +70,14 @@ mod tests {
             volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
             volumes.fence("data", MoveId::from_random(0), || true).unwrap();
 
-            let aside = volumes.set_aside("data", 0).unwrap();
+            let preserved = volumes.preserve("data", 0).unwrap();
             volumes.detach("data").unwrap();
-            assert_eq!(volumes.reload_id(&aside), None);
-            names.push(aside);
+            assert_eq!(volumes.reload_id(&preserved), None);
+            names.push(preserved);
         }
 
-        for (number, aside) in names.iter().enumerate() {
-            let file = volumes.local_data(aside).unwrap().join("file");
+        for (number, preserved) in names.iter().enumerate() {
+            let file = volumes.local_data(preserved).unwrap().join("file");
             assert_eq!(fs::read_to_string(file).unwrap(), number.to_string());
         }
     }

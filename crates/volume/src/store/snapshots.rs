@@ -99,20 +99,20 @@ impl Volumes {
 
     /// Like [`source`](Self::source) for a volume on a local disk, but never replaces lost data with an empty
     /// directory. A copy of that directory would displace good backups.
-    pub(crate) fn existing_source(&self, name: &str, holder: &str) -> Result<PathBuf> {
+    pub(crate) fn existing_source(&self, name: &str, consumer: &str) -> Result<PathBuf> {
         self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.check_disk(name)?;
 
         let reason = match self.backing_path(name) {
             None => "its files are not on a disk of this node; copy them where they are",
             Some(files) if !files.exists() && self.id_path(name).exists() => "its files are missing; restore them",
-            Some(_) => return make_dir(&self.root).and_then(|()| self.source(name, holder)),
+            Some(_) => return make_dir(&self.root).and_then(|()| self.source(name, consumer)),
         };
         Err(Error::Volume { name: name.into(), reason: reason.into() })
     }
 
     /// Returns the directory of the shadow copies (ADR 117).
-    pub fn shadows(&self) -> PathBuf {
+    pub fn shadow_copies_dir(&self) -> PathBuf {
         self.root.join(".shadows")
     }
 

@@ -107,7 +107,7 @@ impl Volumes {
 }
 
 impl StandbyFiles<'_> {
-    /// Returns the result of the last transfer. It also lists the volumes that were promoted or set aside since.
+    /// Returns the result of the last transfer. It also lists the volumes that were promoted or preserved since.
     pub fn state(&self) -> &StandbyState {
         &self.state
     }
@@ -256,8 +256,8 @@ impl StandbyFiles<'_> {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
-    pub fn set_aside(&self, name: &str) -> Result<String> {
+    pub fn preserve(&self, name: &str) -> Result<String> {
         let (tree, spec) = self.complete(name).zip(self.spec(name)).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
-        self.volumes.install_aside(name, spec, &tree, self.id.bits())
+        self.volumes.install_preserved(name, spec, &tree, self.id.bits())
     }
 }

@@ -32,7 +32,7 @@ impl Overrun {
     }
 }
 
-/// The overruns by group of volumes. They outlast a copy, because the managers replace a holder that reports errors.
+/// The overruns by group of volumes. They outlast a copy, because the managers replace a failing standby node.
 #[derive(Default)]
 pub(super) struct Backoff(BTreeMap<VolumeClaims, Overrun>);
 
@@ -46,7 +46,7 @@ impl Backoff {
     /// Checks that a capture may start at the monotonic time `now`.
     ///
     /// # Errors
-    /// Returns [`Error::PauseExceeded`] during the wait, so that every holder reports the reason.
+    /// Returns [`Error::PauseExceeded`] during the wait, so that every standby node reports the reason.
     pub(super) fn check(&self, standby: &StandbyAssignment, now: Duration) -> Result<()> {
         let waiting = self.current(standby).filter(|it| now < it.at.saturating_add(it.wait));
         waiting.map_or(Ok(()), |overrun| Err(overrun.error(&standby.volumes)))

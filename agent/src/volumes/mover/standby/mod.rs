@@ -1,6 +1,6 @@
 //! This node's part in standby copies (ADR 119).
 //!
-//! - `source`: captures the volumes for their holder
+//! - `source`: captures the volumes for their standby node
 //! - `backoff`: spaces out captures that exceed their pause
 //! - `refresh`: refreshes, reports and deletes a copy
 //! - `transfer`: the protocol between the two
@@ -38,13 +38,13 @@ pub(super) struct Standbys {
     backoff: Mutex<backoff::Backoff>,
 }
 
-/// What a holder has to do with a copy.
+/// What a standby node has to do with a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Duty {
     Refresh,
     Keep,
     Discard,
-    SetAside,
+    Preserve,
     /// Neither change nor report the copy, because it is being promoted or no manager has responded.
     Wait,
 }
@@ -72,7 +72,7 @@ impl Assigned {
         self.standbys.get(&id).map(|(standby, _)| standby)
     }
 
-    /// Returns the assignment if this node is its holder.
+    /// Returns the assignment if this node is its standby node.
     fn held(&self, id: StandbyId) -> Option<&StandbyAssignment> {
         self.standby(id).filter(|standby| Some(standby.holder) == self.node)
     }
@@ -102,7 +102,7 @@ impl Assigned {
             (Some(_), _) | (None, Some(StandbyMode::Keep)) => Duty::Keep,
             (None, Some(StandbyMode::Refresh)) => Duty::Refresh,
             (None, Some(StandbyMode::Discard)) => Duty::Discard,
-            (None, None) => Duty::SetAside,
+            (None, None) => Duty::Preserve,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Uses a standby copy in a move to its holder.
+//! Uses a standby copy in a move to its standby node.
 
 use model::{MoveId, VolumeMove};
 use volume::exact::Receiver;
@@ -7,7 +7,7 @@ use super::is_disk_full;
 use super::transfer::Cache;
 use crate::offload::blocking;
 use crate::volumes::mover::target::Copies;
-use crate::volumes::mover::{Setback, VolumeMover};
+use crate::volumes::mover::{StepError, VolumeMover};
 use crate::{Error, Result};
 
 const NO_COPY: &str = "the node has no complete standby copy of the volumes; restore a backup instead";
@@ -37,9 +37,9 @@ impl VolumeMover {
     }
 
     /// Takes the `Cleaning` step of a promotion.
-    pub(in crate::volumes::mover) async fn set_replaced_aside(&self, step: &VolumeMove) -> Result<()> {
+    pub(in crate::volumes::mover) async fn preserve_replaced(&self, step: &VolumeMove) -> Result<()> {
         for (name, promoted) in &step.volumes {
-            self.set_incoming_aside(name, step.id).await?;
+            self.preserve_incoming(name, step.id).await?;
 
             let volumes = self.node.volumes.clone();
             let read = name.clone();
@@ -49,34 +49,34 @@ impl VolumeMover {
             let is_current =
                 own.zip(*promoted).is_some_and(|(own, promoted)| own == promoted || own.supersedes(promoted));
             if !is_current {
-                self.node.containers.set_volume_aside(name, step.id).await?;
+                self.node.containers.preserve_volume(name, step.id).await?;
             }
         }
         Ok(())
     }
 
-    async fn set_incoming_aside(&self, name: &str, id: MoveId) -> Result<()> {
+    async fn preserve_incoming(&self, name: &str, id: MoveId) -> Result<()> {
         let volumes = self.node.volumes.clone();
         let renamed = name.to_owned();
-        for aside in blocking("setting a volume aside", move || Ok(volumes.set_incoming_aside(&renamed, id)?)).await? {
-            self.node.containers.save_aside_volume(name, &aside).await?;
+        for preserved in blocking("preserving a volume", move || Ok(volumes.preserve_incoming(&renamed, id)?)).await? {
+            self.node.containers.save_preserved_volume(name, &preserved).await?;
         }
         Ok(())
     }
 
     /// Takes the `Activating` step of a promotion.
-    pub(in crate::volumes::mover) async fn promote(&self, step: &VolumeMove) -> Result<(), Setback> {
-        let id = step.standby.ok_or_else(|| Setback::Permanent(NO_COPY.into()))?;
+    pub(in crate::volumes::mover) async fn promote(&self, step: &VolumeMove) -> Result<(), StepError> {
+        let id = step.standby.ok_or_else(|| StepError::Permanent(NO_COPY.into()))?;
         let mut pending = Vec::from_iter(step.volumes.keys().cloned());
         pending.retain(|name| !self.node.volumes.is_promoted(name, step.id));
         let has_begun = pending.len() < step.volumes.len();
 
         let complete = match self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.names())).await {
-            Err(error @ Error::Damaged { .. }) if !has_begun => return Err(Setback::Permanent(error.to_string())),
+            Err(error @ Error::Damaged { .. }) if !has_begun => return Err(StepError::Permanent(error.to_string())),
             complete => complete?,
         };
         if !has_begun && !pending.iter().all(|name| complete.contains(name)) {
-            return Err(Setback::Permanent(NO_COPY.into()));
+            return Err(StepError::Permanent(NO_COPY.into()));
         }
 
         // The managers may have decided before the damage was reported. An operator may prefer this copy to none.
@@ -84,13 +84,13 @@ impl VolumeMover {
             && step.promotion.is_some_and(|it| it.is_automatic)
             && let Some(damage) = self.damage(id).await?
         {
-            return Err(Setback::Permanent(damage));
+            return Err(StepError::Permanent(damage));
         }
 
         // The rest of the copy is deleted after the promotion, although a restore may have replaced it with older data.
-        self.set_aside_except(id, &step.volumes).await?;
+        self.preserve_except(id, &step.volumes).await?;
         for name in &pending {
-            self.node.containers.set_volume_aside(name, step.id).await?;
+            self.node.containers.preserve_volume(name, step.id).await?;
         }
 
         let moving = step.clone();

@@ -27,7 +27,7 @@ const URGENT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_WAIT: Duration = Duration::from_millis(100);
 /// How long a transfer that did not fit is not repeated, unless space is freed.
 const FULL_DISK_WAIT: Duration = Duration::from_secs(900);
-const DISK_FULL: &str = "the holder's disk has no space to spare for the standby copy, which takes up to twice the \
+const DISK_FULL: &str = "the standby node's disk has no space to spare for the standby copy, which takes up to twice the \
                          size of its volumes";
 
 /// Returns the time between two checks of the tasks' needs.
@@ -69,10 +69,16 @@ impl VolumeMover {
     async fn hold(self: Arc<Self>, id: StandbyId) -> StandbyId {
         // The cache lasts for as long as there is a reference to its lock.
         let _cache = self.standbys.held.get(id);
-        let holder =
-            Holder { mover: self.clone(), id, requested_at: None, next: None, full_disk: None, error: String::new() };
+        let refresher = Refresher {
+            mover: self.clone(),
+            id,
+            requested_at: None,
+            next: None,
+            full_disk: None,
+            error: String::new(),
+        };
         tokio::select! {
-            () = holder.run() => {}
+            () = refresher.run() => {}
             () = self.meet_needs(id) => {}
         }
 
@@ -128,15 +134,15 @@ impl VolumeMover {
         }
     }
 
-    /// Sets aside the volumes of the copy `id` that are not in `assigned`, because it may have their newest data.
-    pub(super) async fn set_aside_except(&self, id: StandbyId, assigned: &VolumeClaims) -> Result<()> {
+    /// Preserves the volumes of the copy `id` that are not in `assigned`, because it may have their newest data.
+    pub(super) async fn preserve_except(&self, id: StandbyId, assigned: &VolumeClaims) -> Result<()> {
         let mut names = self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.names())).await?;
         names.retain(|name| !assigned.contains_key(name));
 
         for name in names {
             let renamed = name.clone();
-            let aside = self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.set_aside(&renamed)?)).await?;
-            self.node.containers.save_aside_volume(&name, &aside).await?;
+            let preserved = self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.preserve(&renamed)?)).await?;
+            self.node.containers.save_preserved_volume(&name, &preserved).await?;
         }
         Ok(())
     }
@@ -145,7 +151,8 @@ impl VolumeMover {
         let mut missing = None;
         for image in &needs.images {
             if let Err(error) = self.node.containers.prefetch_image(image, requester(&needs.confined_stacks)).await {
-                missing = Some(format!("the holder cannot fetch the image {image}: {error}; pull or load it there"));
+                missing =
+                    Some(format!("the standby node cannot fetch the image {image}: {error}; pull or load it there"));
             }
         }
 
@@ -157,7 +164,7 @@ impl VolumeMover {
 }
 
 /// The work on one copy. All times are monotonic.
-struct Holder {
+struct Refresher {
     mover: Arc<VolumeMover>,
     id: StandbyId,
     /// When the complete copy was requested, if this daemon did that.
@@ -169,13 +176,13 @@ struct Holder {
     error: String,
 }
 
-impl Holder {
+impl Refresher {
     async fn run(mut self) {
         let mut changes = self.mover.assigned.subscribe();
         loop {
             let assigned = changes.borrow_and_update().clone();
             let wait = match self.step(&assigned).await {
-                Ok(_) if assigned.duty(self.id) == Duty::SetAside => return,
+                Ok(_) if assigned.duty(self.id) == Duty::Preserve => return,
                 Ok(wait) => wait,
                 Err(error) => {
                     self.set_error(&error.to_string());
@@ -194,13 +201,13 @@ impl Holder {
             Duty::Wait => {}
             Duty::Refresh | Duty::Keep => self.report(assigned.clock(id)).await?,
             Duty::Discard => {
-                self.set_aside_if_last().await?;
+                self.preserve_if_last().await?;
                 self.discard().await?;
                 let discarded = StandbyReport { is_discarded: true, ..StandbyReport::new(id) };
                 self.mover.report_standby(id, |report| *report = discarded);
             }
-            Duty::SetAside => {
-                self.mover.set_aside_except(self.id, &VolumeClaims::new()).await?;
+            Duty::Preserve => {
+                self.mover.preserve_except(self.id, &VolumeClaims::new()).await?;
                 self.discard().await?;
             }
         }
@@ -262,11 +269,11 @@ impl Holder {
         discard.await
     }
 
-    /// Sets the copy aside if its source was emptied. The managers only see that another holder works, without files.
-    async fn set_aside_if_last(&self) -> Result<()> {
+    /// Preserves the copy if its source was emptied. The managers only see that another, empty copy works.
+    async fn preserve_if_last(&self) -> Result<()> {
         let id = self.id;
         match self.mover.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.state().is_source_emptied)).await {
-            Ok(true) => self.mover.set_aside_except(self.id, &VolumeClaims::new()).await,
+            Ok(true) => self.mover.preserve_except(self.id, &VolumeClaims::new()).await,
             Ok(false) | Err(Error::Damaged { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -296,7 +303,7 @@ impl Holder {
 
     /// Runs one transfer, and schedules the next.
     async fn refresh(&mut self, standby: &StandbyAssignment, leader: LeaderClock) -> Result<()> {
-        self.mover.set_aside_except(self.id, &standby.volumes).await?;
+        self.mover.preserve_except(self.id, &standby.volumes).await?;
         self.full_disk = None;
 
         let start = clock::now().monotonic;

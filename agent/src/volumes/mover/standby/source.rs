@@ -1,4 +1,4 @@
-//! Serves captures of this node's volumes to the holders of their standby copies.
+//! Serves captures of this node's volumes to the standby nodes of their standby copies.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,10 +20,10 @@ use crate::volumes::mover::stream::BlockingStream;
 use crate::volumes::mover::{RETRY_INTERVAL, VolumeMover};
 use crate::{Error, Result, clock};
 
-/// How often the source writes to the holder during a capture, which also shows whether the capture is still wanted.
+/// How often the source writes to the standby node during a capture. That also shows whether it is still wanted.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long shadows stay after the next capture was due. It covers a reboot of the holder.
-const SHADOW_GRACE: Duration = Duration::from_secs(900);
+/// How long shadow copies stay after the next capture was due. It covers a reboot of the standby node.
+const SHADOW_COPY_GRACE: Duration = Duration::from_secs(900);
 /// How long an exiting daemon waits for the managers.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,9 +59,9 @@ impl VolumeMover {
         }
     }
 
-    /// Serves one capture if `peer` is the holder of the copy `id`, and otherwise closes the connection.
+    /// Serves one capture if `peer` is the standby node of the copy `id`, and otherwise closes the connection.
     pub(in crate::volumes::mover) async fn serve_standby(self: Arc<Self>, client: Client, peer: NodeId, id: StandbyId) {
-        // The holder may have received its assignment first.
+        // The standby node may have received its assignment first.
         let assigned = self.until(move |now| now.served(id, peer).is_some());
         let _ = tokio::time::timeout(ASSIGNMENT_TIMEOUT, assigned).await;
         let Some(standby) = self.assigned.borrow().served(id, peer).cloned() else { return };
@@ -71,13 +71,17 @@ impl VolumeMover {
         let stream = BlockingStream::new(client, self.replace_connection(id.bits(), superseded));
         tokio::task::spawn_blocking(move || {
             let mut connection = Connection::new(stream);
-            if let Err(error) = self.answer_holder(&standby, &mut connection) {
+            if let Err(error) = self.answer_standby_node(&standby, &mut connection) {
                 connection.send_error(&error.to_string());
             }
         });
     }
 
-    fn answer_holder(&self, standby: &StandbyAssignment, connection: &mut Connection<impl Read + Write>) -> Result<()> {
+    fn answer_standby_node(
+        &self,
+        standby: &StandbyAssignment,
+        connection: &mut Connection<impl Read + Write>,
+    ) -> Result<()> {
         let names: Vec<String> = transfer::receive(connection)?;
         if !standby.volumes.keys().eq(&names) {
             // One of the nodes is about to receive a newer assignment.
@@ -127,7 +131,7 @@ impl VolumeMover {
             hooks: Vec::new(),
             live: Default::default(),
             exclusions: BTreeMap::new(),
-            keep_for: longest_wait.saturating_add(SHADOW_GRACE),
+            keep_for: longest_wait.saturating_add(SHADOW_COPY_GRACE),
         };
         let captures = self.node.captures.clone();
         let (sender, receiver) = mpsc::channel();

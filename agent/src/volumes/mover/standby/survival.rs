@@ -42,7 +42,9 @@ impl VolumeMover {
         let mut notes = Vec::from_iter(damage);
         for name in names {
             if self.node.volumes.get(&name).is_some() {
-                notes.push(format!("the standby copy of {name} is set aside, because a volume has that name"));
+                notes.push(format!(
+                    "the standby copy of {name} is preserved under another name, because a volume has its name"
+                ));
                 continue;
             }
 

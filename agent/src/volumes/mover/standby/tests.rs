@@ -14,7 +14,7 @@ use super::*;
 const ID: StandbyId = StandbyId::from_random(7);
 const MOVE: MoveId = MoveId::from_random(8);
 const SOURCE: NodeId = NodeId::from_random(1);
-const HOLDER: NodeId = NodeId::from_random(2);
+const STANDBY_NODE: NodeId = NodeId::from_random(2);
 const NAMES: [&str; 2] = ["data", "wal"];
 
 /// Counts the bytes in both directions, and breaks once they reach a limit.
@@ -41,7 +41,7 @@ impl Write for Wire<'_> {
     }
 }
 
-/// A source and a holder, and the conditions of their next transfer.
+/// A source and a standby node, and the conditions of their next transfer.
 struct Pair {
     dir: tempfile::TempDir,
     cache: Cache,
@@ -52,7 +52,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Creates a pair whose holder has the content `old` from the time 1.
+    /// Creates a pair whose standby node has the content `old` from the time 1.
     fn new() -> Self {
         let mut pair = Self {
             // Each transfer flushes the whole file system, which is slow on a disk that other tests write to.
@@ -79,8 +79,8 @@ impl Pair {
         }
     }
 
-    /// Opens the holder's volumes as a daemon does that has lost its latest database writes.
-    fn holder(&self) -> Volumes {
+    /// Opens the standby node's volumes as a daemon does that has lost its latest database writes.
+    fn standby_node(&self) -> Volumes {
         let volumes = Volumes::new(self.dir.path().join("volumes"), self.dir.path().join("mounts"), BTreeMap::new());
         volumes.rediscover();
         volumes
@@ -100,7 +100,7 @@ impl Pair {
             transfer::send_capture(&mut connection, offer, &directories, || checked)
         });
 
-        let volumes = self.holder();
+        let volumes = self.standby_node();
         let count = Cell::new(0);
         let connection = Connection::new(Wire { stream: near, count: &count, limit: self.limit });
         let names = NAMES.map(String::from).to_vec();
@@ -110,12 +110,12 @@ impl Pair {
     }
 
     fn copied(&self, name: &str, file: &str) -> Vec<u8> {
-        fs::read(self.holder().standby(ID).unwrap().complete(name).unwrap().join("_data").join(file)).unwrap()
+        fs::read(self.standby_node().standby(ID).unwrap().complete(name).unwrap().join("_data").join(file)).unwrap()
     }
 
     #[track_caller]
     fn assert_copy(&self, content: &str, time: i64) {
-        assert_eq!(self.holder().standby(ID).unwrap().state().as_of, Timestamp(time));
+        assert_eq!(self.standby_node().standby(ID).unwrap().state().as_of, Timestamp(time));
         for name in NAMES {
             assert_eq!(self.copied(name, "file"), content.as_bytes(), "{name}");
         }
@@ -176,14 +176,14 @@ fn idle_volumes_only_get_a_new_time() {
 }
 
 #[test]
-fn copy_of_an_idle_volume_is_repaired_after_a_write_on_the_holder() {
+fn copy_of_an_idle_volume_is_repaired_after_a_write_on_the_standby_node() {
     let mut pair = Pair::new();
     fs::File::open(pair.source("data").join("file")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     pair.fingerprint = Some([1; 32]);
     pair.transfer(2).unwrap();
 
     for is_second in [false, true] {
-        fs::write(pair.holder().standby(ID).unwrap().data("data", is_second).join("file"), "bad").unwrap();
+        fs::write(pair.standby_node().standby(ID).unwrap().data("data", is_second).join("file"), "bad").unwrap();
     }
     pair.transfer(3).unwrap();
     pair.assert_copy("old", 3);
@@ -208,12 +208,12 @@ fn damage_is_noticed_until_a_transfer_repairs_it() {
         pair.transfer(2).unwrap();
         pair.transfer(3).unwrap();
 
-        fault(&pair.holder().standby(ID).unwrap().complete("wal").unwrap().join("_data/sub/file"));
-        assert!(pair.holder().standby(ID).unwrap().damage().unwrap().contains("wal"));
+        fault(&pair.standby_node().standby(ID).unwrap().complete("wal").unwrap().join("_data/sub/file"));
+        assert!(pair.standby_node().standby(ID).unwrap().damage().unwrap().contains("wal"));
 
         for time in [4, 5] {
             pair.transfer(time).unwrap();
-            assert_eq!(pair.holder().standby(ID).unwrap().damage(), None);
+            assert_eq!(pair.standby_node().standby(ID).unwrap().damage(), None);
             assert_eq!(pair.copied("wal", "sub/file"), b"old");
             // The damaged tree is now the spare, which only a changed source brings into use.
             pair.fingerprint = None;
@@ -224,13 +224,13 @@ fn damage_is_noticed_until_a_transfer_repairs_it() {
 #[test]
 fn copy_with_new_inodes_is_not_damaged() {
     let pair = Pair::new();
-    let data = pair.holder().standby(ID).unwrap().complete("data").unwrap().join("_data");
+    let data = pair.standby_node().standby(ID).unwrap().complete("data").unwrap().join("_data");
     let former = pair.dir.path().join("former");
     sys::fs::rename(&data, &former).unwrap();
     fs::create_dir(&data).unwrap();
     volume::exact::copy(&former, &data).unwrap();
 
-    assert_eq!(pair.holder().standby(ID).unwrap().damage(), None);
+    assert_eq!(pair.standby_node().standby(ID).unwrap().damage(), None);
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn revoked_capture_and_emptied_source_do_not_replace_the_copy() {
     pair.is_capture_intact = true;
     NAMES.into_iter().for_each(|name| fs::remove_file(pair.source(name).join("file")).unwrap());
     assert!(pair.transfer(3).unwrap_err().to_string().contains("files are gone"));
-    assert!(pair.holder().standby(ID).unwrap().state().is_source_emptied);
+    assert!(pair.standby_node().standby(ID).unwrap().state().is_source_emptied);
     pair.assert_copy("old", 1);
 }
 
@@ -254,7 +254,7 @@ fn transfer_that_does_not_fit_returns_its_space() {
     pair.write("new");
     pair.has_room = |path| !path.ends_with("wal/_data");
     assert!(is_disk_full(&pair.transfer(2).unwrap_err()));
-    assert!(!pair.holder().standby(ID).unwrap().data("data", true).exists());
+    assert!(!pair.standby_node().standby(ID).unwrap().data("data", true).exists());
     pair.assert_copy("old", 1);
 
     pair.has_room = |_| true;
@@ -266,28 +266,28 @@ fn transfer_that_does_not_fit_returns_its_space() {
 fn interrupted_promotion_is_completed_and_can_be_repeated() {
     let pair = Pair::new();
     let claims = VolumeClaims::from(NAMES.map(|name| (name.to_owned(), Some(VolumeId::from_random(9)))));
-    let volumes = pair.holder();
+    let volumes = pair.standby_node();
     assert!(volumes.list().is_empty(), "a standby copy is not a volume");
 
     volumes.create(Some("wal".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
     fs::write(volumes.local_data("wal").unwrap().join("own"), "").unwrap();
     volumes.standby(ID).unwrap().promote(MOVE, &claims).unwrap_err();
     fs::write(volumes.mountpoint("data").join("later"), "").unwrap();
-    let aside = volumes.set_aside("wal", MOVE.bits()).unwrap();
+    let preserved = volumes.preserve("wal", MOVE.bits()).unwrap();
 
     for _ in 0..2 {
-        let volumes = pair.holder();
+        let volumes = pair.standby_node();
         volumes.standby(ID).unwrap().promote(MOVE, &claims).unwrap();
         assert_eq!(volumes.get("data").unwrap().spec.labels["tier"], "db");
     }
 
-    let volumes = pair.holder();
+    let volumes = pair.standby_node();
     volumes.discard_standby(ID).unwrap();
     volumes.standby(ID).unwrap().promote(MOVE, &claims).unwrap();
     assert_eq!(volumes.ids()["wal"], VolumeId::from_random(9));
     assert_eq!(fs::read(volumes.mountpoint("wal").join("file")).unwrap(), b"old");
     assert!(volumes.mountpoint("data").join("later").exists());
-    assert!(volumes.local_data(&aside).unwrap().join("own").exists());
+    assert!(volumes.local_data(&preserved).unwrap().join("own").exists());
 }
 
 #[test]
@@ -296,28 +296,28 @@ fn cancelled_move_leaves_the_copy_whole() {
     pair.write("new");
     pair.transfer(2).unwrap();
 
-    let dir = pair.holder().standby(ID).unwrap().give_spare("data", MOVE).unwrap();
+    let dir = pair.standby_node().standby(ID).unwrap().give_spare("data", MOVE).unwrap();
     assert_eq!(fs::read(dir.join("_data/file")).unwrap(), b"old");
-    pair.holder().discard_incoming(|_| false).unwrap();
+    pair.standby_node().discard_incoming(|_| false).unwrap();
     pair.assert_copy("new", 2);
 }
 
 #[test]
-fn partial_tree_does_not_replace_one_that_was_set_aside() {
+fn partial_tree_does_not_replace_one_that_was_preserved() {
     let mut pair = Pair::new();
-    let aside = pair.holder().standby(ID).unwrap().set_aside("data").unwrap();
-    assert_eq!(fs::read(pair.holder().local_data(&aside).unwrap().join("file")).unwrap(), b"old");
+    let preserved = pair.standby_node().standby(ID).unwrap().preserve("data").unwrap();
+    assert_eq!(fs::read(pair.standby_node().local_data(&preserved).unwrap().join("file")).unwrap(), b"old");
 
     pair.is_capture_intact = false;
     pair.transfer(2).unwrap_err();
-    assert_eq!(Vec::from_iter(pair.holder().standby(ID).unwrap().names()), ["wal"]);
+    assert_eq!(Vec::from_iter(pair.standby_node().standby(ID).unwrap().names()), ["wal"]);
 }
 
 fn assignment(mode: StandbyMode) -> StandbyAssignment {
     StandbyAssignment {
         id: ID,
         source: SOURCE,
-        holder: HOLDER,
+        holder: STANDBY_NODE,
         volumes: [("data".to_owned(), None)].into(),
         mode,
         interval: Duration::from_secs(30),
@@ -334,11 +334,11 @@ fn assigned(node: NodeId, mode: StandbyMode) -> Assigned {
 }
 
 #[test]
-fn source_serves_only_the_holder_and_only_once_per_interval() {
-    assert!(assigned(SOURCE, StandbyMode::Refresh).served(ID, HOLDER).is_some());
+fn source_serves_only_the_standby_node_and_only_once_per_interval() {
+    assert!(assigned(SOURCE, StandbyMode::Refresh).served(ID, STANDBY_NODE).is_some());
     assert!(assigned(SOURCE, StandbyMode::Refresh).served(ID, NodeId::from_random(3)).is_none());
-    assert!(assigned(SOURCE, StandbyMode::Keep).served(ID, HOLDER).is_none());
-    assert!(assigned(HOLDER, StandbyMode::Refresh).served(ID, HOLDER).is_none());
+    assert!(assigned(SOURCE, StandbyMode::Keep).served(ID, STANDBY_NODE).is_none());
+    assert!(assigned(STANDBY_NODE, StandbyMode::Refresh).served(ID, STANDBY_NODE).is_none());
 
     let standby = assignment(StandbyMode::Refresh);
     let mut limit = source::CaptureLimit::default();
@@ -349,14 +349,14 @@ fn source_serves_only_the_holder_and_only_once_per_interval() {
 #[test]
 fn copy_is_deleted_only_on_request_and_never_during_its_move() {
     assert_eq!(Assigned::default().duty(ID), Duty::Wait);
-    assert_eq!(Assigned { node: Some(HOLDER), ..Assigned::default() }.duty(ID), Duty::SetAside);
+    assert_eq!(Assigned { node: Some(STANDBY_NODE), ..Assigned::default() }.duty(ID), Duty::Preserve);
 
-    let mut assigned = assigned(HOLDER, StandbyMode::Discard);
+    let mut assigned = assigned(STANDBY_NODE, StandbyMode::Discard);
     assert_eq!(assigned.duty(ID), Duty::Discard);
     assigned.moves.push(VolumeMove {
         id: MOVE,
         source: SOURCE,
-        target: HOLDER,
+        target: STANDBY_NODE,
         volumes: VolumeClaims::new(),
         images: Default::default(),
         confined_stacks: Default::default(),
@@ -372,10 +372,10 @@ fn copy_is_deleted_only_on_request_and_never_during_its_move() {
 }
 
 #[test]
-fn holder_keeps_checking_its_needs_while_the_source_is_lost() {
-    assert!(assigned(HOLDER, StandbyMode::Refresh).kept_ready(ID).is_some());
-    assert!(assigned(HOLDER, StandbyMode::Keep).kept_ready(ID).is_some());
-    assert!(assigned(HOLDER, StandbyMode::Discard).kept_ready(ID).is_none());
+fn standby_node_keeps_checking_its_needs_while_the_source_is_lost() {
+    assert!(assigned(STANDBY_NODE, StandbyMode::Refresh).kept_ready(ID).is_some());
+    assert!(assigned(STANDBY_NODE, StandbyMode::Keep).kept_ready(ID).is_some());
+    assert!(assigned(STANDBY_NODE, StandbyMode::Discard).kept_ready(ID).is_none());
     assert!(assigned(SOURCE, StandbyMode::Keep).kept_ready(ID).is_none());
 
     let interval = Duration::from_secs(3600);
@@ -414,8 +414,8 @@ fn overruns_double_the_wait_until_a_success_or_a_new_setting() {
     assert_eq!(attempts, [0, 60, 180, 420, 900, 1860, 3780, 7380, 10_980]);
 
     let now = Duration::from_secs(11_000);
-    let other_holder = StandbyAssignment { id: StandbyId::from_random(99), ..standby.clone() };
-    assert!(backoff.check(&other_holder, now).is_err());
+    let other_standby_node = StandbyAssignment { id: StandbyId::from_random(99), ..standby.clone() };
+    assert!(backoff.check(&other_standby_node, now).is_err());
     let relaxed = StandbyAssignment { max_pause: Duration::from_secs(9), ..standby.clone() };
     assert!(backoff.check(&relaxed, now).is_ok());
 

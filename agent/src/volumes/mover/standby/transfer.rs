@@ -1,8 +1,8 @@
-//! The protocol between the holder of a standby copy and its source. Neither trusts the other.
+//! The protocol between a standby node and its source. Neither trusts the other.
 //!
-//! 1. Holder: the names of the volumes.
+//! 1. Standby node: the names of the volumes.
 //! 2. Source: any number of [`Reply::Capturing`], and then another reply.
-//! 3. For each offered volume in order: whether the holder wants it, and if so one pass.
+//! 3. For each offered volume in order: whether the standby node wants it, and if so one pass.
 //! 4. Source: an empty message, which confirms that the capture has stayed intact.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ const PEER: &str = "the message of the other node";
 pub(super) enum Reply {
     /// Shows that the source has not stalled.
     Capturing,
-    /// The holder may ask again after this time. If the source waited instead, the copy would look older than it is.
+    /// The standby node may ask again after this time. If the source waited instead, the copy would look too old.
     NotDue(Duration),
     Captured(Offer),
 }
@@ -52,7 +52,8 @@ pub(super) fn receive<T: DeserializeOwned>(connection: &mut Connection<impl Read
     serde_json::from_slice(&connection.receive_message()?).map_err(Error::io("read", PEER))
 }
 
-/// Offers a capture, and sends the `directories` that the holder wants. The holder commits them only if `check` passes.
+/// Offers a capture, and sends the `directories` that the standby node wants. The standby node commits them only if
+/// `check` passes.
 pub(super) fn send_capture(
     connection: &mut Connection<impl Read + Write>,
     offer: Offer,
@@ -71,7 +72,7 @@ pub(super) fn send_capture(
     Ok(connection.send_message(&[])?)
 }
 
-/// The outcome of a holder's request.
+/// The outcome of a standby node's request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Pulled {
     NotDue(Duration),
@@ -79,7 +80,7 @@ pub(super) enum Pulled {
     Committed(Option<String>),
 }
 
-/// What a holder remembers about its trees, to save work. Without it, a transfer compares every byte.
+/// What a standby node remembers about its trees, to save work. Without it, a transfer compares every byte.
 #[derive(Default)]
 pub(super) struct Cache {
     /// By volume, and by whether the tree is the second.
@@ -90,7 +91,7 @@ pub(super) struct Cache {
     received: BTreeMap<(String, bool), Option<Fingerprint>>,
 }
 
-/// One transfer on the holder.
+/// One transfer on the standby node.
 pub(super) struct Pull<'a> {
     pub files: StandbyFiles<'a>,
     pub cache: &'a mut Cache,

@@ -34,7 +34,7 @@ const BUSY_FILES_MAX: usize = 64;
 
 /// A copy that is updated in place. It continues from whatever its directory contains, and trusts only the files that
 /// it has written or compared itself. Nothing is flushed to disk.
-pub struct Shadow {
+pub struct ShadowCopy {
     root: PathBuf,
     /// The stamp of the original that each file is known to equal, by the inode number of the copy.
     stamps: HashMap<u64, u64>,
@@ -52,9 +52,9 @@ struct Usage {
 }
 
 impl Usage {
-    fn add(&mut self, shadow: &Shadow, entry: &Entry, original: &Node) {
+    fn add(&mut self, shadow_copy: &ShadowCopy, entry: &Entry, original: &Node) {
         let is_shared = match entry.kind {
-            Kind::File(1..) => *self.has_reflinks.get_or_insert_with(|| shadow.can_clone(original)),
+            Kind::File(1..) => *self.has_reflinks.get_or_insert_with(|| shadow_copy.can_clone(original)),
             Kind::HardLink(_) => true,
             _ => false,
         };
@@ -64,8 +64,8 @@ impl Usage {
     }
 }
 
-impl Shadow {
-    /// Creates a shadow that writes to the directory `root`, which must exist before it is used.
+impl ShadowCopy {
+    /// Creates a shadow copy that writes to the directory `root`, which must exist before it is used.
     pub fn new(root: PathBuf) -> Self {
         Self {
             root,
@@ -128,7 +128,7 @@ impl Shadow {
         let mut usage = Usage::default();
         let mut pass = Update {
             unvisited: std::mem::take(&mut self.stamps),
-            shadow: self,
+            shadow_copy: self,
             writers,
             stamped_device: has_stamps.then_some(top.stat.st_dev),
             started_at: clock_gettime(ClockId::RealtimeCoarse).tv_sec,
@@ -148,7 +148,7 @@ impl Shadow {
 
             // The test for reflinks waits for the disk, which must not happen in a pause.
             if writers == Writers::Running {
-                usage.add(pass.shadow, &entry, original);
+                usage.add(pass.shadow_copy, &entry, original);
             }
 
             let Some((copy, size)) = mirror.put(&entry)? else { return Ok(()) };
@@ -156,8 +156,8 @@ impl Shadow {
         });
 
         if walked.is_err() {
-            let room = STAMPS_MAX.saturating_sub(pass.shadow.stamps.len());
-            pass.shadow.stamps.extend(pass.unvisited.into_iter().take(room));
+            let room = STAMPS_MAX.saturating_sub(pass.shadow_copy.stamps.len());
+            pass.shadow_copy.stamps.extend(pass.unvisited.into_iter().take(room));
         }
 
         let mut omissions = walked?;
@@ -165,7 +165,7 @@ impl Shadow {
         omissions.merge(mirror.omissions());
         mirror.finish()?;
         if writers == Writers::Running {
-            pass.shadow.size = usage.bytes;
+            pass.shadow_copy.size = usage.bytes;
         }
 
         // The next pass may run in a pause, and its clones would wait for every page that became dirty during this one.
@@ -184,7 +184,7 @@ fn step(proceed: &mut dyn FnMut(u64) -> bool, bytes: usize) -> Result<()> {
 
 /// The state of one pass.
 struct Update<'a> {
-    shadow: &'a mut Shadow,
+    shadow_copy: &'a mut ShadowCopy,
     /// The stamps from earlier passes of the files that this one has not reached.
     unvisited: HashMap<u64, u64>,
     writers: Writers,
@@ -202,7 +202,8 @@ struct Update<'a> {
 impl Update<'_> {
     fn file(&mut self, entry: &Entry, original: &Node, copy: Node, size: u64) -> Result<()> {
         let stat = &original.stat;
-        let stamp = self.shadow.hasher.hash_one((stat.st_dev, stat.st_ino, size, stat.st_ctime, stat.st_ctime_nsec));
+        let stamp =
+            self.shadow_copy.hasher.hash_one((stat.st_dev, stat.st_ino, size, stat.st_ctime, stat.st_ctime_nsec));
         let inode = copy.stat.st_ino;
         let old_size = copy.stat.st_size.cast_unsigned();
         // A new file may have the inode number of a deleted one.
@@ -218,7 +219,7 @@ impl Update<'_> {
         let tries_clone = size >= SMALL_FILE || (is_live && old_size == 0);
         // Only a write to a clean mapped page changes the stamp. A clone would block writers while it cleans the pages.
         let is_clean =
-            is_live && (is_settled || tries_clone && self.shadow.has_cloned) && write_back(&from.file).is_ok();
+            is_live && (is_settled || tries_clone && self.shadow_copy.has_cloned) && write_back(&from.file).is_ok();
 
         if old_size != size {
             to.set_len(size)?;
@@ -245,8 +246,8 @@ impl Update<'_> {
     }
 
     fn remember(&mut self, inode: u64, stamp: u64) {
-        if self.shadow.stamps.len() < STAMPS_MAX {
-            self.shadow.stamps.insert(inode, stamp);
+        if self.shadow_copy.stamps.len() < STAMPS_MAX {
+            self.shadow_copy.stamps.insert(inode, stamp);
         }
     }
 
@@ -267,7 +268,7 @@ impl Update<'_> {
                 return Ok(offset);
             }
 
-            self.shadow.has_cloned = true;
+            self.shadow_copy.has_cloned = true;
             offset = next_data(from, end).min(next_data(to, end)).max(end);
         }
         Ok(size)
