@@ -6,7 +6,7 @@ use std::path::Path;
 
 use model::{ContainerSpec, FileTarget, Mount};
 
-use super::prepare::MountContext;
+use super::context::MountContext;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 

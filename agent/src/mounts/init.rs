@@ -5,7 +5,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use super::prepare::bind;
+use super::context::bind;
 use crate::bundle::MountPoint;
 use crate::paths::Paths;
 use crate::{Error, Result, executable};

@@ -12,6 +12,7 @@
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
 pub mod changes;
+mod context;
 pub mod etc_files;
 mod fs_group;
 pub mod hidden_files;
@@ -31,13 +32,11 @@ mod subpath;
 mod templated;
 mod user_database;
 
+pub use context::{Images, MountContext};
 pub use init::{INIT, init};
 pub use overlay_probe::check_overlay;
 pub use populate::{VolumeCopy, image_volume_warnings, image_volumes, populate, volume_copies};
-pub use prepare::{
-    Images, MountContext, payloads_exist, prepare_all, prepare_persistent, secret_variables, store_payloads,
-    write_etc_files,
-};
+pub use prepare::{payloads_exist, prepare_all, prepare_persistent, secret_variables, store_payloads, write_etc_files};
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
 pub use spec_mounts::unreachable_source;

@@ -16,8 +16,8 @@ use sys::fs::Durability;
 use volume::Volumes;
 use volume::layout::{make_dir, remove_tree, sync_dir};
 
-use super::spec_mounts::open_subpath;
 use super::staged_copy::Directory;
+use super::subpath::open_subpath;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 

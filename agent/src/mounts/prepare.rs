@@ -5,15 +5,14 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::{Path, PathBuf};
 
-use image::MergedRoot;
 use model::api_socket::requested_access;
-use model::shim::{API_SOCKET_FILE, IdMap};
+use model::shim::API_SOCKET_FILE;
 use model::user::UserDatabase;
-use model::{Assignments, ContainerId, FileTarget, Propagation, SecretData, Setting, TemplateContext};
+use model::{Assignments, FileTarget, Propagation, SecretData, TemplateContext};
 use rustix::fs::Mode;
 use template::Budget;
-use volume::Volumes;
 
+use super::context::{MountContext, bind};
 use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, unpack_directory, write_payload};
 use super::{fs_group, relabel, scratch, spec_mounts, templated, user_database};
@@ -21,59 +20,6 @@ use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
-
-/// The node resources and settings that are needed to prepare a container's mounts.
-pub struct MountContext<'a> {
-    /// The node's directories.
-    pub paths: &'a Paths,
-    /// The node's volumes.
-    pub volumes: &'a Volumes,
-    /// The container's current root filesystem: its writable layer on top of the image layers.
-    pub root: &'a MergedRoot,
-    /// The node's images.
-    pub images: Images<'a>,
-    /// The assignments that contain the secret and config payloads.
-    pub contents: &'a Assignments,
-    /// The kernel's major and minor version.
-    pub kernel: (u32, u32),
-    /// The node's hostname.
-    pub hostname: &'a str,
-    /// The CPU architecture: `x86_64` or `aarch64`.
-    pub architecture: &'a str,
-    /// The name under which reference-counted mounts are held: the container ID for a run, or a unique name for a file
-    /// operation.
-    pub consumer: &'a str,
-    /// The container's ID mappings, or `None` if it uses the host's user namespace.
-    pub map: Option<&'a IdMap>,
-    /// Whether `map` applies to the owners of the files in volumes, because their mounts are not idmapped.
-    pub volumes_have_host_ids: bool,
-    /// The container to which the scratch volumes belong.
-    pub scratch_owner: ContainerId,
-}
-
-/// Access to the images that image mounts refer to.
-#[derive(Clone, Copy)]
-pub struct Images<'a> {
-    pub store: &'a image::Store,
-    pub unpacker: &'a image::Unpacker,
-}
-
-impl MountContext<'_> {
-    /// Returns whether the mounts are for running the container, as opposed to only accessing its files.
-    pub(super) fn for_run(&self, record: &ContainerRecord) -> bool {
-        self.consumer == record.id.to_string()
-    }
-
-    /// Maps a container UID and GID to host IDs.
-    pub(super) fn to_host_ids(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
-        let Some(map) = self.map else { return Ok((uid, gid)) };
-        map.uid(uid).zip(map.gid(gid)).ok_or_else(|| Error::Spec {
-            key: Setting::Owner,
-            value: format!("{uid}:{gid}"),
-            reason: "the container's user namespace has no such user or group".into(),
-        })
-    }
-}
 
 /// Prepares all mounts of a container.
 ///
@@ -144,15 +90,6 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
     Ok(points)
 }
 
-/// Gives a volume the SELinux label that all containers may access, if SELinux confines this container. This matches
-/// Docker, which mounts volumes with `z`.
-pub(super) fn relabel_shared(record: &ContainerRecord, source: &Path, context: &MountContext<'_>) -> Result<()> {
-    match relabel::labels(record).filter(|_| context.for_run(record)) {
-        Some(labels) => relabel::set_once(source, &selinux::shared_label(&labels.mount)),
-        None => Ok(()),
-    }
-}
-
 /// Labels the generated files, secrets and configs, so that a container confined by SELinux can read them.
 fn label(record: &ContainerRecord, names: &EtcFileInput, own: &[MountPoint]) -> Result<()> {
     let Some(labels) = relabel::labels(record) else { return Ok(()) };
@@ -167,12 +104,6 @@ fn label(record: &ContainerRecord, names: &EtcFileInput, own: &[MountPoint]) -> 
 
 /// The number of generated `/etc` files: `hosts`, `hostname` and `resolv.conf`.
 const ETC_FILE_COUNT: usize = 3;
-
-pub(super) fn bind(target: &str, source: PathBuf, read_only: bool, propagation: Propagation) -> MountPoint {
-    let access = if read_only { "ro" } else { "rw" };
-    let options = ["rbind", access, propagation.as_str()].map(String::from).to_vec();
-    MountPoint { target: target.into(), kind: "bind", source, options }
-}
 
 fn etc_file_mounts(
     record: &ContainerRecord,

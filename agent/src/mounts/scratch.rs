@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use sys::keyed_lock::KeyedLocks;
 use volume::mounts::{is_mounted, unmount_all};
 
-use super::prepare::MountContext;
-use super::subpath::create_directory;
+use super::context::MountContext;
+use super::subpath::{create_directory, open_subpath};
 use crate::paths::Paths;
 use crate::{Error, Result};
 
@@ -58,7 +58,7 @@ fn mount_tmpfs(point: &Path, size: Option<u64>, (uid, gid): (u32, u32)) -> Resul
 pub(super) fn is_absent(mount: &Mount, context: &MountContext<'_>) -> bool {
     let MountSource::Scratch { name, memory, subpath, .. } = &mount.source else { return false };
     let directory = context.paths.scratch_volumes(context.scratch_owner, *memory).join(name);
-    super::spec_mounts::open_subpath(&directory, subpath.as_deref().unwrap_or(".")).is_err()
+    open_subpath(&directory, subpath.as_deref().unwrap_or(".")).is_err()
 }
 
 /// Removes the scratch volumes that belong to a container, if there are any.

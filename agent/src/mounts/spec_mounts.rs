@@ -2,16 +2,15 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use model::{Mount, MountSource, Propagation, Recursive, Setting};
-use rustix::fs::{Mode, OFlags, ResolveFlags};
 use volume::late_disk;
 use volume::mounts::{bind_fd, mount_layers};
 
-use super::prepare::{MountContext, bind, relabel_shared};
+use super::context::{MountContext, bind, relabel_shared};
 use super::relabel::has_selinux;
+use super::subpath::open_subpath;
 use super::{fs_group, scratch};
 use crate::bundle::{MountPoint, RECURSIVE_READ_ONLY};
 use crate::record::ContainerRecord;
@@ -248,13 +247,6 @@ fn mount_subpath(
 
     held.acquire(&point, sources.consumer, mount)?;
     Ok(point)
-}
-
-/// Opens `subpath` below `base` with `O_PATH`. Fails with `EXDEV` if the path or a symlink in it leads outside.
-pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
-    let base = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    image_io::lookup::resolve_at(&base, subpath.as_bytes(), OFlags::PATH, rules)
 }
 
 #[cfg(test)]

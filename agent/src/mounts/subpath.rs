@@ -6,10 +6,8 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
-
-use super::spec_mounts::open_subpath;
 
 /// Creates the missing directories of `subpath`, with the owner and permissions of `base`. The kernel resolves each
 /// parent below `base`.
@@ -57,6 +55,13 @@ fn without_umask(work: impl FnOnce() -> io::Result<()> + Send) -> io::Result<()>
         let thread = std::thread::Builder::new().spawn_scoped(scope, isolated)?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+/// Opens `subpath` below `base` with `O_PATH`. Fails with `EXDEV` if the path or a symlink in it leads outside.
+pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
+    let base = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    image_io::lookup::resolve_at(&base, subpath.as_bytes(), OFlags::PATH, rules)
 }
 
 #[cfg(test)]
