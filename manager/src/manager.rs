@@ -16,13 +16,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::allocator;
-use crate::ca;
-
 use crate::autolock::Autolock;
 use crate::backups::{BackupsApi, Runner};
 use crate::ca::external::OptionalSigner;
-use crate::certificates;
 use crate::control::{ClusterReader, ControlApi, SwarmStore};
 use crate::dispatcher::{AckTracker, DispatcherApi};
 use crate::error::Error;
@@ -34,6 +30,7 @@ use crate::raft::encryption::RecordAad;
 use crate::raft::{PeerConfig, RaftKey};
 use crate::state::{ApplyError, Command, InitSwarm};
 use crate::store::{RAFT_DIR, Store, now};
+use crate::{allocator, ca, certificates};
 
 /// Timeout for creating the cluster on the first start.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,10 +4,9 @@
 //! directory. The caller then persists the node's cluster membership. [`finish_restore`] activates the staged state
 //! only if it matches that membership.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use api::swarm::RestoreHeader;
 use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};

@@ -39,39 +39,30 @@ use std::time::Duration;
 
 use api::control::control_server::Control;
 use api::control::{
-    AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
-    ListClusterVolumesRequest, ListClusterVolumesResponse, ListRoutesRequest, ListRoutesResponse, MoveVolumeRequest,
-};
-use api::control::{AdoptContainerRequest, AdoptContainerResponse};
-use api::control::{
-    ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
+    AbandonVolumeRequest, AbandonVolumeResponse, AdoptContainerRequest, AdoptContainerResponse, ApplyPlanRequest,
+    ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, BindAcmeAccountRequest,
+    BindAcmeAccountResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse, ControlTasksRequest,
     ControlTasksResponse, CreateConfigRequest, CreateConfigResponse, CreateNetworkRequest, CreateNetworkResponse,
-    CreateSecretRequest, CreateSecretResponse, CreateServiceRequest, CreateServiceResponse, GetClusterRequest,
-    GetClusterResponse, JoinTokenRequest, JoinTokenResponse, ListConfigsRequest, ListConfigsResponse,
-    ListNetworksRequest, ListNetworksResponse, ListReleasesRequest, ListReleasesResponse, ListSecretsRequest,
-    ListSecretsResponse, ListServicesRequest, ListServicesResponse, ListTasksRequest, ListTasksResponse,
-    LocateContainerRequest, LocateContainerResponse, PlanRequest, PlanResponse, RebalanceRequest, RebalanceResponse,
-    RemoveConfigRequest, RemoveConfigResponse, RemoveNetworkRequest, RemoveNetworkResponse, RemoveNodeRequest,
-    RemoveNodeResponse, RemoveSecretRequest, RemoveSecretResponse, RemoveServiceRequest, RemoveServiceResponse,
-    RemoveStackRequest, RemoveStackResponse, RollbackStackRequest, RollbackStackResponse, RotateCaRequest,
-    RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UnlockKeyRequest, UnlockKeyResponse,
-    UpdateClusterRequest, UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateServiceRequest,
-    UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest, WatchStackRequest,
+    CreateSecretRequest, CreateSecretResponse, CreateServiceRequest, CreateServiceResponse, CreateUserRequest,
+    CreateUserResponse, GetCertificateRequest, GetCertificateResponse, GetClusterRequest, GetClusterResponse,
+    GetLocalCaRequest, GetLocalCaResponse, JoinTokenRequest, JoinTokenResponse, ListAlertsRequest,
+    ListClusterVolumesRequest, ListClusterVolumesResponse, ListConfigsRequest, ListConfigsResponse,
+    ListDnsZonesRequest, ListDnsZonesResponse, ListGrantsRequest, ListGrantsResponse, ListNetworksRequest,
+    ListNetworksResponse, ListReleasesRequest, ListReleasesResponse, ListRoutesRequest, ListRoutesResponse,
+    ListSecretsRequest, ListSecretsResponse, ListServicesRequest, ListServicesResponse, ListTasksRequest,
+    ListTasksResponse, ListUsersRequest, ListUsersResponse, LocateContainerRequest, LocateContainerResponse,
+    MoveVolumeRequest, PauseScheduleRequest, PauseScheduleResponse, PlanRequest, PlanResponse, RebalanceRequest,
+    RebalanceResponse, RemoveConfigRequest, RemoveConfigResponse, RemoveNetworkRequest, RemoveNetworkResponse,
+    RemoveNodeRequest, RemoveNodeResponse, RemoveSecretRequest, RemoveSecretResponse, RemoveServiceRequest,
+    RemoveServiceResponse, RemoveStackRequest, RemoveStackResponse, RenewCertificateRequest, RenewCertificateResponse,
+    RenewUserRequest, RevokeUserRequest, RevokeUserResponse, RollbackStackRequest, RollbackStackResponse,
+    RotateCaRequest, RotateCaResponse, RunJobRequest, RunJobResponse, SetFirewallRuleRequest, SetFirewallRuleResponse,
+    SetMaintenanceRequest, SetMaintenanceResponse, StackGrants, UnlockKeyRequest, UnlockKeyResponse, UpdateAcmeRequest,
+    UpdateAcmeResponse, UpdateClusterRequest, UpdateClusterResponse, UpdateConfigRequest, UpdateConfigResponse,
+    UpdateDnsZoneRequest, UpdateDnsZoneResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateSecretRequest,
+    UpdateSecretResponse, UpdateServiceRequest, UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest,
+    WatchStackRequest,
 };
-use api::control::{BindAcmeAccountRequest, BindAcmeAccountResponse};
-use api::control::{
-    CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RenewUserRequest, RevokeUserRequest,
-    RevokeUserResponse,
-};
-use api::control::{
-    GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
-    RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
-};
-use api::control::{ListAlertsRequest, ListGrantsRequest, ListGrantsResponse, StackGrants};
-use api::control::{ListDnsZonesRequest, ListDnsZonesResponse, UpdateDnsZoneRequest, UpdateDnsZoneResponse};
-use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
-use api::control::{SetMaintenanceRequest, SetMaintenanceResponse};
-use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use api::read_scope;
 use api::types::{AlertChange, Alerts};
 use model::{ServiceId, TaskId};
@@ -90,14 +81,14 @@ use crate::pacing::Account;
 use crate::state::certificates::CertificateChange;
 use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
+use stack_diff::WatchTarget;
+use write_budget::WriteBudget;
 
 pub use crate::grpc_status::to_status;
 pub use cluster_watch::ClusterReader;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
 pub use services::validate as validate_service;
-use stack_diff::WatchTarget;
-use write_budget::WriteBudget;
 
 /// For a project manager, the store of the swarm manager on the same node, if there is one.
 pub(crate) type SwarmStore = Arc<parking_lot::Mutex<Option<Arc<Store>>>>;

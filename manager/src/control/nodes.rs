@@ -14,12 +14,10 @@ use model::{
 use tonic::Status;
 
 use super::{ControlApi, lists, parse, to_status};
-use crate::ca;
 use crate::error::Error;
-use crate::leader;
 use crate::state::{ApplyError, Command, Entry, NodeVolumes, State, apply};
 use crate::store::Store;
-use crate::warnings;
+use crate::{ca, leader, warnings};
 
 /// How long a forced removal waits for the node's singletons to stop.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
-use api::control::{SetMaintenanceRequest, SetMaintenanceResponse};
+use api::control::{
+    ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes, SetMaintenanceRequest, SetMaintenanceResponse,
+    TlsNode,
+};
 use model::{Maintenance, Service};
 use tonic::Status;
 

@@ -12,12 +12,11 @@ use model::{Availability, ClusterSpec, NodeId, NodeRole, RaftMember, SecretSpec}
 use tonic::server::NamedService;
 
 use super::*;
-use crate::ca;
 use crate::control::ControlApi;
 use crate::raft::PeerConfig;
 use crate::state::{Command, InitSwarm};
 use crate::test_fixture::{STACK, rolling, secret, stack};
-use crate::{Manager, ManagerConfig};
+use crate::{Manager, ManagerConfig, ca};
 
 /// A leader that can fail after applying a request but before responding.
 #[derive(Clone)]

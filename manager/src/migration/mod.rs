@@ -10,11 +10,12 @@ mod revisions;
 mod tests;
 
 use api::log as wire;
-pub use format1::State as Format1;
 use prost::Message;
 
 use crate::state::State;
 use crate::state::codec::{self, CodecError};
+
+pub use format1::State as Format1;
 
 /// The format of logs that hold commands, and of their states.
 pub const FORMAT_1: u32 = 1;

@@ -11,10 +11,9 @@
 //! With `kind plain`, the key is unencrypted and protected only by the file mode 0600. Locking a manager changes the
 //! kind to `wrapped` and encrypts the key with the unlock key. No other record is rewritten.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::{fs, io};
 
 use model::{ClusterId, UnlockKey};
 use ring::rand::{SecureRandom, SystemRandom};

@@ -21,15 +21,13 @@ use super::dek::RaftKey;
 use super::encryption::RecordAad;
 use super::leadership::{self, HEARTBEAT_MS, Leadership, is_sole_voter};
 use super::log::{self, Log};
-use super::membership;
 use super::network::{Network, PeerConfig};
 use super::outage::OutageTracker;
-use super::proposal;
 use super::record::MemberRecord;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::types::{Address, Types};
-use super::{PeerApi, Replica, Reply};
+use super::{PeerApi, Replica, Reply, membership, proposal};
 use crate::error::{DecryptError, Error};
 
 pub type OpenRaft = openraft::Raft<Types, StateMachine>;

@@ -13,6 +13,7 @@ pub mod certificates;
 pub mod codec;
 mod command;
 mod dedup;
+mod draft;
 mod grants;
 mod ids;
 mod index;
@@ -53,6 +54,7 @@ pub use command::{
     ScheduleStep, Verdict,
 };
 pub use dedup::AppliedRequests;
+pub(crate) use draft::{Draft, MAX_CLOCK_SKEW, check_owner, check_version};
 pub use ids::IdSource;
 use index::{Index, NameKey, remove_name};
 pub use index::{Load, uses_routing_mesh};

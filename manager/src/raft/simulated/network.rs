@@ -20,8 +20,6 @@ use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
 use testkit::Random;
 
-use super::OpenRaft;
-use super::record;
 use super::rpc_timeout::{HEARTBEAT_TIMEOUT, VOTE_TIMEOUT, append_timeout, coalesce_commits};
 use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
@@ -31,6 +29,7 @@ use super::wire::{
     AppendMessage, AppendRange, AppendResponse, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
     VoteResponseMessage,
 };
+use super::{OpenRaft, record};
 use crate::error::DecryptError;
 
 /// The state of the simulated network: running members, partitions and fault settings.

@@ -15,7 +15,6 @@ use tokio::sync::watch;
 
 use super::encryption::tests::test_cipher;
 use super::log::Log;
-use super::membership;
 use super::network::{Connector, Member, Network};
 use super::rpc_timeout::wait_for_stall;
 use super::runtime::{Runtime, run_seeded};
@@ -23,7 +22,7 @@ use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::types::Address;
 use super::writer::ACK_BEFORE_FSYNC;
-use super::{COMMIT_SIBLINGS, OpenRaft, Replica, Reply, proposal};
+use super::{COMMIT_SIBLINGS, OpenRaft, Replica, Reply, membership, proposal};
 use crate::error::Error;
 use crate::raft::node;
 use crate::state::codec::CodecError;

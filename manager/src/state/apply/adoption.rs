@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{RunRequest, Service, ServiceId, ServiceMode, ServiceSpec, SlotHistory, Task, TaskState, compose_label};
 
 use super::replicas::SERVICE_MAX;
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, conflicts, objects, routes, secrets, tasks, validate_stack};
 use crate::state::{Event, IdSource, State};
 
 fn can_adopt(spec: &ServiceSpec) -> bool {
@@ -27,78 +27,76 @@ impl State {
     }
 }
 
-impl Draft<'_> {
-    /// Makes sure that the copy's slot exists and gets a new task. The node then finds the copy by the task's name.
-    pub(super) fn adopt_container(
-        &mut self,
-        name: &str,
-        labels: &BTreeMap<String, String>,
-        running: bool,
-        mut ids: IdSource,
-    ) -> Result<(), ApplyError> {
-        let Some((service, slot)) = self.state.slot_of_copy(name, labels) else { return Ok(()) };
-        let service = service.clone();
-        let id = service.id;
+/// Makes sure that the copy's slot exists and gets a new task. The node then finds the copy by the task's name.
+pub(super) fn adopt_container(
+    draft: &mut Draft,
+    name: &str,
+    labels: &BTreeMap<String, String>,
+    running: bool,
+    mut ids: IdSource,
+) -> Result<(), ApplyError> {
+    let Some((service, slot)) = draft.state.slot_of_copy(name, labels) else { return Ok(()) };
+    let service = service.clone();
+    let id = service.id;
 
-        let holder = self.live_task_in(id, slot);
-        if holder.is_none() || !service.has_slot(slot) {
-            self.restore_slot(Service { create_only: !running, ..service }, slot)?;
-        }
-
-        if let Some(holder) = holder {
-            self.continue_task(holder, TaskState::Running, &mut ids);
-        }
-        if let Some(task) = self.live_task_in(id, slot) {
-            self.put_task(Task { intent: RunRequest { stopped: !running, restarts: 0 }, ..task });
-        }
-        Ok(())
+    let holder = live_task_in(&draft.state, id, slot);
+    if holder.is_none() || !service.has_slot(slot) {
+        restore_slot(draft, Service { create_only: !running, ..service }, slot)?;
     }
 
-    fn live_task_in(&self, service: ServiceId, slot: u32) -> Option<Task> {
-        self.state.tasks_of(service).find(|task| task.slot == slot && task.is_live()).cloned()
+    if let Some(holder) = holder {
+        tasks::continue_task(draft, holder, TaskState::Running, &mut ids);
+    }
+    if let Some(task) = live_task_in(&draft.state, id, slot) {
+        tasks::put_task(draft, Task { intent: RunRequest { stopped: !running, restarts: 0 }, ..task });
+    }
+    Ok(())
+}
+
+fn live_task_in(state: &State, service: ServiceId, slot: u32) -> Option<Task> {
+    state.tasks_of(service).find(|task| task.slot == slot && task.is_live()).cloned()
+}
+
+fn restore_slot(draft: &mut Draft, mut service: Service, slot: u32) -> Result<(), ApplyError> {
+    if !service.has_slot(slot)
+        && let ServiceMode::Replicated { replicas } = &mut service.spec.mode
+    {
+        service.slots.insert(slot, *replicas);
+        *replicas += 1;
     }
 
-    fn restore_slot(&mut self, mut service: Service, slot: u32) -> Result<(), ApplyError> {
-        if !service.has_slot(slot)
-            && let ServiceMode::Replicated { replicas } = &mut service.spec.mode
-        {
-            service.slots.insert(slot, *replicas);
-            *replicas += 1;
-        }
+    secrets::check_secrets_and_configs(&draft.state, &service.spec)?;
+    conflicts::check_service(&draft.state, &service.spec)?;
+    let spec = service.spec.clone();
+    objects::put_service(draft, service);
 
-        self.check_secrets_and_configs(&service.spec)?;
-        self.check_service(&service.spec)?;
-        let spec = service.spec.clone();
-        self.put_service(service);
+    routes::check_size_of_routes(&draft.state)?;
+    spec.stack.iter().try_for_each(|member| validate_stack::check_dependencies(&draft.state, &member.stack))?;
+    conflicts::check_conflicts(&draft.state, &spec.name)
+}
 
-        self.check_size_of_routes()?;
-        spec.stack.iter().try_for_each(|member| self.check_dependencies(&member.stack))?;
-        self.check_conflicts(&spec.name)
+/// Keeps the definition of a service whose last container is being removed.
+pub(super) fn remember_service(draft: &mut Draft, service: &Service) {
+    if service.removing || !can_adopt(&service.spec) {
+        return;
     }
 
-    /// Keeps the definition of a service whose last container is being removed.
-    pub(super) fn remember_service(&mut self, service: &Service) {
-        if service.removing || !can_adopt(&service.spec) {
-            return;
-        }
+    let mut former = Service {
+        meta: draft.updated_meta(service.meta),
+        slots: SlotHistory::default(),
+        previous: None,
+        ..service.clone()
+    };
+    former.spec.mode = former.spec.mode.scaled(0).unwrap_or(former.spec.mode);
+    draft.state.former_services.insert(former.spec.name.clone(), Arc::new(former));
+}
 
-        let mut former = Service {
-            meta: self.updated_meta(service.meta),
-            slots: SlotHistory::default(),
-            previous: None,
-            ..service.clone()
-        };
-        former.spec.mode = former.spec.mode.scaled(0).unwrap_or(former.spec.mode);
-        self.state.former_services.insert(former.spec.name.clone(), Arc::new(former));
-    }
-
-    /// Deletes the selected former services.
-    pub(super) fn forget_services(&mut self, is_selected: impl Fn(&ServiceSpec) -> bool) {
-        for (name, former) in self.state.former_services.clone() {
-            if is_selected(&former.spec) {
-                self.state.former_services.remove(&name);
-                self.events.insert(Event::Cluster);
-            }
+/// Deletes the selected former services.
+pub(super) fn forget_services(draft: &mut Draft, is_selected: impl Fn(&ServiceSpec) -> bool) {
+    for (name, former) in draft.state.former_services.clone() {
+        if is_selected(&former.spec) {
+            draft.state.former_services.remove(&name);
+            draft.events.insert(Event::Cluster);
         }
     }
 }

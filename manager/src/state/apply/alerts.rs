@@ -27,110 +27,113 @@ fn detail(text: String) -> BTreeMap<String, String> {
     [("detail".into(), text)].into()
 }
 
-impl Draft<'_> {
-    pub(super) fn change_alerts(&mut self, change: &AlertChange) -> Result<(), ApplyError> {
-        let now = self.now;
-        self.alerts().silences.retain(|silence| now < silence.until);
+pub(super) fn change_alerts(draft: &mut Draft, change: &AlertChange) -> Result<(), ApplyError> {
+    let now = draft.now;
+    alerts(draft).silences.retain(|silence| now < silence.until);
 
-        match change {
-            AlertChange::CreateTarget { name, target } => self.create_alert_target(name, target),
-            AlertChange::RemoveTarget(name) => self.remove_alert_target(name),
-            AlertChange::CreateSilence { filter, duration, comment } => self.create_silence(filter, *duration, comment),
-            AlertChange::RemoveSilence(id) => self.remove_silence(*id),
-            AlertChange::SetDelay(delay) => self.set_alert_delay(*delay),
-        }
+    match change {
+        AlertChange::CreateTarget { name, target } => create_alert_target(draft, name, target),
+        AlertChange::RemoveTarget(name) => remove_alert_target(draft, name),
+        AlertChange::CreateSilence { filter, duration, comment } => create_silence(draft, filter, *duration, comment),
+        AlertChange::RemoveSilence(id) => remove_silence(draft, *id),
+        AlertChange::SetDelay(delay) => set_alert_delay(draft, *delay),
+    }
+}
+
+pub(super) fn record_alerts(draft: &mut Draft, log: &AlertLog) {
+    // After the last target is gone, nothing would resolve these alerts.
+    if !draft.state.alerts.targets.is_empty() {
+        alerts(draft).log.clone_from(log);
+        draft.events.insert(Event::Alerts);
+    }
+}
+
+fn alerts(draft: &mut Draft) -> &mut Alerts {
+    Arc::make_mut(&mut draft.state.alerts)
+}
+
+fn create_alert_target(draft: &mut Draft, name: &str, target: &AlertTarget) -> Result<(), ApplyError> {
+    model::check_object_name(TARGET, name)?;
+    target.validate().map_err(|reason| invalid(TARGET, name, reason))?;
+
+    let targets = &mut alerts(draft).targets;
+    if targets.insert(name.into(), target.clone()).is_some() {
+        return Err(ApplyError::AlreadyExists { kind: TARGET, name: name.into() });
+    }
+    if targets.len() > TARGETS_MAX {
+        return Err(invalid(TARGET, name, format!("there are already {TARGETS_MAX} targets; remove one")));
     }
 
-    pub(super) fn record_alerts(&mut self, log: &AlertLog) {
-        // After the last target is gone, nothing would resolve these alerts.
-        if !self.state.alerts.targets.is_empty() {
-            self.alerts().log.clone_from(log);
-            self.events.insert(Event::Alerts);
-        }
+    draft.audit_setting(AUDIT_KIND, "create", name, detail(format!("{} target", target.kind)));
+    Ok(())
+}
+
+fn remove_alert_target(draft: &mut Draft, name: &str) -> Result<(), ApplyError> {
+    let alerts = alerts(draft);
+    alerts.targets.remove(name).ok_or_else(|| ApplyError::NotFound { kind: TARGET, name: name.into() })?;
+    if alerts.targets.is_empty() {
+        alerts.log = AlertLog::default();
     }
 
-    fn alerts(&mut self) -> &mut Alerts {
-        Arc::make_mut(&mut self.state.alerts)
+    draft.audit_setting(AUDIT_KIND, "remove", name, BTreeMap::new());
+    Ok(())
+}
+
+fn create_silence(
+    draft: &mut Draft,
+    filter: &AlertFilter,
+    duration: Duration,
+    comment: &str,
+) -> Result<(), ApplyError> {
+    let name = filter.to_string();
+    if !SILENCE_DURATIONS.contains(&duration) {
+        return Err(invalid(SILENCE, &name, "its duration must be between 1s and 366d"));
+    }
+    if name.len() + comment.len() > SILENCE_BYTES_MAX {
+        return Err(invalid(SILENCE, &name, format!("its names and comment exceed {SILENCE_BYTES_MAX} bytes")));
+    }
+    if draft.state.alerts.silences.len() >= SILENCES_MAX {
+        return Err(invalid(SILENCE, &name, format!("there are already {SILENCES_MAX} silences; remove one")));
     }
 
-    fn create_alert_target(&mut self, name: &str, target: &AlertTarget) -> Result<(), ApplyError> {
-        model::check_object_name(TARGET, name)?;
-        target.validate().map_err(|reason| invalid(TARGET, name, reason))?;
-
-        let targets = &mut self.alerts().targets;
-        if targets.insert(name.into(), target.clone()).is_some() {
-            return Err(ApplyError::AlreadyExists { kind: TARGET, name: name.into() });
-        }
-        if targets.len() > TARGETS_MAX {
-            return Err(invalid(TARGET, name, format!("there are already {TARGETS_MAX} targets; remove one")));
-        }
-
-        self.audit_setting(AUDIT_KIND, "create", name, detail(format!("{} target", target.kind)));
-        Ok(())
+    // Stacks and services are not checked, because the managers do not know those of Compose projects.
+    if let Some(node) = &filter.node
+        && !draft.state.nodes.values().any(|it| it.name() == *node)
+    {
+        return Err(invalid(SILENCE, &name, "no node has this hostname; see `orca node ls`"));
     }
 
-    fn remove_alert_target(&mut self, name: &str) -> Result<(), ApplyError> {
-        let alerts = self.alerts();
-        alerts.targets.remove(name).ok_or_else(|| ApplyError::NotFound { kind: TARGET, name: name.into() })?;
-        if alerts.targets.is_empty() {
-            alerts.log = AlertLog::default();
-        }
+    let id = draft.version;
+    let silence = AlertSilence {
+        id,
+        filter: filter.clone(),
+        until: draft.now.plus(duration),
+        actor: draft.actor.clone(),
+        comment: comment.into(),
+    };
+    alerts(draft).silences.push(silence);
+    draft.audit_setting(AUDIT_KIND, "silence", &id.to_string(), detail(format!("{name} for {duration:?}")));
+    Ok(())
+}
 
-        self.audit_setting(AUDIT_KIND, "remove", name, BTreeMap::new());
-        Ok(())
+fn remove_silence(draft: &mut Draft, id: u64) -> Result<(), ApplyError> {
+    let silences = &mut alerts(draft).silences;
+    let index = silences.iter().position(|silence| silence.id == id);
+    silences.remove(index.ok_or_else(|| ApplyError::NotFound { kind: SILENCE, name: id.to_string() })?);
+
+    draft.audit_setting(AUDIT_KIND, "unsilence", &id.to_string(), BTreeMap::new());
+    Ok(())
+}
+
+fn set_alert_delay(draft: &mut Draft, delay: Duration) -> Result<(), ApplyError> {
+    let text = format!("{delay:?}");
+    if !DELAYS.contains(&delay) {
+        return Err(invalid("alert delay", &text, "it must be between 1s and 1h"));
     }
 
-    fn create_silence(&mut self, filter: &AlertFilter, duration: Duration, comment: &str) -> Result<(), ApplyError> {
-        let name = filter.to_string();
-        if !SILENCE_DURATIONS.contains(&duration) {
-            return Err(invalid(SILENCE, &name, "its duration must be between 1s and 366d"));
-        }
-        if name.len() + comment.len() > SILENCE_BYTES_MAX {
-            return Err(invalid(SILENCE, &name, format!("its names and comment exceed {SILENCE_BYTES_MAX} bytes")));
-        }
-        if self.state.alerts.silences.len() >= SILENCES_MAX {
-            return Err(invalid(SILENCE, &name, format!("there are already {SILENCES_MAX} silences; remove one")));
-        }
-
-        // Stacks and services are not checked, because the managers do not know those of Compose projects.
-        if let Some(node) = &filter.node
-            && !self.state.nodes.values().any(|it| it.name() == *node)
-        {
-            return Err(invalid(SILENCE, &name, "no node has this hostname; see `orca node ls`"));
-        }
-
-        let id = self.version;
-        let silence = AlertSilence {
-            id,
-            filter: filter.clone(),
-            until: self.now.plus(duration),
-            actor: self.actor.into(),
-            comment: comment.into(),
-        };
-        self.alerts().silences.push(silence);
-        self.audit_setting(AUDIT_KIND, "silence", &id.to_string(), detail(format!("{name} for {duration:?}")));
-        Ok(())
-    }
-
-    fn remove_silence(&mut self, id: u64) -> Result<(), ApplyError> {
-        let silences = &mut self.alerts().silences;
-        let index = silences.iter().position(|silence| silence.id == id);
-        silences.remove(index.ok_or_else(|| ApplyError::NotFound { kind: SILENCE, name: id.to_string() })?);
-
-        self.audit_setting(AUDIT_KIND, "unsilence", &id.to_string(), BTreeMap::new());
-        Ok(())
-    }
-
-    fn set_alert_delay(&mut self, delay: Duration) -> Result<(), ApplyError> {
-        let text = format!("{delay:?}");
-        if !DELAYS.contains(&delay) {
-            return Err(invalid("alert delay", &text, "it must be between 1s and 1h"));
-        }
-
-        self.alerts().delay = delay;
-        self.audit_setting(AUDIT_KIND, "update", "delay", detail(text));
-        Ok(())
-    }
+    alerts(draft).delay = delay;
+    draft.audit_setting(AUDIT_KIND, "update", "delay", detail(text));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use model::{Scaling, ScalingChange, Service, ServiceMode, ServiceSpec};
 
-use super::Draft;
 use super::scale_down::slots_after;
+use super::{Draft, objects};
 use crate::state::{Event, ScaleService};
 
 /// Gives an autoscaled `spec` the current replica count, within its bounds. The submitted count applies only to a new
@@ -14,47 +14,45 @@ pub(super) fn keep_autoscaled_count(spec: &mut ServiceSpec, before: Option<&Serv
     spec.mode = ServiceMode::Replicated { replicas: current.max(spec.min_slots()).max(1).min(autoscale.max) };
 }
 
-impl Draft<'_> {
-    /// Applies a decision of the autoscaler, unless the service has changed since. The service keeps its version, so
-    /// that load does not invalidate a concurrent update or a saved plan.
-    pub(super) fn scale_service(&mut self, change: &ScaleService) {
-        let is_current = |service: &&Service| {
-            service.meta.version == change.expected_version
-                && service.spec.mode.slots() == Some(change.from)
-                && service.spec.autoscale.is_some_and(|it| (it.min..=it.max).contains(&change.to))
-        };
-        let Some(mut service) = self.state.services.get(&change.service).filter(is_current).cloned() else { return };
+/// Applies a decision of the autoscaler, unless the service has changed since. The service keeps its version, so
+/// that load does not invalidate a concurrent update or a saved plan.
+pub(super) fn scale_service(draft: &mut Draft, change: &ScaleService) {
+    let is_current = |service: &&Service| {
+        service.meta.version == change.expected_version
+            && service.spec.mode.slots() == Some(change.from)
+            && service.spec.autoscale.is_some_and(|it| (it.min..=it.max).contains(&change.to))
+    };
+    let Some(mut service) = draft.state.services.get(&change.service).filter(is_current).cloned() else { return };
 
-        self.set_replicas(&mut service, change.to, &change.reason);
-        self.events.insert(Event::Service(service.id));
-        self.state.put_service(service);
+    set_replicas(draft, &mut service, change.to, &change.reason);
+    draft.events.insert(Event::Service(service.id));
+    draft.state.put_service(service);
+}
+
+/// Gives an idle service a replica before it changes to `next`. Its revision would otherwise count as stopped, and
+/// not serve during the update.
+pub(super) fn wake_for_change(draft: &Draft, service: &mut Service, next: &ServiceSpec) {
+    if service.spec.autoscale.is_some() && service.spec.mode.slots() == Some(0) && next.mode.slots() != Some(0) {
+        set_replicas(draft, service, 1, "the service was deployed");
     }
+}
 
-    /// Gives an idle service a replica before it changes to `next`. Its revision would otherwise count as stopped, and
-    /// not serve during the update.
-    pub(super) fn wake_for_change(&self, service: &mut Service, next: &ServiceSpec) {
-        if service.spec.autoscale.is_some() && service.spec.mode.slots() == Some(0) && next.mode.slots() != Some(0) {
-            self.set_replicas(service, 1, "the service was deployed");
-        }
+/// Stops or starts an autoscaled service that has no replicas. Otherwise, its tasks record whether it is stopped.
+pub(super) fn set_idle_stopped(draft: &mut Draft, mut service: Service, is_stopped: bool) {
+    if service.spec.mode.slots() == Some(0) && service.scaling.is_stopped != is_stopped {
+        service.scaling.is_stopped = is_stopped;
+        objects::put_service(draft, service);
     }
+}
 
-    /// Stops or starts an autoscaled service that has no replicas. Otherwise, its tasks record whether it is stopped.
-    pub(super) fn set_idle_stopped(&mut self, mut service: Service, is_stopped: bool) {
-        if service.spec.mode.slots() == Some(0) && service.scaling.is_stopped != is_stopped {
-            service.scaling.is_stopped = is_stopped;
-            self.put_service(service);
-        }
-    }
+fn set_replicas(draft: &Draft, service: &mut Service, to: u32, reason: &str) {
+    let from = service.spec.mode.slots().unwrap_or(0);
+    let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: to }, ..service.spec.clone() };
+    // A project's slots do not count as added, or each new container would leave its anonymous volumes behind.
+    service.slots = slots_after(&draft.state, service, &spec);
+    service.spec = spec;
 
-    fn set_replicas(&self, service: &mut Service, to: u32, reason: &str) {
-        let from = service.spec.mode.slots().unwrap_or(0);
-        let spec = ServiceSpec { mode: ServiceMode::Replicated { replicas: to }, ..service.spec.clone() };
-        // A project's slots do not count as added, or each new container would leave its anonymous volumes behind.
-        service.slots = slots_after(&self.state, service, &spec);
-        service.spec = spec;
-
-        let changes = &mut service.scaling.changes;
-        changes.push(ScalingChange { at: self.now, from, to, reason: reason.to_owned() });
-        changes.drain(..changes.len().saturating_sub(Scaling::CHANGES_MAX));
-    }
+    let changes = &mut service.scaling.changes;
+    changes.push(ScalingChange { at: draft.now, from, to, reason: reason.to_owned() });
+    changes.drain(..changes.len().saturating_sub(Scaling::CHANGES_MAX));
 }

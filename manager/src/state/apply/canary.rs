@@ -6,100 +6,98 @@ use model::proxy::CanaryStats;
 use model::route_lookup::{find_route, loses_protection};
 use model::{CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Service, ServiceId, ServiceSpec};
 
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, objects, revisions};
 use crate::state::{Event, State};
 
 pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
     ApplyError::Canary { service: spec.name.clone(), reason: reason.into() }
 }
 
-impl Draft<'_> {
-    /// Starts, continues or ends a canary release. `after` is the changed service as a rolling update would leave it.
-    pub(super) fn with_canary(&self, before: &Service, mut after: Service) -> Service {
-        let is_new_version = after.spec_version != before.spec_version;
-        let Some(update) = &mut after.update else { return after };
-        if !is_new_version && !before.is_in_canary() {
-            // A promotion that is resumed keeps its canary tasks.
-            update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
-            return after;
-        }
+/// Starts, continues or ends a canary release. `after` is the changed service as a rolling update would leave it.
+pub(super) fn with_canary(draft: &Draft, before: &Service, mut after: Service) -> Service {
+    let is_new_version = after.spec_version != before.spec_version;
+    let Some(update) = &mut after.update else { return after };
+    if !is_new_version && !before.is_in_canary() {
+        // A promotion that is resumed keeps its canary tasks.
+        update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
+        return after;
+    }
 
-        // Without a stable task that is ready, there is nothing to compare the canary with.
-        let is_ready =
-            self.state.replicas_of(before, before.stable_version()).any(|it| self.state.is_steady(it, self.now))
-                || before.wakes_on_request() && !before.is_new;
-        let has_replicas = is_ready && before.wants_containers() && after.spec.mode.slots() != Some(0);
-        let has_stable = after.stable.is_some() && (has_replicas || before.is_in_canary() && !is_new_version);
-        if after.spec.canary().is_none() || !has_stable {
-            if update.canary.take().is_some() {
-                update.message = "update in progress".into();
-                update.reason = None;
-            }
-            return after;
-        }
-
-        if update.canary.is_none() || before.spec.canary() != after.spec.canary() {
-            update.canary = Some(Box::new(CanaryStatus { release: self.version, ..CanaryStatus::default() }));
-            update.message = "canary starting".into();
+    // Without a stable task that is ready, there is nothing to compare the canary with.
+    let is_ready =
+        draft.state.replicas_of(before, before.stable_version()).any(|it| draft.state.is_steady(it, draft.now))
+            || before.wakes_on_request() && !before.is_new;
+    let has_replicas = is_ready && before.wants_containers() && after.spec.mode.slots() != Some(0);
+    let has_stable = after.stable.is_some() && (has_replicas || before.is_in_canary() && !is_new_version);
+    if after.spec.canary().is_none() || !has_stable {
+        if update.canary.take().is_some() {
+            update.message = "update in progress".into();
             update.reason = None;
         }
-        after
+        return after;
     }
 
-    /// Rejects a further version of service `name` while its promoted canary is replacing the replicas. That would hand
-    /// the canary's requests back to a stable revision that is losing its tasks.
-    pub(super) fn check_keeps_traffic(&self, before: &State, name: &str) -> Result<(), ApplyError> {
-        let Some((was, service)) = before.service_named(name).zip(self.state.service_named(name)) else {
-            return Ok(());
-        };
-        if !was.is_promoting() || !service.has_new_target() || service.spec_version == was.spec_version {
-            return Ok(());
-        }
+    if update.canary.is_none() || before.spec.canary() != after.spec.canary() {
+        update.canary = Some(Box::new(CanaryStatus { release: draft.version, ..CanaryStatus::default() }));
+        update.message = "canary starting".into();
+        update.reason = None;
+    }
+    after
+}
 
-        let reason = format!(
-            "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
-             `orca service rollback {name}`, and deploy again"
-        );
-        Err(refusal(&service.spec, reason))
+/// Rejects a further version of service `name` while its promoted canary is replacing the replicas. That would hand
+/// the canary's requests back to a stable revision that is losing its tasks.
+pub(super) fn check_keeps_traffic(state: &State, before: &State, name: &str) -> Result<(), ApplyError> {
+    let Some((was, service)) = before.service_named(name).zip(state.service_named(name)) else {
+        return Ok(());
+    };
+    if !was.is_promoting() || !service.has_new_target() || service.spec_version == was.spec_version {
+        return Ok(());
     }
 
-    pub(super) fn promote_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
-        let mut service = self.service_at_version(id, expected_version)?;
-        if service.is_scheduled() {
-            self.record_start(id, service.spec_version);
-            return Ok(());
-        }
+    let reason = format!(
+        "its canary has been promoted, and is still replacing the replicas. Run `orca service wait {name}` or \
+         `orca service rollback {name}`, and deploy again"
+    );
+    Err(refusal(&service.spec, reason))
+}
 
-        match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
-            Some(phase) if phase.is_observed() => {}
-            Some(CanaryPhase::Promoted) => return Ok(()),
-            Some(CanaryPhase::Starting) => {
-                let reason = format!("the canary is not ready yet: run `orca service wait {}`", service.spec.name);
-                return Err(refusal(&service.spec, reason));
-            }
-            _ => return Err(refusal(&service.spec, "there is no canary to promote")),
-        }
-        service.update = service.update.map(|it| it.with_canary_phase(CanaryPhase::Promoted, "requested by a user"));
-        self.put_service(service);
-        Ok(())
+pub(super) fn promote_service(draft: &mut Draft, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+    let mut service = draft.service_at_version(id, expected_version)?;
+    if service.is_scheduled() {
+        revisions::record_start(draft, id, service.spec_version);
+        return Ok(());
     }
 
-    /// Stores newer counts of a running release. The service keeps its version, so that traffic does not invalidate a
-    /// concurrent update or a saved plan.
-    pub(super) fn record_canary(&mut self, stats: &CanaryStats) -> Result<(), ApplyError> {
-        let Some(mut service) = self.state.services.get(&stats.service).cloned() else { return Ok(()) };
-        let evidence = CanaryEvidence { stable: stats.stable, canary: stats.canary };
-        if let Some(canary) = service.update.as_mut().and_then(|update| update.canary.as_mut())
-            && canary.release == stats.release
-            && canary.phase.is_observed()
-            && evidence.requests() > canary.evidence.requests()
-        {
-            canary.evidence = evidence;
-            self.events.insert(Event::Service(service.id));
-            self.state.put_service(service);
+    match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
+        Some(phase) if phase.is_observed() => {}
+        Some(CanaryPhase::Promoted) => return Ok(()),
+        Some(CanaryPhase::Starting) => {
+            let reason = format!("the canary is not ready yet: run `orca service wait {}`", service.spec.name);
+            return Err(refusal(&service.spec, reason));
         }
-        Ok(())
+        _ => return Err(refusal(&service.spec, "there is no canary to promote")),
     }
+    service.update = service.update.map(|it| it.with_canary_phase(CanaryPhase::Promoted, "requested by a user"));
+    objects::put_service(draft, service);
+    Ok(())
+}
+
+/// Stores newer counts of a running release. The service keeps its version, so that traffic does not invalidate a
+/// concurrent update or a saved plan.
+pub(super) fn record_canary(draft: &mut Draft, stats: &CanaryStats) -> Result<(), ApplyError> {
+    let Some(mut service) = draft.state.services.get(&stats.service).cloned() else { return Ok(()) };
+    let evidence = CanaryEvidence { stable: stats.stable, canary: stats.canary };
+    if let Some(canary) = service.update.as_mut().and_then(|update| update.canary.as_mut())
+        && canary.release == stats.release
+        && canary.phase.is_observed()
+        && evidence.requests() > canary.evidence.requests()
+    {
+        canary.evidence = evidence;
+        draft.events.insert(Event::Service(service.id));
+        draft.state.put_service(service);
+    }
+    Ok(())
 }
 
 /// Returns the status of the service's canary after a rollback. `failed` is the reason of an automatic rollback.

@@ -5,62 +5,60 @@
 
 use model::{Service, ServiceSpec, Task, TaskState, job_label};
 
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, tasks};
 use crate::state::State;
 use crate::state::running::is_running_migration;
 
-impl Draft<'_> {
-    /// Moves the completed and lost tasks of each changed job to its current spec version, so that their slots do not
-    /// run again. Call this once, after the commands of an entry.
-    pub(super) fn keep_completed_tasks(&mut self, before: &State) {
-        for id in self.changed_services(before) {
-            let Some(job) = self.state.services.get(&id).filter(|it| it.spec.job_digest().is_some()) else { continue };
-            let spec_version = job.spec_version;
+/// Moves the completed and lost tasks of each changed job to its current spec version, so that their slots do not
+/// run again. Call this once, after the commands of an entry.
+pub(super) fn keep_completed_tasks(draft: &mut Draft, before: &State) {
+    for id in draft.changed_services(before) {
+        let Some(job) = draft.state.services.get(&id).filter(|it| it.spec.job_digest().is_some()) else { continue };
+        let spec_version = job.spec_version;
 
-            // A task that the deployment was waiting for may have succeeded on its lost node.
-            let is_lost = |task: &&Task| {
-                task.is_live()
-                    && task.status.state == TaskState::Orphaned
-                    && before.tasks.get(&task.id).is_some_and(|was| is_running_migration(before, job, was))
-            };
-            let ended = completed_tasks(&self.state, job).chain(self.state.tasks_of(id).filter(is_lost));
-            for task in Vec::from_iter(ended.filter(|task| task.spec_version != spec_version).cloned()) {
-                self.put_task(Task { spec_version, ..task });
-            }
+        // A task that the deployment was waiting for may have succeeded on its lost node.
+        let is_lost = |task: &&Task| {
+            task.is_live()
+                && task.status.state == TaskState::Orphaned
+                && before.tasks.get(&task.id).is_some_and(|was| is_running_migration(before, job, was))
+        };
+        let ended = completed_tasks(&draft.state, job).chain(draft.state.tasks_of(id).filter(is_lost));
+        for task in Vec::from_iter(ended.filter(|task| task.spec_version != spec_version).cloned()) {
+            tasks::put_task(draft, Task { spec_version, ..task });
         }
     }
+}
 
-    /// Prepares the deployment of `next` over `job`. `recreate` says whether their containers differ.
-    ///
-    /// # Errors
-    /// Refuses other work under the name of a job that runs or has succeeded, as Kubernetes does.
-    pub(super) fn redeploy_job(
-        &mut self,
-        job: &Service,
-        next: &mut ServiceSpec,
-        recreate: bool,
-    ) -> Result<(), ApplyError> {
-        let Some(digest) = next.job_digest() else { return Ok(()) };
-        let was_restored = job.spec.labels.get_key_value(job_label::SUCCEEDED).filter(|_| !job.removing);
-        let is_same_work = job.spec.job_digest() == Some(digest);
+/// Prepares the deployment of `next` over `job`. `recreate` says whether their containers differ.
+///
+/// # Errors
+/// Refuses other work under the name of a job that runs or has succeeded, as Kubernetes does.
+pub(super) fn redeploy_job(
+    draft: &mut Draft,
+    job: &Service,
+    next: &mut ServiceSpec,
+    recreate: bool,
+) -> Result<(), ApplyError> {
+    let Some(digest) = next.job_digest() else { return Ok(()) };
+    let was_restored = job.spec.labels.get_key_value(job_label::SUCCEEDED).filter(|_| !job.removing);
+    let is_same_work = job.spec.job_digest() == Some(digest);
 
-        if is_same_work && let Some((key, value)) = was_restored {
-            next.labels.insert(key.clone(), value.clone());
-            next.mode = job.spec.mode;
-        } else if job.removing {
-            self.forget_completed_tasks(job);
-        } else if !is_same_work && (recreate || was_restored.is_some()) {
-            check_replaceable(&self.state, job)?;
-            self.forget_completed_tasks(job);
-        }
-        Ok(())
+    if is_same_work && let Some((key, value)) = was_restored {
+        next.labels.insert(key.clone(), value.clone());
+        next.mode = job.spec.mode;
+    } else if job.removing {
+        forget_completed_tasks(draft, job);
+    } else if !is_same_work && (recreate || was_restored.is_some()) {
+        check_replaceable(&draft.state, job)?;
+        forget_completed_tasks(draft, job);
     }
+    Ok(())
+}
 
-    /// Lets all slots of a job run again.
-    pub(super) fn forget_completed_tasks(&mut self, job: &Service) {
-        for task in Vec::from_iter(completed_tasks(&self.state, job).cloned()) {
-            self.put_task(Task { desired: TaskState::Shutdown, ..task });
-        }
+/// Lets all slots of a job run again.
+pub(super) fn forget_completed_tasks(draft: &mut Draft, job: &Service) {
+    for task in Vec::from_iter(completed_tasks(&draft.state, job).cloned()) {
+        tasks::put_task(draft, Task { desired: TaskState::Shutdown, ..task });
     }
 }
 

@@ -2,25 +2,23 @@
 
 use model::{Maintenance, Service, ServiceId};
 
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, objects, routes};
 
-impl Draft<'_> {
-    pub(super) fn set_maintenance(
-        &mut self,
-        services: &[ServiceId],
-        maintenance: Option<&Maintenance>,
-    ) -> Result<(), ApplyError> {
-        for id in services {
-            let service = self.state.services.get(id).filter(|service| !service.removing);
-            let service = service.ok_or_else(|| ApplyError::NotFound { kind: "service", name: id.to_string() })?;
+pub(super) fn set_maintenance(
+    draft: &mut Draft,
+    services: &[ServiceId],
+    maintenance: Option<&Maintenance>,
+) -> Result<(), ApplyError> {
+    for id in services {
+        let service = draft.state.services.get(id).filter(|service| !service.removing);
+        let service = service.ok_or_else(|| ApplyError::NotFound { kind: "service", name: id.to_string() })?;
 
-            if service.maintenance.as_ref() != maintenance {
-                maintenance.map_or(Ok(()), |maintenance| check(service, maintenance))?;
-                self.put_service(Service { maintenance: maintenance.cloned(), ..service.clone() });
-            }
+        if service.maintenance.as_ref() != maintenance {
+            maintenance.map_or(Ok(()), |maintenance| check(service, maintenance))?;
+            objects::put_service(draft, Service { maintenance: maintenance.cloned(), ..service.clone() });
         }
-        self.check_size_of_routes()
     }
+    routes::check_size_of_routes(&draft.state)
 }
 
 fn check(service: &Service, maintenance: &Maintenance) -> Result<(), ApplyError> {

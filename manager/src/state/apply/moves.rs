@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{ClusterVolume, MoveId, MovePhase, NodeId, StandbyPromotion, VolumeId, VolumeMove};
 
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, objects, standbys};
 use crate::state::{Event, IdSource, State};
 
 /// The number of finished moves that are kept, so that clients can read their results.
@@ -30,122 +30,121 @@ fn handed_to(state: &State, volume: &ClusterVolume) -> Option<(NodeId, VolumeId)
     None
 }
 
-impl Draft<'_> {
-    /// Starts a move or takes its next step. Rejects a step that was decided before the previous one was applied.
-    pub(super) fn put_move(&mut self, next: &VolumeMove) -> Result<(), ApplyError> {
-        let step = self.state.volume_move(next.id).map_or(0, |current| current.step + 1);
-        let is_busy =
-            |name: &String| [next.source, next.target].iter().any(|at| self.state.move_of(name, *at).is_some());
-        let is_on_target = |name: &String| self.state.volumes.get(name, next.target).is_some();
-        let is_start = step == 0 && next.phase != MovePhase::Cleaning;
-        if next.step != step || is_start && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
-            let expected_version = next.step.into();
-            let current_version = step.into();
-            return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
-        }
-
-        self.move_standby(next)?;
-        let phases = (self.state.volume_move(next.id).map(|current| current.phase), next.phase);
-        match phases {
-            (_, MovePhase::Stopping) => self.relax_stable_constraints(next),
-            (Some(MovePhase::Returning), MovePhase::Activating) => {
-                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.target, next.target, *id))
-            }
-            (_, MovePhase::Activating) => {
-                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
-            }
-            (_, MovePhase::Failed) if self.completes_return(next) => {
-                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.target, next.source, *id))
-            }
-            (Some(MovePhase::Releasing | MovePhase::Activating | MovePhase::Returning), MovePhase::Failed)
-                if next.promotion.is_none() =>
-            {
-                self.return_to_source(next)
-            }
-            _ => {}
-        }
-
-        self.events.insert(Event::Move(next.id));
-        let moves = &mut self.state.moves;
-        moves.retain(|other| other.id != next.id);
-        moves.push_back(next.clone().into());
-        let finished = moves.iter().enumerate().rev().filter(|(_, it)| it.phase > MovePhase::Cleaning);
-        if let Some(oldest) = finished.map(|(index, _)| index).nth(HISTORY) {
-            moves.remove(oldest);
-        }
-
-        if phases == (Some(MovePhase::Releasing), MovePhase::Failed) {
-            self.follow_handovers(next.source)?;
-        }
-        Ok(())
+/// Starts a move or takes its next step. Rejects a step that was decided before the previous one was applied.
+pub(super) fn put_move(draft: &mut Draft, next: &VolumeMove) -> Result<(), ApplyError> {
+    let step = draft.state.volume_move(next.id).map_or(0, |current| current.step + 1);
+    let is_busy = |name: &String| [next.source, next.target].iter().any(|at| draft.state.move_of(name, *at).is_some());
+    let is_on_target = |name: &String| draft.state.volumes.get(name, next.target).is_some();
+    let is_start = step == 0 && next.phase != MovePhase::Cleaning;
+    if next.step != step || is_start && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
+        let expected_version = next.step.into();
+        let current_version = step.into();
+        return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
     }
 
-    /// Returns whether `failed` has the identities that the source gave its copies in `Returning`. The step must not be
-    /// stored yet.
-    pub(super) fn completes_return(&self, failed: &VolumeMove) -> bool {
-        let current = self.state.volume_move(failed.id);
-        current.is_some_and(|it| it.phase == MovePhase::Returning && it.volumes != failed.volumes)
-    }
-
-    /// Drops the constraints of stable revisions that exclude the destination, if the newest ones may run there.
-    fn relax_stable_constraints(&mut self, moving: &VolumeMove) {
-        let before = self.state.clone();
-        let Some(target) = before.nodes.get(&moving.target) else { return };
-        let copies = moving.volumes.keys().filter_map(|name| before.volumes.get(name, moving.source));
-        let users = copies.flat_map(|copy| &copy.users).filter_map(|user| before.service_named(&user.service));
-
-        for mut service in users.filter(|it| it.has_new_target() && it.spec.placement.unmet(target).is_none()).cloned()
+    standbys::move_standby(draft, next)?;
+    let phases = (draft.state.volume_move(next.id).map(|current| current.phase), next.phase);
+    match phases {
+        (_, MovePhase::Stopping) => relax_stable_constraints(draft, next),
+        (Some(MovePhase::Returning), MovePhase::Activating) => {
+            next.volumes.iter().for_each(|(name, id)| rebind(draft, name, next.target, next.target, *id))
+        }
+        (_, MovePhase::Activating) => {
+            next.volumes.iter().for_each(|(name, id)| rebind(draft, name, next.source, next.target, *id))
+        }
+        (_, MovePhase::Failed) if completes_return(&draft.state, next) => {
+            next.volumes.iter().for_each(|(name, id)| rebind(draft, name, next.target, next.source, *id))
+        }
+        (Some(MovePhase::Releasing | MovePhase::Activating | MovePhase::Returning), MovePhase::Failed)
+            if next.promotion.is_none() =>
         {
-            let stable = service.revisions.iter_mut().find(|it| Some(it.spec_version) == service.stable);
-            if let Some(stable) = stable.filter(|it| it.spec.placement.unmet(target).is_some()) {
-                stable.spec.placement.constraints.retain(|constraint| constraint.is_met(target));
-                self.put_service(service);
-            }
+            return_to_source(draft, next)
+        }
+        _ => {}
+    }
+
+    draft.events.insert(Event::Move(next.id));
+    let moves = &mut draft.state.moves;
+    moves.retain(|other| other.id != next.id);
+    moves.push_back(next.clone().into());
+    let finished = moves.iter().enumerate().rev().filter(|(_, it)| it.phase > MovePhase::Cleaning);
+    if let Some(oldest) = finished.map(|(index, _)| index).nth(HISTORY) {
+        moves.remove(oldest);
+    }
+
+    if phases == (Some(MovePhase::Releasing), MovePhase::Failed) {
+        follow_handovers(draft, next.source)?;
+    }
+    Ok(())
+}
+
+/// Returns whether `failed` has the identities that the source gave its copies in `Returning`. The step must not be
+/// stored yet.
+pub(super) fn completes_return(state: &State, failed: &VolumeMove) -> bool {
+    let current = state.volume_move(failed.id);
+    current.is_some_and(|it| it.phase == MovePhase::Returning && it.volumes != failed.volumes)
+}
+
+/// Drops the constraints of stable revisions that exclude the destination, if the newest ones may run there.
+fn relax_stable_constraints(draft: &mut Draft, moving: &VolumeMove) {
+    let before = draft.state.clone();
+    let Some(target) = before.nodes.get(&moving.target) else { return };
+    let copies = moving.volumes.keys().filter_map(|name| before.volumes.get(name, moving.source));
+    let users = copies.flat_map(|copy| &copy.users).filter_map(|user| before.service_named(&user.service));
+
+    for mut service in users.filter(|it| it.has_new_target() && it.spec.placement.unmet(target).is_none()).cloned() {
+        let stable = service.revisions.iter_mut().find(|it| Some(it.spec_version) == service.stable);
+        if let Some(stable) = stable.filter(|it| it.spec.placement.unmet(target).is_some()) {
+            stable.spec.placement.constraints.retain(|constraint| constraint.is_met(target));
+            objects::put_service(draft, service);
         }
     }
+}
 
-    /// Moves a volume's record to the node `to`, where its data has the identity `id`.
-    pub(super) fn rebind(&mut self, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
-        let Some(volume) = self.state.volumes.get(name, from).cloned() else { return };
-        let hostname = self.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
-        let released_id = volume.released_id.map(|old| id.unwrap_or(old));
-        self.state.volumes.remove(name, from);
-        self.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
-    }
+/// Moves a volume's record to the node `to`, where its data has the identity `id`.
+pub(super) fn rebind(draft: &mut Draft, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
+    let Some(volume) = draft.state.volumes.get(name, from).cloned() else { return };
+    let hostname = draft.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
+    let released_id = volume.released_id.map(|old| id.unwrap_or(old));
+    draft.state.volumes.remove(name, from);
+    draft.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
+}
 
-    /// Updates restored records from the moves that `node` has taken part in since the backup.
-    pub(super) fn follow_handovers(&mut self, node: NodeId) -> Result<(), ApplyError> {
-        let before = self.state.clone();
-        let Some(node) = before.nodes.get(&node).filter(|_| before.restore.at.is_set()) else { return Ok(()) };
-        let names = node.description.volume_ids.keys().chain(node.description.handovers.keys());
+/// Updates restored records from the moves that `node` has taken part in since the backup.
+pub(super) fn follow_handovers(draft: &mut Draft, node: NodeId) -> Result<(), ApplyError> {
+    let before = draft.state.clone();
+    let Some(node) = before.nodes.get(&node).filter(|_| before.restore.at.is_set()) else { return Ok(()) };
+    let names = node.description.volume_ids.keys().chain(node.description.handovers.keys());
 
-        for volume in names.flat_map(|name| before.volumes.named(name)) {
-            let Some((target, id)) = handed_to(&self.state, volume) else { continue };
-            if let Some(restored) = self.state.move_of(&volume.name, volume.node).cloned() {
-                // From this phase on, the move itself decides between the copies.
-                if restored.phase >= MovePhase::Releasing {
-                    continue;
-                }
-                self.put_move(&restored.failed(format!("volume {} has already moved", volume.name)))?;
+    for volume in names.flat_map(|name| before.volumes.named(name)) {
+        let Some((target, id)) = handed_to(&draft.state, volume) else { continue };
+        if let Some(restored) = draft.state.move_of(&volume.name, volume.node).cloned() {
+            // From this phase on, the move itself decides between the copies.
+            if restored.phase >= MovePhase::Releasing {
+                continue;
             }
-            self.rebind(&volume.name, volume.node, target, Some(id));
-            self.set_aside(volume, target, Some(id))?;
+            put_move(draft, &restored.failed(format!("volume {} has already moved", volume.name)))?;
         }
-        Ok(())
+        rebind(draft, &volume.name, volume.node, target, Some(id));
+        set_aside(draft, volume, target, Some(id))?;
     }
+    Ok(())
+}
 
-    /// Makes the node of `old` rename its files, which would keep a standby or a move from using that node. The data is
-    /// on `target` now, in the generation of `id`.
-    pub(super) fn set_aside(
-        &mut self,
-        old: &ClusterVolume,
-        target: NodeId,
-        id: Option<VolumeId>,
-    ) -> Result<(), ApplyError> {
-        let is_taken = |bits| self.state.volume_move(MoveId::from_random(bits)).is_some();
-        let bits = IdSource::new(self.now.0.unsigned_abs().into()).next_unused(is_taken);
+/// Makes the node of `old` rename its files, which would keep a standby or a move from using that node. The data is
+/// on `target` now, in the generation of `id`.
+pub(super) fn set_aside(
+    draft: &mut Draft,
+    old: &ClusterVolume,
+    target: NodeId,
+    id: Option<VolumeId>,
+) -> Result<(), ApplyError> {
+    let is_taken = |bits| draft.state.volume_move(MoveId::from_random(bits)).is_some();
+    let bits = IdSource::new(draft.now.0.unsigned_abs().into()).next_unused(is_taken);
 
-        self.put_move(&VolumeMove {
+    put_move(
+        draft,
+        &VolumeMove {
             id: MoveId::from_random(bits),
             source: old.node,
             target,
@@ -159,43 +158,43 @@ impl Draft<'_> {
             phase: MovePhase::Cleaning,
             step: 0,
             error: String::new(),
-        })
-    }
+        },
+    )
+}
 
-    /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have
-    /// lost its identity, and then gets a new one. A volume stays as it is if the target is ahead of restored records.
-    fn return_to_source(&mut self, failed: &VolumeMove) {
-        let source = self.state.nodes.get(&failed.source).filter(|node| !self.state.has_left(node));
-        let is_there = |name: &&String| source.is_some_and(|node| node.description.volumes.contains(*name));
-        let is_current = |name: &&String| {
-            let record = self.state.volumes.get(name, failed.source).filter(|_| self.state.restore.at.is_set());
-            let target = self.state.nodes.get(&failed.target);
-            record.zip(target).is_none_or(|(record, target)| !self.state.volumes.has_newer_copy(target, record))
-        };
+/// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have
+/// lost its identity, and then gets a new one. A volume stays as it is if the target is ahead of restored records.
+fn return_to_source(draft: &mut Draft, failed: &VolumeMove) {
+    let source = draft.state.nodes.get(&failed.source).filter(|node| !draft.state.has_left(node));
+    let is_there = |name: &&String| source.is_some_and(|node| node.description.volumes.contains(*name));
+    let is_current = |name: &&String| {
+        let record = draft.state.volumes.get(name, failed.source).filter(|_| draft.state.restore.at.is_set());
+        let target = draft.state.nodes.get(&failed.target);
+        record.zip(target).is_none_or(|(record, target)| !draft.state.volumes.has_newer_copy(target, record))
+    };
 
-        for name in Vec::from_iter(failed.volumes.keys().filter(is_there).filter(is_current)) {
-            [failed.target, failed.source].into_iter().for_each(|from| self.rebind(name, from, failed.source, None));
-        }
+    for name in Vec::from_iter(failed.volumes.keys().filter(is_there).filter(is_current)) {
+        [failed.target, failed.source].into_iter().for_each(|from| rebind(draft, name, from, failed.source, None));
     }
+}
 
-    /// Ends the moves to a node that is being removed, so that their volumes do not count as lost with it.
-    pub(super) fn fail_moves_to(&mut self, node: NodeId) -> Result<(), ApplyError> {
-        let moves = self.state.moves.clone();
-        let mut incoming = moves.iter().filter(|it| it.target == node && it.involves(node));
-        incoming.try_for_each(|it| self.put_move(&it.failed("the target was removed from the cluster".into())))
-    }
+/// Ends the moves to a node that is being removed, so that their volumes do not count as lost with it.
+pub(super) fn fail_moves_to(draft: &mut Draft, node: NodeId) -> Result<(), ApplyError> {
+    let moves = draft.state.moves.clone();
+    let mut incoming = moves.iter().filter(|it| it.target == node && it.involves(node));
+    incoming.try_for_each(|it| put_move(draft, &it.failed("the target was removed from the cluster".into())))
+}
 
-    /// Ends the move of a copy that an operator has given up. The source then keeps its files.
-    pub(super) fn abandon_move(&mut self, name: &str, node: NodeId) -> Result<(), ApplyError> {
-        let is_affected = |it: &&std::sync::Arc<VolumeMove>| {
-            let is_released = matches!(it.phase, MovePhase::Activating | MovePhase::Returning);
-            let is_needed = it.target == node || it.source == node && !is_released;
-            is_needed && it.phase <= MovePhase::Cleaning && it.volumes.contains_key(name)
-        };
-        let moves = self.state.moves.clone();
-        moves
-            .iter()
-            .filter(is_affected)
-            .try_for_each(|it| self.put_move(&it.failed(format!("volume {name} was abandoned"))))
-    }
+/// Ends the move of a copy that an operator has given up. The source then keeps its files.
+pub(super) fn abandon_move(draft: &mut Draft, name: &str, node: NodeId) -> Result<(), ApplyError> {
+    let is_affected = |it: &&std::sync::Arc<VolumeMove>| {
+        let is_released = matches!(it.phase, MovePhase::Activating | MovePhase::Returning);
+        let is_needed = it.target == node || it.source == node && !is_released;
+        is_needed && it.phase <= MovePhase::Cleaning && it.volumes.contains_key(name)
+    };
+    let moves = draft.state.moves.clone();
+    moves
+        .iter()
+        .filter(is_affected)
+        .try_for_each(|it| put_move(draft, &it.failed(format!("volume {name} was abandoned"))))
 }

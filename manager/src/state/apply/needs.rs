@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::route_lookup::find_route;
 use model::{Need, NeedKind, Service, ServiceId, ServiceSpec};
 
-use super::Draft;
 use super::traffic::can_hand_over;
+use super::{Draft, objects, revisions};
 use crate::state::State;
 
 /// Why the services of a stack have changed.
@@ -17,66 +17,62 @@ pub(super) enum Cause {
     Rollback,
 }
 
-impl Draft<'_> {
-    /// Computes [`Service::needs`] for the services that a change from the state `before` has `declared`.
-    pub(super) fn record_needs(&mut self, before: &State, stack: &str, declared: &[ServiceSpec], cause: Cause) {
-        let names = BTreeSet::from_iter(declared.iter().filter(|spec| spec.is_swarm()).map(|spec| &spec.name));
-        let after = self.state.clone();
-        // `depends_on: {restart: true}` and a changed secret also roll services that are not declared.
-        let is_changed =
-            |it: &Service| before.services.get(&it.id).is_some_and(|old| old.spec_version < it.spec_version);
-        let is_concerned = |it: &&Service| it.spec.is_swarm() && (names.contains(&it.spec.name) || is_changed(it));
-        let members = Vec::from_iter(after.services_of_stack(stack).filter(is_concerned));
+/// Computes [`Service::needs`] for the services that a change from the state `before` has `declared`.
+pub(super) fn record_needs(draft: &mut Draft, before: &State, stack: &str, declared: &[ServiceSpec], cause: Cause) {
+    let names = BTreeSet::from_iter(declared.iter().filter(|spec| spec.is_swarm()).map(|spec| &spec.name));
+    let after = draft.state.clone();
+    // `depends_on: {restart: true}` and a changed secret also roll services that are not declared.
+    let is_changed = |it: &Service| before.services.get(&it.id).is_some_and(|old| old.spec_version < it.spec_version);
+    let is_concerned = |it: &&Service| it.spec.is_swarm() && (names.contains(&it.spec.name) || is_changed(it));
+    let members = Vec::from_iter(after.services_of_stack(stack).filter(is_concerned));
 
-        for service in members.iter().filter(|it| !it.has_started()) {
-            let is_awaited = |other: &&Service| cause == Cause::Deployment || !after.is_release_step(other);
-            let needed = after.dependencies_of(service).filter(is_awaited);
-            let needs = needed.map(|it| (it.id, Need { spec_version: it.spec_version, kind: NeedKind::Condition }));
-            self.amend_service(service.id, |it| it.needs = needs.collect());
-        }
+    for service in members.iter().filter(|it| !it.has_started()) {
+        let is_awaited = |other: &&Service| cause == Cause::Deployment || !after.is_release_step(other);
+        let needed = after.dependencies_of(service).filter(is_awaited);
+        let needs = needed.map(|it| (it.id, Need { spec_version: it.spec_version, kind: NeedKind::Condition }));
+        draft.amend_service(service.id, |it| it.needs = needs.collect());
+    }
 
-        for service in members.iter().filter(|it| !it.spec.mode.is_job()) {
-            let Some(old) = before.services.get(&service.id).filter(|old| !old.is_new) else { continue };
-            for other in
-                takers(&after, old.stable_spec(), service).into_iter().chain(authenticators(&after, old, service))
-            {
-                let is_pending = other.is_new || other.has_new_target();
-                // Two services that swap routes cannot wait for each other.
-                if is_pending && other.id != service.id && !self.waits_for(other.id, service.id) {
-                    self.add_need(old, other);
-                }
+    for service in members.iter().filter(|it| !it.spec.mode.is_job()) {
+        let Some(old) = before.services.get(&service.id).filter(|old| !old.is_new) else { continue };
+        for other in takers(&after, old.stable_spec(), service).into_iter().chain(authenticators(&after, old, service))
+        {
+            let is_pending = other.is_new || other.has_new_target();
+            // Two services that swap routes cannot wait for each other.
+            if is_pending && other.id != service.id && !waits_for(&draft.state, other.id, service.id) {
+                add_need(draft, old, other);
             }
         }
     }
+}
 
-    /// Makes the service that was `old` wait until `other` has succeeded.
-    fn add_need(&mut self, old: &Service, other: &Service) {
-        let Some(mut service) = self.state.services.get(&old.id).cloned() else { return };
-        if !service.has_new_target() {
-            if service.spec_version != old.stable_version() {
-                return;
-            }
-            self.split_target(old, &mut service);
-            service.needs.clear();
+/// Makes the service that was `old` wait until `other` has succeeded.
+fn add_need(draft: &mut Draft, old: &Service, other: &Service) {
+    let Some(mut service) = draft.state.services.get(&old.id).cloned() else { return };
+    if !service.has_new_target() {
+        if service.spec_version != old.stable_version() {
+            return;
         }
-
-        service.needs.insert(other.id, Need { spec_version: other.spec_version, kind: NeedKind::Success });
-        self.put_service(service);
+        revisions::split_target(draft, old, &mut service);
+        service.needs.clear();
     }
 
-    /// Returns whether service `from` waits for `to`, directly or through others.
-    fn waits_for(&self, from: ServiceId, to: ServiceId) -> bool {
-        let mut seen = BTreeSet::new();
-        let mut open = vec![from];
-        while let Some(id) = open.pop() {
-            let waiting = self.state.services.get(&id).filter(|it| !it.has_started() && seen.insert(it.id));
-            open.extend(waiting.into_iter().flat_map(|service| service.needs.keys()));
-            if open.contains(&to) {
-                return true;
-            }
+    service.needs.insert(other.id, Need { spec_version: other.spec_version, kind: NeedKind::Success });
+    objects::put_service(draft, service);
+}
+
+/// Returns whether service `from` waits for `to`, directly or through others.
+fn waits_for(state: &State, from: ServiceId, to: ServiceId) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut open = vec![from];
+    while let Some(id) = open.pop() {
+        let waiting = state.services.get(&id).filter(|it| !it.has_started() && seen.insert(it.id));
+        open.extend(waiting.into_iter().flat_map(|service| service.needs.keys()));
+        if open.contains(&to) {
+            return true;
         }
-        false
     }
+    false
 }
 
 /// Returns the services of its stack that get the routes and ports which `service` drops from its `stable` spec.

@@ -3,8 +3,8 @@
 use model::{DriverOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
 
 use super::stack::ChangedObjects;
-use super::{ApplyError, BRIDGE, Draft};
-use crate::state::{IdSource, Recreate};
+use super::{ApplyError, BRIDGE, Draft, objects, stack};
+use crate::state::{IdSource, Recreate, State};
 
 /// Network names with a special meaning on every node. `bridge` is also unavailable, because it always exists.
 pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
@@ -28,70 +28,68 @@ pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), ApplyError> {
     routable.map_err(|error| invalid(error.to_string()))
 }
 
-impl Draft<'_> {
-    /// Creates a cluster-scoped network that any service can reference. Requires a swarm, because a standalone node
-    /// uses local-scope networks instead.
-    pub(super) fn create_network(&mut self, spec: &NetworkSpec, mut ids: IdSource) -> Result<(), ApplyError> {
-        let name = || spec.name.clone();
-        if self.state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
-            return Err(ApplyError::NotInSwarm);
-        }
-        if let Some(stack) = spec.stack.clone() {
-            return Err(ApplyError::NotInStack { kind: "network", name: name(), stack });
-        }
-        if RESERVED.contains(&spec.name.as_str()) || self.state.network_named(&spec.name).is_some() {
-            return Err(ApplyError::AlreadyExists { kind: "network", name: name() });
-        }
-
-        if let Some(other) = self.state.networks.values().find(|other| spec.ingress && other.spec.ingress) {
-            return Err(ApplyError::AlreadyExists { kind: "ingress network", name: other.spec.name.clone() });
-        }
-
-        // Any node may attach to the network later, so check all of them. Macvlan and ipvlan may overlap.
-        self.check_node_overlap(spec, |_| !spec.bypasses_host())?;
-        self.apply_network(spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
+/// Creates a cluster-scoped network that any service can reference. Requires a swarm, because a standalone node
+/// uses local-scope networks instead.
+pub(super) fn create_network(draft: &mut Draft, spec: &NetworkSpec, mut ids: IdSource) -> Result<(), ApplyError> {
+    let name = || spec.name.clone();
+    if draft.state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
+        return Err(ApplyError::NotInSwarm);
+    }
+    if let Some(stack) = spec.stack.clone() {
+        return Err(ApplyError::NotInStack { kind: "network", name: name(), stack });
+    }
+    if RESERVED.contains(&spec.name.as_str()) || draft.state.network_named(&spec.name).is_some() {
+        return Err(ApplyError::AlreadyExists { kind: "network", name: name() });
     }
 
-    /// Removes a network at a user's request. The network is deleted immediately, or the request fails if it is in use.
-    pub(super) fn withdraw_network(&mut self, id: NetworkId) -> Result<(), ApplyError> {
-        let network = self.state.networks.get(&id).filter(|network| network.spec.name != BRIDGE).cloned();
-        let network = network.ok_or_else(|| ApplyError::NotFound { kind: "network", name: id.to_string() })?;
-        let name = network.spec.name.clone();
-        if let Some(stack) = network.spec.stack {
-            return Err(ApplyError::OwnedByStack { network: name, stack });
-        }
-        let users = self.users_of_network(&network);
-        if !users.is_empty() {
-            return Err(ApplyError::NetworkInUse { network: name, users: users.join(", ") });
-        }
-        self.remove_network(id, network.meta.version)
+    if let Some(other) = draft.state.networks.values().find(|other| spec.ingress && other.spec.ingress) {
+        return Err(ApplyError::AlreadyExists { kind: "ingress network", name: other.spec.name.clone() });
     }
 
-    /// Describes the services and containers that use the network, including services that would use it again after a
-    /// rollback.
-    fn users_of_network(&self, network: &Network) -> Vec<String> {
-        let is_on = |mode: &NetworkMode| {
-            let mut attachments = mode.attachments().iter();
-            attachments.any(|on| on.network == network.spec.name && !on.local)
-        };
-        let service = |service: &Service| {
-            let name = &service.spec.name;
-            let mut tasks = self.state.tasks_of(service.id).filter(|task| !task.status.state.is_terminal());
-            if is_on(&service.spec.network) || tasks.any(|task| is_on(&task.spec.network)) {
-                return Some(format!("service {name}"));
-            }
-            let previous = service.specs().find(|earlier| is_on(&earlier.network));
-            previous.map(|_| format!("service {name}, which was on it before its last update and can be rolled back"))
-        };
+    // Any node may attach to the network later, so check all of them. Macvlan and ipvlan may overlap.
+    objects::check_node_overlap(&draft.state, spec, |_| !spec.bypasses_host())?;
+    stack::apply_network(draft, spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
+}
 
-        let containers = |node: &Node| {
-            let on = node.description.attached.iter().filter(|attached| attached.network == network.id);
-            let name = node.name();
-            on.filter_map(|attached| Some(format!("container {} on node {name}", attached.names.first()?)))
-                .collect::<Vec<_>>()
-        };
-
-        let nodes = self.state.nodes.values().filter(|node| !self.state.has_left(node));
-        self.state.services.values().filter_map(service).chain(nodes.flat_map(containers)).collect()
+/// Removes a network at a user's request. The network is deleted immediately, or the request fails if it is in use.
+pub(super) fn withdraw_network(draft: &mut Draft, id: NetworkId) -> Result<(), ApplyError> {
+    let network = draft.state.networks.get(&id).filter(|network| network.spec.name != BRIDGE).cloned();
+    let network = network.ok_or_else(|| ApplyError::NotFound { kind: "network", name: id.to_string() })?;
+    let name = network.spec.name.clone();
+    if let Some(stack) = network.spec.stack {
+        return Err(ApplyError::OwnedByStack { network: name, stack });
     }
+    let users = users_of_network(&draft.state, &network);
+    if !users.is_empty() {
+        return Err(ApplyError::NetworkInUse { network: name, users: users.join(", ") });
+    }
+    objects::remove_network(draft, id, network.meta.version)
+}
+
+/// Describes the services and containers that use the network, including services that would use it again after a
+/// rollback.
+fn users_of_network(state: &State, network: &Network) -> Vec<String> {
+    let is_on = |mode: &NetworkMode| {
+        let mut attachments = mode.attachments().iter();
+        attachments.any(|on| on.network == network.spec.name && !on.local)
+    };
+    let service = |service: &Service| {
+        let name = &service.spec.name;
+        let mut tasks = state.tasks_of(service.id).filter(|task| !task.status.state.is_terminal());
+        if is_on(&service.spec.network) || tasks.any(|task| is_on(&task.spec.network)) {
+            return Some(format!("service {name}"));
+        }
+        let previous = service.specs().find(|earlier| is_on(&earlier.network));
+        previous.map(|_| format!("service {name}, which was on it before its last update and can be rolled back"))
+    };
+
+    let containers = |node: &Node| {
+        let on = node.description.attached.iter().filter(|attached| attached.network == network.id);
+        let name = node.name();
+        on.filter_map(|attached| Some(format!("container {} on node {name}", attached.names.first()?)))
+            .collect::<Vec<_>>()
+    };
+
+    let nodes = state.nodes.values().filter(|node| !state.has_left(node));
+    state.services.values().filter_map(service).chain(nodes.flat_map(containers)).collect()
 }

@@ -7,55 +7,53 @@ use model::{Service, ServiceSpec};
 use super::conflicts::fixed_addresses;
 use super::second_copies::check_orphan;
 use super::traffic::can_hand_over;
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, objects};
 use crate::state::State;
 use crate::state::running::is_running_migration;
 
-impl Draft<'_> {
-    /// Retires the orphans of a stack that are pruned, and checks that the others can stay. `before` is the state
-    /// before `specs` were applied.
-    pub(super) fn settle_orphans(
-        &mut self,
-        before: &State,
-        stack: &str,
-        specs: &[ServiceSpec],
-        is_pruned: impl Fn(&ServiceSpec) -> bool,
-    ) -> Result<(), ApplyError> {
-        let names = BTreeSet::from_iter(specs.iter().map(|spec| &spec.name));
-        let members = self.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
-        let (declared, orphans): (Vec<_>, Vec<_>) = members.partition(|service| names.contains(&service.spec.name));
+/// Retires the orphans of a stack that are pruned, and checks that the others can stay. `before` is the state
+/// before `specs` were applied.
+pub(super) fn settle_orphans(
+    draft: &mut Draft,
+    before: &State,
+    stack: &str,
+    specs: &[ServiceSpec],
+    is_pruned: impl Fn(&ServiceSpec) -> bool,
+) -> Result<(), ApplyError> {
+    let names = BTreeSet::from_iter(specs.iter().map(|spec| &spec.name));
+    let members = draft.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
+    let (declared, orphans): (Vec<_>, Vec<_>) = members.partition(|service| names.contains(&service.spec.name));
 
-        let mut added = declared.iter().filter(|service| !before.services.contains_key(&service.id));
-        let adds_migration = added.any(|service| self.state.is_one_off(service) && !service.is_scheduled());
+    let mut added = declared.iter().filter(|service| !before.services.contains_key(&service.id));
+    let adds_migration = added.any(|service| draft.state.is_one_off(service) && !service.is_scheduled());
 
-        for orphan in orphans {
-            // The file still has a service that has become a sidecar or an init step, and it must not run twice.
-            let has_joined = |spec: &ServiceSpec| {
-                spec.is_swarm() == orphan.spec.is_swarm() && spec.group.member(orphan.spec.key()).is_some()
-            };
-            let prune = is_pruned(&orphan.spec) || specs.iter().any(has_joined);
-            if prune || adds_migration {
-                check_not_migrating(before, &orphan)?;
-            }
-            if !prune && !orphan.retiring {
-                declared.iter().try_for_each(|service| check_orphan(before, &orphan, service))?;
-                continue;
-            }
-
-            // Nothing is served by a job, or by a service that has not started, and neither may start now.
-            let retiring = orphan.spec.is_swarm()
-                && !before.is_one_off(&orphan)
-                && (orphan.has_started() || orphan.has_new_target())
-                && specs.iter().any(ServiceSpec::is_swarm)
-                && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
-            let after = Service { retiring, removing: !retiring, ..orphan.clone() };
-            if after != orphan {
-                self.put_service(after);
-            }
+    for orphan in orphans {
+        // The file still has a service that has become a sidecar or an init step, and it must not run twice.
+        let has_joined = |spec: &ServiceSpec| {
+            spec.is_swarm() == orphan.spec.is_swarm() && spec.group.member(orphan.spec.key()).is_some()
+        };
+        let prune = is_pruned(&orphan.spec) || specs.iter().any(has_joined);
+        if prune || adds_migration {
+            check_not_migrating(before, &orphan)?;
+        }
+        if !prune && !orphan.retiring {
+            declared.iter().try_for_each(|service| check_orphan(before, &orphan, service))?;
+            continue;
         }
 
-        Ok(())
+        // Nothing is served by a job, or by a service that has not started, and neither may start now.
+        let retiring = orphan.spec.is_swarm()
+            && !before.is_one_off(&orphan)
+            && (orphan.has_started() || orphan.has_new_target())
+            && specs.iter().any(ServiceSpec::is_swarm)
+            && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
+        let after = Service { retiring, removing: !retiring, ..orphan.clone() };
+        if after != orphan {
+            objects::put_service(draft, after);
+        }
     }
+
+    Ok(())
 }
 
 /// Rejects the removal or replacement of a stack's running migration.

@@ -6,47 +6,43 @@ use model::{Service, ServiceId, ServiceSpec};
 use super::Draft;
 use crate::state::{Event, PullCredentials, State};
 
-impl Draft<'_> {
-    /// Replaces the credentials that the named service has for the same registry from the same role.
-    pub(super) fn set_pull_credentials(&mut self, before: &State, name: &str, mut new: PullCredentials) {
-        let Some(service) = self.state.service_named(name) else { return };
-        let id = service.id;
+/// Replaces the credentials that the named service has for the same registry from the same role.
+pub(super) fn set_pull_credentials(draft: &mut Draft, before: &State, name: &str, mut new: PullCredentials) {
+    let Some(service) = draft.state.service_named(name) else { return };
+    let id = service.id;
 
-        let mut stored = self.state.pull_credentials.get(&id).cloned().unwrap_or_default();
-        if let Some(index) =
-            stored.iter().position(|it| it.registry == new.registry && it.by_deployer == new.by_deployer)
-        {
-            new.admin_images = stored.remove(index).admin_images;
-        }
-
-        // An admin who only refreshes the credentials does not approve the image that a deployer has set.
-        if !new.by_deployer {
-            let is_new = |image: &&str| before.services.get(&id).is_none_or(|old| !runs(&old.spec, image));
-            new.admin_images.extend(service.spec.container_images().filter(is_new).map(str::to_owned));
-        }
-
-        stored.insert(0, new);
-        if self.state.pull_credentials.get(&id) != Some(&stored) {
-            self.state.pull_credentials.insert(id, stored);
-            self.events.insert(Event::Service(id));
-        }
+    let mut stored = draft.state.pull_credentials.get(&id).cloned().unwrap_or_default();
+    if let Some(index) = stored.iter().position(|it| it.registry == new.registry && it.by_deployer == new.by_deployer) {
+        new.admin_images = stored.remove(index).admin_images;
     }
 
-    /// Updates the credentials of the changed services to their revisions.
-    pub(super) fn sync_pull_credentials(&mut self) {
-        for event in &self.events {
-            if let Event::Service(id) = event {
-                sync(&mut self.state, *id);
-            }
-        }
+    // An admin who only refreshes the credentials does not approve the image that a deployer has set.
+    if !new.by_deployer {
+        let is_new = |image: &&str| before.services.get(&id).is_none_or(|old| !runs(&old.spec, image));
+        new.admin_images.extend(service.spec.container_images().filter(is_new).map(str::to_owned));
     }
 
-    /// Updates the credentials of a stack's services to its releases.
-    pub(super) fn sync_pull_credentials_of_stack(&mut self, stack: &str) {
-        let services = Vec::from_iter(self.state.services_of_stack(stack).map(|service| service.id));
-        for id in services {
-            sync(&mut self.state, id);
+    stored.insert(0, new);
+    if draft.state.pull_credentials.get(&id) != Some(&stored) {
+        draft.state.pull_credentials.insert(id, stored);
+        draft.events.insert(Event::Service(id));
+    }
+}
+
+/// Updates the credentials of the changed services to their revisions.
+pub(super) fn sync_pull_credentials(draft: &mut Draft) {
+    for event in &draft.events {
+        if let Event::Service(id) = event {
+            sync(&mut draft.state, *id);
         }
+    }
+}
+
+/// Updates the credentials of a stack's services to its releases.
+pub(super) fn sync_pull_credentials_of_stack(draft: &mut Draft, stack: &str) {
+    let services = Vec::from_iter(draft.state.services_of_stack(stack).map(|service| service.id));
+    for id in services {
+        sync(&mut draft.state, id);
     }
 }
 

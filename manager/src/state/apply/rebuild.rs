@@ -8,7 +8,7 @@ use model::{
     RepositoryId, RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
 };
 
-use super::{ApplyError, Draft, lost_migrations, schedules, survivors};
+use super::{ApplyError, Draft, cluster, lost_migrations, one_off, schedules, survivors, tasks};
 use crate::state::State;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild, is_backup_of, pinned_volumes};
@@ -43,10 +43,9 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
         return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
-    let version = saved.version + 1;
-    let mut draft = Draft { state: saved.clone(), now, actor: "", events: BTreeSet::new(), version, newest_task: None };
-    saved.services.values().for_each(|service| draft.carry_over(service, node));
-    draft.withdraw_one_offs(|_| true);
+    let mut draft = Draft::new(saved, now, "");
+    saved.services.values().for_each(|service| carry_over(&mut draft, service, node));
+    one_off::withdraw_one_offs(&mut draft, |_| true);
     // The nodes keep their settings, even if they stood in for those of an earlier rebuild.
     draft.state.backups.rebuild = None;
     for old in saved.nodes.keys() {
@@ -54,11 +53,11 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
             it.spec.role = NodeRole::Worker;
             it.manager = None;
         });
-        draft.remove_node(*old, true)?;
+        cluster::remove_node(&mut draft, *old, true)?;
     }
 
     let mut state = State {
-        version,
+        version: draft.version,
         // This keeps the firewall rules of the old nodes for their successors.
         cluster: Some(Arc::new(Cluster { id, identity, removed: BTreeMap::new(), ..cluster.clone() })),
         volumes: Default::default(),
@@ -95,31 +94,32 @@ fn note_former_members(saved: &State, plan: &mut Rebuild) {
     );
 }
 
-impl Draft<'_> {
-    /// Skips the missed runs of a schedule, and moves a project to `node`. Finished tasks stay finished.
-    fn carry_over(&mut self, service: &Service, node: NodeId) {
-        let mut next = service.clone();
-        if next.is_scheduled() {
-            schedules::mark_handled(&mut next.runs, self.now, true);
-        }
-        next.spec.placement.node = next.spec.placement.node.and(Some(node));
-        self.state.put_service(next);
+/// Skips the missed runs of a schedule, and moves a project to `node`. Finished tasks stay finished.
+fn carry_over(draft: &mut Draft, service: &Service, node: NodeId) {
+    let mut next = service.clone();
+    if next.is_scheduled() {
+        schedules::mark_handled(&mut next.runs, draft.now, true);
+    }
+    next.spec.placement.node = next.spec.placement.node.and(Some(node));
+    draft.state.put_service(next);
 
-        // The orchestrator does not replace the containers of a project without a restart policy.
-        let tasks = self.state.tasks_of(service.id).filter(|task| task.is_compose_container() && task.is_live());
-        let unfinished = tasks.filter(|task| task.run.is_none() && !task.status.state.is_terminal());
-        for task in Vec::from_iter(unfinished.cloned()) {
-            self.state.drop_task(task.id);
-            self.put_task(Task {
+    // The orchestrator does not replace the containers of a project without a restart policy.
+    let tasks = draft.state.tasks_of(service.id).filter(|task| task.is_compose_container() && task.is_live());
+    let unfinished = tasks.filter(|task| task.run.is_none() && !task.status.state.is_terminal());
+    for task in Vec::from_iter(unfinished.cloned()) {
+        draft.state.drop_task(task.id);
+        tasks::put_task(
+            draft,
+            Task {
                 node: None,
                 pinned_node: task.pinned_node.and(Some(node)),
                 desired: TaskState::Ready,
                 intent: RunRequest { stopped: task.is_down(), restarts: 0 },
                 predecessor: None,
-                status: TaskStatus { state: TaskState::Pending, at: self.now, ..TaskStatus::default() },
+                status: TaskStatus { state: TaskState::Pending, at: draft.now, ..TaskStatus::default() },
                 ..task
-            });
-        }
+            },
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{Release, ReleaseStatus, SecretId, Service, ServiceSpec, Timestamp};
 
 use super::services::with_rollback_error;
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, pull_credentials, rollback};
 use crate::state::{ApplyStack, Event, State, Verdict, size};
 
 /// Number of releases retained per stack, including the current one.
@@ -22,126 +22,129 @@ pub(super) enum Origin<'a> {
     Rollback(u64),
 }
 
-impl Draft<'_> {
-    /// Records the stack's current specs as a new release, unless the change from `before` only repeats the last one.
-    /// Projects created by `orca up` have no releases, because their Compose files are the source of truth.
-    pub(super) fn record_release(&mut self, before: &State, stack: &str, origin: Origin<'_>, keep_replicas: &[String]) {
-        let members = Vec::from_iter(self.state.services_of_stack(stack).filter(|it| !it.removing && !it.retiring));
-        if !members.iter().any(|service| service.spec.is_swarm()) {
-            return;
-        }
-
-        let mut releases = self.state.releases.get(stack).cloned().unwrap_or_default();
-        let is_continued = |last: &Arc<Release>| last.is_partial && last.failure.is_none();
-        let continued = releases.back().is_some_and(is_continued).then(|| releases.pop_back()).flatten();
-
-        let services = Vec::from_iter(members.iter().filter_map(|service| snapshot(&self.state, service, origin)));
-        let networks = self.state.networks.values().map(|network| &network.spec);
-        let release = Release {
-            stack: stack.to_owned(),
-            number: continued.as_ref().map_or(releases.back().map_or(1, |last| last.number + 1), |it| it.number),
-            at: self.now,
-            actor: self.actor.to_owned(),
-            rollback_of: if let Origin::Rollback(number) = origin { number } else { 0 },
-            secrets: own_secrets(&self.state, stack, &services),
-            services,
-            networks: networks.filter(|spec| spec.stack.as_deref() == Some(stack)).cloned().collect(),
-            keep_replicas: keep_replicas.to_vec(),
-            is_partial: matches!(origin, Origin::Deployment(apply) if !apply.deferred.is_empty()),
-            ..Release::default()
-        };
-
-        // The file of the last release can still start a rollout, if `service update` has come in between.
-        let is_at_rest =
-            |it: &&Service| before.services.get(&it.id).is_some_and(|old| old.spec_version == it.spec_version);
-        let is_repeated = |last: &Arc<Release>| {
-            matches!(last.status, ReleaseStatus::Running | ReleaseStatus::Succeeded)
-                && last.failure.is_none()
-                && last.keep_replicas == release.keep_replicas
-                && with_failure_actions(last, &release).is_equivalent_to(&release)
-        };
-        if continued.is_none() && members.iter().all(is_at_rest) && releases.back().is_some_and(is_repeated) {
-            if let Some(last) = releases.back_mut().filter(|last| !last.is_equivalent_to(&release)) {
-                *last = Arc::new(with_failure_actions(last, &release));
-                self.state.releases.insert(stack.to_owned(), releases);
-            }
-            return;
-        }
-
-        if let Some(last) = releases.back_mut().filter(|last| last.status == ReleaseStatus::Running) {
-            Arc::make_mut(last).status = ReleaseStatus::Replaced;
-        }
-        let retained = (RELEASES_MAX_BYTES / size::of_release(&release).max(1)).clamp(2, MAX_RELEASES);
-        releases.push_back(Arc::new(release));
-        while releases.len() > retained {
-            // Failed releases must not push out the last one that worked.
-            let is_last_good = releases.iter().rposition(|release| release.has_succeeded()) == Some(0);
-            releases.remove(usize::from(is_last_good));
-        }
-
-        self.state.releases.insert(stack.to_owned(), releases);
-        self.announce_release(stack);
-        self.sync_pull_credentials_of_stack(stack);
+/// Records the stack's current specs as a new release, unless the change from `before` only repeats the last one.
+/// Projects created by `orca up` have no releases, because their Compose files are the source of truth.
+pub(super) fn record_release(
+    draft: &mut Draft,
+    before: &State,
+    stack: &str,
+    origin: Origin<'_>,
+    keep_replicas: &[String],
+) {
+    let members = Vec::from_iter(draft.state.services_of_stack(stack).filter(|it| !it.removing && !it.retiring));
+    if !members.iter().any(|service| service.spec.is_swarm()) {
+        return;
     }
 
-    pub(super) fn settle_release(
-        &mut self,
-        stack: &str,
-        number: u64,
-        at: Timestamp,
-        verdict: &Verdict,
-    ) -> Result<(), ApplyError> {
-        let is_open = |it: &&Release| {
-            it.status == ReleaseStatus::Running || it.status == ReleaseStatus::Paused && *verdict == Verdict::Succeeded
-        };
-        let newest = self.state.newest_release(stack).filter(|it| it.number == number && it.at == at).filter(is_open);
-        let Some(mut release) = newest.cloned() else { return Ok(()) };
+    let mut releases = draft.state.releases.get(stack).cloned().unwrap_or_default();
+    let is_continued = |last: &Arc<Release>| last.is_partial && last.failure.is_none();
+    let continued = releases.back().is_some_and(is_continued).then(|| releases.pop_back()).flatten();
 
-        let had_failed = release.failure.is_some();
-        (release.status, release.failure) = match verdict {
-            Verdict::Failing(failure) => (ReleaseStatus::Running, Some(failure.clone())),
-            Verdict::Succeeded => (ReleaseStatus::Succeeded, None),
-            Verdict::Replaced => (ReleaseStatus::Replaced, None),
-            Verdict::Paused(failure) => (ReleaseStatus::Paused, Some(failure.clone())),
-            Verdict::RollBack { failure, kept, ids } => {
-                let backup = self.state.clone();
-                match self.undo_release(stack, failure, kept, *ids) {
-                    Ok(()) => {
-                        let kept = Vec::from_iter(kept.iter().filter_map(|id| self.state.services.get(id)));
-                        release.kept = kept.iter().map(|service| service.spec.name.clone()).collect();
+    let services = Vec::from_iter(members.iter().filter_map(|service| snapshot(&draft.state, service, origin)));
+    let networks = draft.state.networks.values().map(|network| &network.spec);
+    let release = Release {
+        stack: stack.to_owned(),
+        number: continued.as_ref().map_or(releases.back().map_or(1, |last| last.number + 1), |it| it.number),
+        at: draft.now,
+        actor: draft.actor.clone(),
+        rollback_of: if let Origin::Rollback(number) = origin { number } else { 0 },
+        secrets: own_secrets(&draft.state, stack, &services),
+        services,
+        networks: networks.filter(|spec| spec.stack.as_deref() == Some(stack)).cloned().collect(),
+        keep_replicas: keep_replicas.to_vec(),
+        is_partial: matches!(origin, Origin::Deployment(apply) if !apply.deferred.is_empty()),
+        ..Release::default()
+    };
 
-                        let works = kept.iter().all(|it| !it.is_paused());
-                        (if works { ReleaseStatus::RolledBack } else { ReleaseStatus::Paused }, Some(failure.clone()))
-                    }
-                    // The managers have no caller to return the error to.
-                    Err(error) => {
-                        self.state = backup;
-                        (ReleaseStatus::Paused, Some(with_rollback_error(failure, &error)))
-                    }
+    // The file of the last release can still start a rollout, if `service update` has come in between.
+    let is_at_rest = |it: &&Service| before.services.get(&it.id).is_some_and(|old| old.spec_version == it.spec_version);
+    let is_repeated = |last: &Arc<Release>| {
+        matches!(last.status, ReleaseStatus::Running | ReleaseStatus::Succeeded)
+            && last.failure.is_none()
+            && last.keep_replicas == release.keep_replicas
+            && with_failure_actions(last, &release).is_equivalent_to(&release)
+    };
+    if continued.is_none() && members.iter().all(is_at_rest) && releases.back().is_some_and(is_repeated) {
+        if let Some(last) = releases.back_mut().filter(|last| !last.is_equivalent_to(&release)) {
+            *last = Arc::new(with_failure_actions(last, &release));
+            draft.state.releases.insert(stack.to_owned(), releases);
+        }
+        return;
+    }
+
+    if let Some(last) = releases.back_mut().filter(|last| last.status == ReleaseStatus::Running) {
+        Arc::make_mut(last).status = ReleaseStatus::Replaced;
+    }
+    let retained = (RELEASES_MAX_BYTES / size::of_release(&release).max(1)).clamp(2, MAX_RELEASES);
+    releases.push_back(Arc::new(release));
+    while releases.len() > retained {
+        // Failed releases must not push out the last one that worked.
+        let is_last_good = releases.iter().rposition(|release| release.has_succeeded()) == Some(0);
+        releases.remove(usize::from(is_last_good));
+    }
+
+    draft.state.releases.insert(stack.to_owned(), releases);
+    announce_release(draft, stack);
+    pull_credentials::sync_pull_credentials_of_stack(draft, stack);
+}
+
+pub(super) fn settle_release(
+    draft: &mut Draft,
+    stack: &str,
+    number: u64,
+    at: Timestamp,
+    verdict: &Verdict,
+) -> Result<(), ApplyError> {
+    let is_open = |it: &&Release| {
+        it.status == ReleaseStatus::Running || it.status == ReleaseStatus::Paused && *verdict == Verdict::Succeeded
+    };
+    let newest = draft.state.newest_release(stack).filter(|it| it.number == number && it.at == at).filter(is_open);
+    let Some(mut release) = newest.cloned() else { return Ok(()) };
+
+    let had_failed = release.failure.is_some();
+    (release.status, release.failure) = match verdict {
+        Verdict::Failing(failure) => (ReleaseStatus::Running, Some(failure.clone())),
+        Verdict::Succeeded => (ReleaseStatus::Succeeded, None),
+        Verdict::Replaced => (ReleaseStatus::Replaced, None),
+        Verdict::Paused(failure) => (ReleaseStatus::Paused, Some(failure.clone())),
+        Verdict::RollBack { failure, kept, ids } => {
+            let backup = draft.state.clone();
+            match rollback::undo_release(draft, stack, failure, kept, *ids) {
+                Ok(()) => {
+                    let kept = Vec::from_iter(kept.iter().filter_map(|id| draft.state.services.get(id)));
+                    release.kept = kept.iter().map(|service| service.spec.name.clone()).collect();
+
+                    let works = kept.iter().all(|it| !it.is_paused());
+                    (if works { ReleaseStatus::RolledBack } else { ReleaseStatus::Paused }, Some(failure.clone()))
+                }
+                // The managers have no caller to return the error to.
+                Err(error) => {
+                    draft.state = backup;
+                    (ReleaseStatus::Paused, Some(with_rollback_error(failure, &error)))
                 }
             }
-        };
+        }
+    };
 
-        if !had_failed && release.failure.is_some() {
-            release.failed_at = self.now;
-        }
-        if let Some(newest) = self.state.releases.get_mut(stack).and_then(|releases| releases.back_mut()) {
-            *newest = Arc::new(release);
-        }
-        self.announce_release(stack);
-        Ok(())
+    if !had_failed && release.failure.is_some() {
+        release.failed_at = draft.now;
     }
-
-    /// Emits an event for one of the stack's services. Releases have no event type, and an entry needs an event.
-    fn announce_release(&mut self, stack: &str) {
-        self.events.extend(self.state.services_of_stack(stack).next().map(|service| Event::Service(service.id)));
+    if let Some(newest) = draft.state.releases.get_mut(stack).and_then(|releases| releases.back_mut()) {
+        *newest = Arc::new(release);
     }
+    announce_release(draft, stack);
+    Ok(())
+}
 
-    /// Deletes a stack's releases once it has no services left.
-    pub(super) fn delete_releases_if_empty(&mut self, stack: &str) {
-        if self.state.services_of_stack(stack).next().is_none() {
-            self.state.releases.remove(stack);
-        }
+/// Emits an event for one of the stack's services. Releases have no event type, and an entry needs an event.
+fn announce_release(draft: &mut Draft, stack: &str) {
+    draft.events.extend(draft.state.services_of_stack(stack).next().map(|service| Event::Service(service.id)));
+}
+
+/// Deletes a stack's releases once it has no services left.
+pub(super) fn delete_releases_if_empty(draft: &mut Draft, stack: &str) {
+    if draft.state.services_of_stack(stack).next().is_none() {
+        draft.state.releases.remove(stack);
     }
 }
 

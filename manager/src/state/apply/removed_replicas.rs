@@ -7,51 +7,48 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Node, NodeDescription, RemovedReplica, Service, ServiceId, ServiceSpec, Task};
 
-use super::Draft;
-use crate::state::IdSource;
+use super::{Draft, cluster};
+use crate::state::{IdSource, State};
 
-impl Draft<'_> {
-    /// Returns an ID that no service has.
-    pub(super) fn unused_service_id(&self, ids: &mut IdSource) -> ServiceId {
-        ServiceId::from_random(ids.next_unused(|bits| self.state.services.contains_key(&ServiceId::from_random(bits))))
+/// Returns an ID that no service has.
+pub(super) fn unused_service_id(state: &State, ids: &mut IdSource) -> ServiceId {
+    ServiceId::from_random(ids.next_unused(|bits| state.services.contains_key(&ServiceId::from_random(bits))))
+}
+
+/// Builds a new service. It gets the ID `fresh`, unless it brings back one that has left anonymous volumes.
+pub(super) fn new_service(draft: &Draft, fresh: ServiceId, spec: ServiceSpec, create_only: bool) -> Service {
+    let former = draft.state.removed_with_volumes(&spec);
+
+    let service = Service::new(former.unwrap_or(fresh), draft.new_meta(), spec, create_only);
+    Service { anonymous_volume_since: former.map(|_| service.spec_version), ..service }
+}
+
+/// Records on their nodes where the replicas of a service that is being removed have anonymous volumes.
+pub(super) fn remember_replicas(draft: &mut Draft, service: &Service) {
+    let Some(stack) = service.spec.owning_stack().filter(|_| service.has_anonymous_volume()) else { return };
+
+    let has_data = |task: &&Task| task.is_replica && task.status.has_anonymous_volume && task.status.has_run();
+    let mut tasks = Vec::from_iter(draft.state.tasks_of(service.id).filter(has_data));
+    tasks.sort_by_key(|task| task.meta.created_at);
+    let latest = BTreeMap::from_iter(tasks.iter().filter_map(|task| Some((task.slot_key(), (task.slot, task.node?)))));
+
+    let slots = BTreeSet::from_iter(latest.values().map(|(slot, _)| *slot));
+    let mut changed = Vec::new();
+    for node in draft.state.nodes.values() {
+        let mut removed_replicas = node.removed_replicas.clone();
+        removed_replicas.retain(|earlier| earlier.service != service.id || !slots.contains(&earlier.slot));
+
+        for (slot, _) in latest.values().filter(|(_, home)| *home == node.id) {
+            let name = service.spec.name.clone();
+            removed_replicas.insert(RemovedReplica { service: service.id, stack: stack.into(), name, slot: *slot });
+        }
+        if removed_replicas != node.removed_replicas {
+            changed.push(Node { removed_replicas, ..node.clone() });
+        }
     }
 
-    /// Builds a new service. It gets the ID `fresh`, unless it brings back one that has left anonymous volumes.
-    pub(super) fn new_service(&self, fresh: ServiceId, spec: ServiceSpec, create_only: bool) -> Service {
-        let former = self.state.removed_with_volumes(&spec);
-
-        let service = Service::new(former.unwrap_or(fresh), self.new_meta(), spec, create_only);
-        Service { anonymous_volume_since: former.map(|_| service.spec_version), ..service }
-    }
-
-    /// Records on their nodes where the replicas of a service that is being removed have anonymous volumes.
-    pub(super) fn remember_replicas(&mut self, service: &Service) {
-        let Some(stack) = service.spec.owning_stack().filter(|_| service.has_anonymous_volume()) else { return };
-
-        let has_data = |task: &&Task| task.is_replica && task.status.has_anonymous_volume && task.status.has_run();
-        let mut tasks = Vec::from_iter(self.state.tasks_of(service.id).filter(has_data));
-        tasks.sort_by_key(|task| task.meta.created_at);
-        let latest =
-            BTreeMap::from_iter(tasks.iter().filter_map(|task| Some((task.slot_key(), (task.slot, task.node?)))));
-
-        let slots = BTreeSet::from_iter(latest.values().map(|(slot, _)| *slot));
-        let mut changed = Vec::new();
-        for node in self.state.nodes.values() {
-            let mut removed_replicas = node.removed_replicas.clone();
-            removed_replicas.retain(|earlier| earlier.service != service.id || !slots.contains(&earlier.slot));
-
-            for (slot, _) in latest.values().filter(|(_, home)| *home == node.id) {
-                let name = service.spec.name.clone();
-                removed_replicas.insert(RemovedReplica { service: service.id, stack: stack.into(), name, slot: *slot });
-            }
-            if removed_replicas != node.removed_replicas {
-                changed.push(Node { removed_replicas, ..node.clone() });
-            }
-        }
-
-        for node in changed {
-            self.put_node(node);
-        }
+    for node in changed {
+        cluster::put_node(draft, node);
     }
 }
 

@@ -4,6 +4,7 @@
 use model::ServiceSpec;
 
 use super::{ApplyError, Draft};
+use crate::state::State;
 
 /// Maximum replicas of one service, or completions of one job.
 pub(super) const SERVICE_MAX: u32 = 100_000;
@@ -24,30 +25,24 @@ pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), ApplyError> {
     }
 }
 
-impl Draft<'_> {
-    /// Runs `change` and returns an error if it raises the cluster's total replicas above the limit. `specs` are the
-    /// service specs that the change creates or updates.
-    pub(super) fn within_cluster_limit<'a>(
-        &mut self,
-        specs: impl IntoIterator<Item = &'a ServiceSpec>,
-        change: impl FnOnce(&mut Self) -> Result<(), ApplyError>,
-    ) -> Result<(), ApplyError> {
-        if sum(specs.into_iter()) <= SKIP_COUNT_MAX {
-            return change(self);
-        }
-        let before = self.total_replicas();
-        change(self)?;
-        let total = self.total_replicas();
-        if total > CLUSTER_MAX.max(before) {
-            Err(ApplyError::ClusterFull { total, limit: CLUSTER_MAX })
-        } else {
-            Ok(())
-        }
+/// Runs `change` and returns an error if it raises the cluster's total replicas above the limit. `specs` are the
+/// service specs that the change creates or updates.
+pub(super) fn within_cluster_limit<'a>(
+    draft: &mut Draft,
+    specs: impl IntoIterator<Item = &'a ServiceSpec>,
+    change: impl FnOnce(&mut Draft) -> Result<(), ApplyError>,
+) -> Result<(), ApplyError> {
+    if sum(specs.into_iter()) <= SKIP_COUNT_MAX {
+        return change(draft);
     }
+    let before = total_replicas(&draft.state);
+    change(draft)?;
+    let total = total_replicas(&draft.state);
+    if total > CLUSTER_MAX.max(before) { Err(ApplyError::ClusterFull { total, limit: CLUSTER_MAX }) } else { Ok(()) }
+}
 
-    fn total_replicas(&self) -> u64 {
-        sum(self.state.services.values().filter(|service| !service.removing).map(|service| &service.spec))
-    }
+fn total_replicas(state: &State) -> u64 {
+    sum(state.services.values().filter(|service| !service.removing).map(|service| &service.spec))
 }
 
 #[cfg(test)]

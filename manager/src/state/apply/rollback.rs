@@ -11,9 +11,12 @@ use super::needs::Cause;
 use super::orphans::{check_not_migrating, is_in_the_way};
 use super::releases::Origin;
 use super::services::keep_protection_of_volumes;
-use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
-use super::{ApplyError, Draft};
-use crate::state::{IdSource, Recreate, State, is_same_revision};
+use super::stack::{ChangedObjects, keep_replicas, recreation};
+use super::{
+    ApplyError, Draft, backend_cas, conflicts, needs, objects, releases, removed_replicas, revisions, routes, secrets,
+    services, stack, stack_label, validate_stack,
+};
+use crate::state::{IdSource, Recreate, State, check_owner, is_same_revision};
 
 /// One rollback of a stack.
 struct Rollback<'a> {
@@ -24,229 +27,234 @@ struct Rollback<'a> {
     kept: &'a [ServiceId],
 }
 
-impl Draft<'_> {
-    pub(super) fn rollback_stack(
-        &mut self,
-        stack: &str,
-        number: u64,
-        secrets: RollbackSecrets,
-        ids: IdSource,
-    ) -> Result<(), ApplyError> {
-        let before = self.state.clone();
-        let release = before.releases_of(stack).find(|release| release.number == number);
-        let release = release.ok_or_else(|| ApplyError::NoRelease { stack: stack.to_owned(), release: number })?;
+pub(super) fn rollback_stack(
+    draft: &mut Draft,
+    stack: &str,
+    number: u64,
+    secrets: RollbackSecrets,
+    ids: IdSource,
+) -> Result<(), ApplyError> {
+    let before = draft.state.clone();
+    let release = before.releases_of(stack).find(|release| release.number == number);
+    let release = release.ok_or_else(|| ApplyError::NoRelease { stack: stack.to_owned(), release: number })?;
 
-        // After a rollback, the release before the restored one is a second step back.
-        let is_rolled_back = before.newest_release(stack).is_some_and(|newest| newest.rollback_of > 0);
-        let previous = if is_rolled_back { before.last_good_release(stack) } else { before.rollback_target(stack) };
-        if secrets == RollbackSecrets::Auto && previous.is_none_or(|it| it.number > number) {
-            check_keeps_secrets(&before, release)?;
+    // After a rollback, the release before the restored one is a second step back.
+    let is_rolled_back = before.newest_release(stack).is_some_and(|newest| newest.rollback_of > 0);
+    let previous = if is_rolled_back { before.last_good_release(stack) } else { before.rollback_target(stack) };
+    if secrets == RollbackSecrets::Auto && previous.is_none_or(|it| it.number > number) {
+        check_keeps_secrets(&before, release)?;
+    }
+    restore_secrets(draft, release, secrets);
+
+    restore_release(draft, &Rollback { release, failure: None, kept: &[] }, ids)?;
+    let scaled = before.newest_release(stack).map_or(&[][..], |newest| &newest.keep_replicas);
+    releases::record_release(draft, &before, stack, Origin::Rollback(number), scaled);
+    Ok(())
+}
+
+/// Returns the stack to the last release that succeeded, except for the `kept` services.
+pub(super) fn undo_release(
+    draft: &mut Draft,
+    stack: &str,
+    failure: &ErrorText,
+    kept: &[ServiceId],
+    ids: IdSource,
+) -> Result<(), ApplyError> {
+    let before = draft.state.clone();
+    let release = before.last_good_release(stack);
+    let release = release.ok_or_else(|| ApplyError::NoRelease { stack: stack.to_owned(), release: 0 })?;
+
+    restore_secrets(draft, release, RollbackSecrets::Restore);
+    restore_release(draft, &Rollback { release, failure: Some(failure), kept }, ids)
+}
+
+/// Gives each name the secret that it had in `release`, if that is still stored. A project's bind-mounted
+/// files return with every `policy`.
+fn restore_secrets(draft: &mut Draft, release: &Release, policy: RollbackSecrets) {
+    let returns = |secret: &&Secret| policy != RollbackSecrets::Keep || secret.spec.is_project_file();
+    for restored in Vec::from_iter(changed_secrets(&draft.state, release).filter(returns).cloned()) {
+        if let Some(current) = draft.state.secret_named(&restored.spec.name).cloned() {
+            secrets::put_secret(draft, Secret { meta: draft.updated_meta(current.meta), superseded: true, ..current });
         }
-        self.restore_secrets(release, secrets);
+        secrets::put_secret(draft, Secret { meta: draft.updated_meta(restored.meta), superseded: false, ..restored });
+    }
+}
 
-        self.restore_release(&Rollback { release, failure: None, kept: &[] }, ids)?;
-        let scaled = before.newest_release(stack).map_or(&[][..], |newest| &newest.keep_replicas);
-        self.record_release(&before, stack, Origin::Rollback(number), scaled);
-        Ok(())
+fn restore_release(draft: &mut Draft, rollback: &Rollback<'_>, mut ids: IdSource) -> Result<(), ApplyError> {
+    let Rollback { release, .. } = *rollback;
+    let stack = release.stack.as_str();
+    check_volumes_exist(draft, release)?;
+
+    let before = draft.state.clone();
+    stack_label::adopt_labelled(draft, stack);
+    let mut changed = ChangedObjects::default();
+    for network in &release.networks {
+        stack::apply_network(draft, network, Recreate::Changed, &mut changed, &mut ids)?;
     }
 
-    /// Returns the stack to the last release that succeeded, except for the `kept` services.
-    pub(super) fn undo_release(
-        &mut self,
-        stack: &str,
-        failure: &ErrorText,
-        kept: &[ServiceId],
-        ids: IdSource,
-    ) -> Result<(), ApplyError> {
-        let before = self.state.clone();
-        let release = before.last_good_release(stack);
-        let release = release.ok_or_else(|| ApplyError::NoRelease { stack: stack.to_owned(), release: 0 })?;
-
-        self.restore_secrets(release, RollbackSecrets::Restore);
-        self.restore_release(&Rollback { release, failure: Some(failure), kept }, ids)
+    let specs = Vec::from_iter(release.services.iter().filter(|it| rollback.restores(&before, it)).cloned());
+    let mut recreated = BTreeSet::new();
+    for spec in &specs {
+        recreated.extend(restore_service(draft, spec, rollback, &changed, &mut ids)?);
     }
-
-    /// Gives each name the secret that it had in `release`, if that is still stored. A project's bind-mounted
-    /// files return with every `policy`.
-    fn restore_secrets(&mut self, release: &Release, policy: RollbackSecrets) {
-        let returns = |secret: &&Secret| policy != RollbackSecrets::Keep || secret.spec.is_project_file();
-        for restored in Vec::from_iter(changed_secrets(&self.state, release).filter(returns).cloned()) {
-            if let Some(current) = self.state.secret_named(&restored.spec.name).cloned() {
-                self.put_secret(Secret { meta: self.updated_meta(current.meta), superseded: true, ..current });
-            }
-            self.put_secret(Secret { meta: self.updated_meta(restored.meta), superseded: false, ..restored });
-        }
-    }
-
-    fn restore_release(&mut self, rollback: &Rollback<'_>, mut ids: IdSource) -> Result<(), ApplyError> {
-        let Rollback { release, .. } = *rollback;
-        let stack = release.stack.as_str();
-        self.check_volumes_exist(release)?;
-
-        let before = self.state.clone();
-        self.adopt_labelled(stack);
-        let mut changed = ChangedObjects::default();
-        for network in &release.networks {
-            self.apply_network(network, Recreate::Changed, &mut changed, &mut ids)?;
-        }
-
-        let specs = Vec::from_iter(release.services.iter().filter(|it| rollback.restores(&before, it)).cloned());
-        let mut recreated = BTreeSet::new();
-        for spec in &specs {
-            recreated.extend(self.restore_service(spec, rollback, &changed, &mut ids)?);
-        }
-        for service in before.services_of_stack(stack).filter(|it| !it.removing) {
-            if specs.iter().all(|spec| spec.name != service.spec.name) {
-                self.leave_behind(&before, service.clone(), rollback)?;
-            }
-        }
-
-        self.check_size_of_routes()?;
-        for spec in &specs {
-            self.check_conflicts(&spec.name)?;
-        }
-        self.check_dependencies(stack)?;
-
-        self.restart_dependents(stack, &specs, &recreated, &mut ids);
-        self.start_stopped(&specs, &mut ids);
-        self.record_needs(&before, stack, &specs, Cause::Rollback);
-        self.mark_updates_as_rollback(&before, rollback);
-        Ok(())
-    }
-
-    /// Restores a service from a release. Returns the service's ID if its containers must be recreated.
-    fn restore_service(
-        &mut self,
-        spec: &ServiceSpec,
-        rollback: &Rollback<'_>,
-        changed: &ChangedObjects,
-        ids: &mut IdSource,
-    ) -> Result<Option<ServiceId>, ApplyError> {
-        let before = self.state.service_named(&spec.name).cloned();
-        let spec = self.adapted_to_today(spec, before.as_ref(), rollback);
-        self.check_service(&spec)?;
-
-        let Some(before) = before else {
-            self.put_service(self.new_service(self.unused_service_id(ids), spec, false));
-            return Ok(None);
-        };
-
-        let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
-        check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
-
-        let id = before.id;
-        let is_forced = changed.affects(&spec);
-        let recreate = is_forced || before.spec.needs_recreate(&spec);
-        // Dependents restart for other containers, and not for an update that never began.
-        let has_changed = recreate && (before.has_started() || !is_same_revision(before.stable_spec(), &spec));
-
-        if recreate || before.removing || before.retiring || before.is_paused() || !before.spec.has_same_settings(&spec)
-        {
-            let is_abandoned = before.changes_only_traffic();
-            let after = self.with_new_spec(before, spec, recreation(recreate || is_abandoned, is_forced));
-            self.put_service(Service { removing: false, retiring: false, ..after });
-        }
-        Ok(has_changed.then_some(id))
-    }
-
-    /// Returns the `spec` of an earlier release with what belongs to the `service` as it is now.
-    fn adapted_to_today(&self, spec: &ServiceSpec, service: Option<&Service>, rollback: &Rollback<'_>) -> ServiceSpec {
-        let mut spec = spec.clone();
-        self.pin_secrets(&mut spec);
-        self.restore_backend_cas(&mut spec, service);
-
-        let newest = self.state.newest_release(&rollback.release.stack);
-        keep_replicas(&mut spec, service, newest.map_or(&[][..], |newest| &newest.keep_replicas));
-        let Some(service) = service else { return spec };
-
-        spec.force_update = service.stable_spec().force_update;
-        keep_protection_of_volumes(&mut spec, service);
-
-        // The data may have moved since that release.
-        let stable = service.stable_spec();
-        if stable.mounts().eq(spec.mounts()) {
-            let excluded = self.state.excluded_data_nodes(service, &spec);
-            for node in Vec::from_iter(excluded.filter(|node| stable.placement.unmet(node).is_none())) {
-                spec.placement.constraints.retain(|constraint| constraint.is_met(node));
-            }
-        }
-        spec
-    }
-
-    /// Handles a service that the rollback does not restore. It leaves if the release lacks it, and a job that has not
-    /// completed is paused, so that it does not start later.
-    fn leave_behind(&mut self, before: &State, old: Service, rollback: &Rollback<'_>) -> Result<(), ApplyError> {
-        let is_job = before.is_release_step(&old);
-        let is_unfinished = is_job && !before.is_completed_one_off(&old);
-        let is_dropped = rollback.release.service(&old.spec.name).is_none() && !rollback.kept.contains(&old.id);
-        let mut service = old.clone();
-
-        if is_dropped {
-            let is_needed_room = rollback.release.services.iter().any(|spec| is_in_the_way(before, &old, spec));
-            // What a failed release has added stays for its logs, or serves until its predecessor is back.
-            let has_failed = rollback.failure.is_some() && (is_job || old.is_new && !old.spec.mode.is_global());
-            let serves = !old.is_new && !before.is_one_off(&old);
-
-            service.retiring = old.spec.is_swarm() && !is_needed_room && (has_failed || serves);
-            service.removing = !service.retiring;
-            if service.removing {
-                check_not_migrating(before, &old)?;
-            } else if has_failed && !is_job {
-                service = stopped(service);
-            }
-        }
-
-        let must_pause = is_unfinished || service.is_new && (service.retiring || rollback.kept.contains(&old.id));
-        if must_pause && !service.removing && !service.is_paused() {
-            let reason = rollback.failure.cloned().unwrap_or_else(|| "a rollback of its stack".into());
-
-            service.update = Some(UpdateStatus {
-                state: UpdateState::Paused,
-                message: reason.quote(|reason| format!("update paused due to {reason}")),
-                reason: rollback.failure.cloned(),
-                ..self.start_update(service.id, UpdateState::Updating)
-            });
-        }
-
-        if service != old {
-            self.put_service(service);
-        }
-        Ok(())
-    }
-
-    /// Marks the updates that the rollback has started as such.
-    fn mark_updates_as_rollback(&mut self, before: &State, rollback: &Rollback<'_>) {
-        for old in before.services_of_stack(&rollback.release.stack) {
-            let Some(service) = self.state.services.get(&old.id) else { continue };
-            let is_begun = |it: &UpdateStatus| it.state == UpdateState::Updating && old.update.as_ref() != Some(it);
-            if service.update.as_ref().is_some_and(is_begun) {
-                let update = Some(self.start_rollback(old, rollback.failure));
-                self.put_service(Service { update, ..service.clone() });
-            }
+    for service in before.services_of_stack(stack).filter(|it| !it.removing) {
+        if specs.iter().all(|spec| spec.name != service.spec.name) {
+            leave_behind(draft, &before, service.clone(), rollback)?;
         }
     }
 
-    /// Checks that a rollback does not start a service on an empty volume in place of one that was pruned. The
-    /// scheduler guards the volumes that are still bound.
-    fn check_volumes_exist(&self, release: &Release) -> Result<(), ApplyError> {
-        // A failed release, or a job whose time had not come, may never have created its volumes.
-        for spec in release.services.iter().filter(|spec| release.has_succeeded() && spec.schedule.is_none()) {
-            let current = self.state.service_named(&spec.name);
-            let id = current.map_or(ServiceId::from_random(0), |current| current.id);
-
-            let mut regained = spec.clone();
-            let kept = current.iter().flat_map(|current| current.stable_spec().mounts());
-            let kept = BTreeSet::from_iter(kept.filter_map(Mount::writable_volume));
-            for container in regained.containers_mut() {
-                container.mounts.retain(|mount| mount.writable_volume().is_some_and(|name| !kept.contains(name)));
-            }
-
-            if let Some(volume) = self.state.missing_volume(&Service::new(id, self.new_meta(), regained, false)) {
-                return Err(ApplyError::ReleaseVolumeGone { service: spec.name.clone(), volume });
-            }
-        }
-        Ok(())
+    routes::check_size_of_routes(&draft.state)?;
+    for spec in &specs {
+        conflicts::check_conflicts(&draft.state, &spec.name)?;
     }
+    validate_stack::check_dependencies(&draft.state, stack)?;
+
+    stack::restart_dependents(draft, stack, &specs, &recreated, &mut ids);
+    stack::start_stopped(draft, &specs, &mut ids);
+    needs::record_needs(draft, &before, stack, &specs, Cause::Rollback);
+    mark_updates_as_rollback(draft, &before, rollback);
+    Ok(())
+}
+
+/// Restores a service from a release. Returns the service's ID if its containers must be recreated.
+fn restore_service(
+    draft: &mut Draft,
+    spec: &ServiceSpec,
+    rollback: &Rollback<'_>,
+    changed: &ChangedObjects,
+    ids: &mut IdSource,
+) -> Result<Option<ServiceId>, ApplyError> {
+    let before = draft.state.service_named(&spec.name).cloned();
+    let spec = adapted_to_today(&draft.state, spec, before.as_ref(), rollback);
+    conflicts::check_service(&draft.state, &spec)?;
+
+    let Some(before) = before else {
+        objects::put_service(
+            draft,
+            removed_replicas::new_service(draft, removed_replicas::unused_service_id(&draft.state, ids), spec, false),
+        );
+        return Ok(None);
+    };
+
+    let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
+    check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
+
+    let id = before.id;
+    let is_forced = changed.affects(&spec);
+    let recreate = is_forced || before.spec.needs_recreate(&spec);
+    // Dependents restart for other containers, and not for an update that never began.
+    let has_changed = recreate && (before.has_started() || !is_same_revision(before.stable_spec(), &spec));
+
+    if recreate || before.removing || before.retiring || before.is_paused() || !before.spec.has_same_settings(&spec) {
+        let is_abandoned = before.changes_only_traffic();
+        let after = revisions::with_new_spec(draft, before, spec, recreation(recreate || is_abandoned, is_forced));
+        objects::put_service(draft, Service { removing: false, retiring: false, ..after });
+    }
+    Ok(has_changed.then_some(id))
+}
+
+/// Returns the `spec` of an earlier release with what belongs to the `service` as it is now.
+fn adapted_to_today(
+    state: &State,
+    spec: &ServiceSpec,
+    service: Option<&Service>,
+    rollback: &Rollback<'_>,
+) -> ServiceSpec {
+    let mut spec = spec.clone();
+    secrets::pin_secrets(state, &mut spec);
+    backend_cas::restore_backend_cas(state, &mut spec, service);
+
+    let newest = state.newest_release(&rollback.release.stack);
+    keep_replicas(&mut spec, service, newest.map_or(&[][..], |newest| &newest.keep_replicas));
+    let Some(service) = service else { return spec };
+
+    spec.force_update = service.stable_spec().force_update;
+    keep_protection_of_volumes(&mut spec, service);
+
+    // The data may have moved since that release.
+    let stable = service.stable_spec();
+    if stable.mounts().eq(spec.mounts()) {
+        let excluded = state.excluded_data_nodes(service, &spec);
+        for node in Vec::from_iter(excluded.filter(|node| stable.placement.unmet(node).is_none())) {
+            spec.placement.constraints.retain(|constraint| constraint.is_met(node));
+        }
+    }
+    spec
+}
+
+/// Handles a service that the rollback does not restore. It leaves if the release lacks it, and a job that has not
+/// completed is paused, so that it does not start later.
+fn leave_behind(draft: &mut Draft, before: &State, old: Service, rollback: &Rollback<'_>) -> Result<(), ApplyError> {
+    let is_job = before.is_release_step(&old);
+    let is_unfinished = is_job && !before.is_completed_one_off(&old);
+    let is_dropped = rollback.release.service(&old.spec.name).is_none() && !rollback.kept.contains(&old.id);
+    let mut service = old.clone();
+
+    if is_dropped {
+        let is_needed_room = rollback.release.services.iter().any(|spec| is_in_the_way(before, &old, spec));
+        // What a failed release has added stays for its logs, or serves until its predecessor is back.
+        let has_failed = rollback.failure.is_some() && (is_job || old.is_new && !old.spec.mode.is_global());
+        let serves = !old.is_new && !before.is_one_off(&old);
+
+        service.retiring = old.spec.is_swarm() && !is_needed_room && (has_failed || serves);
+        service.removing = !service.retiring;
+        if service.removing {
+            check_not_migrating(before, &old)?;
+        } else if has_failed && !is_job {
+            service = stopped(service);
+        }
+    }
+
+    let must_pause = is_unfinished || service.is_new && (service.retiring || rollback.kept.contains(&old.id));
+    if must_pause && !service.removing && !service.is_paused() {
+        let reason = rollback.failure.cloned().unwrap_or_else(|| "a rollback of its stack".into());
+
+        service.update = Some(UpdateStatus {
+            state: UpdateState::Paused,
+            message: reason.quote(|reason| format!("update paused due to {reason}")),
+            reason: rollback.failure.cloned(),
+            ..revisions::start_update(draft, service.id, UpdateState::Updating)
+        });
+    }
+
+    if service != old {
+        objects::put_service(draft, service);
+    }
+    Ok(())
+}
+
+/// Marks the updates that the rollback has started as such.
+fn mark_updates_as_rollback(draft: &mut Draft, before: &State, rollback: &Rollback<'_>) {
+    for old in before.services_of_stack(&rollback.release.stack) {
+        let Some(service) = draft.state.services.get(&old.id) else { continue };
+        let is_begun = |it: &UpdateStatus| it.state == UpdateState::Updating && old.update.as_ref() != Some(it);
+        if service.update.as_ref().is_some_and(is_begun) {
+            let update = Some(services::start_rollback(draft, old, rollback.failure));
+            objects::put_service(draft, Service { update, ..service.clone() });
+        }
+    }
+}
+
+/// Checks that a rollback does not start a service on an empty volume in place of one that was pruned. The
+/// scheduler guards the volumes that are still bound.
+fn check_volumes_exist(draft: &Draft, release: &Release) -> Result<(), ApplyError> {
+    // A failed release, or a job whose time had not come, may never have created its volumes.
+    for spec in release.services.iter().filter(|spec| release.has_succeeded() && spec.schedule.is_none()) {
+        let current = draft.state.service_named(&spec.name);
+        let id = current.map_or(ServiceId::from_random(0), |current| current.id);
+
+        let mut regained = spec.clone();
+        let kept = current.iter().flat_map(|current| current.stable_spec().mounts());
+        let kept = BTreeSet::from_iter(kept.filter_map(Mount::writable_volume));
+        for container in regained.containers_mut() {
+            container.mounts.retain(|mount| mount.writable_volume().is_some_and(|name| !kept.contains(name)));
+        }
+
+        if let Some(volume) = draft.state.missing_volume(&Service::new(id, draft.new_meta(), regained, false)) {
+            return Err(ApplyError::ReleaseVolumeGone { service: spec.name.clone(), volume });
+        }
+    }
+    Ok(())
 }
 
 impl Rollback<'_> {

@@ -7,7 +7,7 @@ use model::grants::{RouteGrant, command};
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
 use super::conflicts::are_in_one_stack;
-use super::{ApplyError, Draft};
+use super::{ApplyError, conflicts};
 use crate::state::State;
 
 /// More than the longest valid route name, so only an invalid name is truncated in an error.
@@ -129,141 +129,136 @@ fn check_backend_ca(pem: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-impl Draft<'_> {
-    /// Rejects a change that takes `answers_forward_auth` from service `name` while a route still asks it. That route
-    /// would deny every request, for good if its own update fails.
-    pub(super) fn check_keeps_auth_route(&self, before: &State, name: &str) -> Result<(), ApplyError> {
-        let answers = |service: &&Service| service.spec.auth_check().is_some();
-        let answered = before.service_named(name).filter(answers);
-        let Some(service) = answered.and(self.state.service_named(name)).filter(|it| !answers(it)) else {
-            return Ok(());
-        };
+/// Rejects a change that takes `answers_forward_auth` from service `name` while a route still asks it. That route
+/// would deny every request, for good if its own update fails.
+pub(super) fn check_keeps_auth_route(state: &State, before: &State, name: &str) -> Result<(), ApplyError> {
+    let answers = |service: &&Service| service.spec.auth_check().is_some();
+    let answered = before.service_named(name).filter(answers);
+    let Some(service) = answered.and(state.service_named(name)).filter(|it| !answers(it)) else {
+        return Ok(());
+    };
 
-        let mut users = self.state.routed_services().filter(|user| !user.retiring);
-        let Some(user) = users.find(|user| self.state.authenticates_with(user, service)) else { return Ok(()) };
-        let reason = format!(
-            "service {} still asks it in forward_auth, so one of its routes needs answers_forward_auth. To end the \
-             checks, first remove that forward_auth in a deployment of its own",
-            user.spec.name
-        );
-        Err(ApplyError::Invalid { kind: "service", name: name.to_owned(), reason })
+    let mut users = state.routed_services().filter(|user| !user.retiring);
+    let Some(user) = users.find(|user| state.authenticates_with(user, service)) else { return Ok(()) };
+    let reason = format!(
+        "service {} still asks it in forward_auth, so one of its routes needs answers_forward_auth. To end the \
+         checks, first remove that forward_auth in a deployment of its own",
+        user.spec.name
+    );
+    Err(ApplyError::Invalid { kind: "service", name: name.to_owned(), reason })
+}
+
+/// Validates the routes of `spec` and the secrets that they name.
+pub(super) fn check_routes(state: &State, spec: &ServiceSpec) -> Result<(), ApplyError> {
+    let reachable = spec.check_routes_reachable(|on| state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
+    spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+    if let Some(route) = spec.routes.iter().find(|route| state.lacks_dns_zone(route)) {
+        let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain (see \
+                      `orca route zone set --help`), supply a certificate and key, or set tls to local or off";
+        return Err(reject(spec, route, reason));
     }
 
-    /// Validates the routes of `spec` and the secrets that they name.
-    pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
-        let reachable =
-            spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
-        spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
-        if let Some(route) = spec.routes.iter().find(|route| self.state.lacks_dns_zone(route)) {
-            let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain (see \
-                          `orca route zone set --help`), supply a certificate and key, or set tls to local or off";
+    let mut parsed = BTreeSet::new();
+    let mut parsed_cas = BTreeSet::new();
+    for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
+        let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
+        let secret = state.secret_named(name);
+        let secret = &secret
+            .ok_or_else(|| invalid(&format!("does not exist; create it with `orca secret create {name} FILE`")))?
+            .spec;
+        if secret.template {
+            return Err(invalid("is a template, which only a container can use"));
+        }
+        if route.options.backend_ca.as_ref() == Some(name) && parsed_cas.insert(name) {
+            check_backend_ca(secret.data.reveal()).map_err(invalid)?;
+        }
+        if route.basic_auth.as_ref() == Some(name) && parsed.insert(name) {
+            let text = model::text::decode(secret.data.reveal());
+            let text = text.map_err(|error| invalid(&format!("is not text: {error}")))?;
+            Htpasswd::parse(&text).map_err(|error| invalid(&format!("is not a valid htpasswd file: {error}")))?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the routes and published ports of `service` against the other services.
+pub(super) fn check_route_conflicts(state: &State, service: &Service) -> Result<(), ApplyError> {
+    check_leaves_proxy_ports(state, service)?;
+    let spec = &service.spec;
+    let Some(first) = service.claimed_routes().next() else { return Ok(()) };
+    let kept = state.routed_services().filter(|it| !it.removing);
+    if kept.map(|it| it.spec.routes.len()).sum::<usize>() > MAX_CLUSTER_ROUTES {
+        return Err(reject(spec, first, format!("a cluster can have at most {MAX_CLUSTER_ROUTES} routes")));
+    }
+
+    // A route that denies all requests reserves nothing.
+    for route in service.all_routes().filter(|route| !route.is_closed()) {
+        let mut others =
+            state.routes_overlapping(&route.host).filter(|(other, held)| other.id != service.id && !held.is_closed());
+        if let Some(reason) = others.find_map(|(other, held)| conflict(state, service, route, other, held)) {
             return Err(reject(spec, route, reason));
         }
+    }
+    check_proxy_ports(state).map_err(|error| reject(spec, first, error))
+}
 
-        let mut parsed = BTreeSet::new();
-        let mut parsed_cas = BTreeSet::new();
-        for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
-            let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
-            let secret = self.state.secret_named(name);
-            let secret = &secret
-                .ok_or_else(|| invalid(&format!("does not exist; create it with `orca secret create {name} FILE`")))?
-                .spec;
-            if secret.template {
-                return Err(invalid("is a template, which only a container can use"));
-            }
-            if route.options.backend_ca.as_ref() == Some(name) && parsed_cas.insert(name) {
-                check_backend_ca(secret.data.reveal()).map_err(invalid)?;
-            }
-            if route.basic_auth.as_ref() == Some(name) && parsed.insert(name) {
-                let text = model::text::decode(secret.data.reveal());
-                let text = text.map_err(|error| invalid(&format!("is not text: {error}")))?;
-                Htpasswd::parse(&text).map_err(|error| invalid(&format!("is not a valid htpasswd file: {error}")))?;
-            }
+/// Checks the total size of the cluster's routes. Call this once, after a change to services or secrets.
+pub(super) fn check_size_of_routes(state: &State) -> Result<(), ApplyError> {
+    let kept = state.routed_services().filter(|it| !it.removing);
+    let sizes = Vec::from_iter(kept.filter_map(|it| Some((size_of_routes(state, it), it, it.all_routes().next()?))));
+    let total: usize = sizes.iter().map(|(size, ..)| size).sum();
+    let largest = sizes.into_iter().max_by_key(|(size, ..)| *size);
+    let Some((size, service, route)) = largest.filter(|_| total > CLUSTER_BYTES_MAX) else { return Ok(()) };
+    let limit = CLUSTER_BYTES_MAX >> 20;
+    let own = size >> 10;
+    let reason = format!(
+        "the cluster's routes and their secrets exceed {limit} MiB, and this service has the most ({own} KiB); \
+         a secret counts once for each host, so use a wildcard host or smaller secrets"
+    );
+    Err(reject(&service.spec, route, reason))
+}
+
+/// Estimates the bytes that the routes of `service` add to a node's assignments.
+fn size_of_routes(state: &State, service: &Service) -> usize {
+    let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
+    let mut counted = BTreeSet::new();
+    for route in service.all_routes() {
+        let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
+        let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
+        let secrets = names.map(|name| size_of_route_secret(state, service, route, name));
+        size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
+    }
+
+    // During an update, the nodes get another copy of the CAs for their handshakes.
+    let tested = service.spec.backend_ca_ids().filter_map(|id| state.secret(id));
+    size + tested.map(|ca| ca.spec.size()).sum::<usize>()
+}
+
+fn size_of_route_secret(state: &State, service: &Service, route: &RouteSpec, name: &str) -> usize {
+    let ca = route.options.backend_ca.as_deref().filter(|ca| *ca == name);
+    let former = ca.into_iter().flat_map(|ca| state.former_cas(service, ca));
+    former.chain(state.secret_named(name)).map(|it| it.spec.size()).sum()
+}
+
+/// Checks that no service publishes a port of the proxy.
+pub(super) fn check_proxy_ports(state: &State) -> Result<(), ApplyError> {
+    state.services.values().try_for_each(|service| check_leaves_proxy_ports(state, service))
+}
+
+fn check_leaves_proxy_ports(state: &State, service: &Service) -> Result<(), ApplyError> {
+    // Within a stack, a release may hand a port over to the proxy, which listens once the release has succeeded.
+    let is_handed_over =
+        || state.routed_services().all(|routed| routed.id == service.id || are_in_one_stack(service, routed));
+    let serving = service.earlier_stable().filter(|_| !is_handed_over()).into_iter().flat_map(|it| &it.spec.ports);
+    let held = service.spec.ports.iter().chain(serving);
+
+    let proxy = state.proxy_ports();
+    let mut ports = held.filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
+    match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
+        Some(port) if state.has_routes() && conflicts::needs_ports(state, service) => {
+            let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };
+            Err(ApplyError::ProxyPort { service: service.spec.name.clone(), port, flag })
         }
-        Ok(())
-    }
-
-    /// Checks the routes and published ports of `service` against the other services.
-    pub(super) fn check_route_conflicts(&self, service: &Service) -> Result<(), ApplyError> {
-        self.check_leaves_proxy_ports(service)?;
-        let spec = &service.spec;
-        let Some(first) = service.claimed_routes().next() else { return Ok(()) };
-        let kept = self.state.routed_services().filter(|it| !it.removing);
-        if kept.map(|it| it.spec.routes.len()).sum::<usize>() > MAX_CLUSTER_ROUTES {
-            return Err(reject(spec, first, format!("a cluster can have at most {MAX_CLUSTER_ROUTES} routes")));
-        }
-
-        // A route that denies all requests reserves nothing.
-        for route in service.all_routes().filter(|route| !route.is_closed()) {
-            let mut others = self
-                .state
-                .routes_overlapping(&route.host)
-                .filter(|(other, held)| other.id != service.id && !held.is_closed());
-            if let Some(reason) = others.find_map(|(other, held)| conflict(&self.state, service, route, other, held)) {
-                return Err(reject(spec, route, reason));
-            }
-        }
-        self.check_proxy_ports().map_err(|error| reject(spec, first, error))
-    }
-
-    /// Checks the total size of the cluster's routes. Call this once, after a change to services or secrets.
-    pub(super) fn check_size_of_routes(&self) -> Result<(), ApplyError> {
-        let kept = self.state.routed_services().filter(|it| !it.removing);
-        let sizes = Vec::from_iter(kept.filter_map(|it| Some((self.size_of_routes(it), it, it.all_routes().next()?))));
-        let total: usize = sizes.iter().map(|(size, ..)| size).sum();
-        let largest = sizes.into_iter().max_by_key(|(size, ..)| *size);
-        let Some((size, service, route)) = largest.filter(|_| total > CLUSTER_BYTES_MAX) else { return Ok(()) };
-        let limit = CLUSTER_BYTES_MAX >> 20;
-        let own = size >> 10;
-        let reason = format!(
-            "the cluster's routes and their secrets exceed {limit} MiB, and this service has the most ({own} KiB); \
-             a secret counts once for each host, so use a wildcard host or smaller secrets"
-        );
-        Err(reject(&service.spec, route, reason))
-    }
-
-    /// Estimates the bytes that the routes of `service` add to a node's assignments.
-    fn size_of_routes(&self, service: &Service) -> usize {
-        let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
-        let mut counted = BTreeSet::new();
-        for route in service.all_routes() {
-            let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
-            let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
-            let secrets = names.map(|name| self.size_of_route_secret(service, route, name));
-            size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
-        }
-
-        // During an update, the nodes get another copy of the CAs for their handshakes.
-        let tested = service.spec.backend_ca_ids().filter_map(|id| self.state.secret(id));
-        size + tested.map(|ca| ca.spec.size()).sum::<usize>()
-    }
-
-    fn size_of_route_secret(&self, service: &Service, route: &RouteSpec, name: &str) -> usize {
-        let ca = route.options.backend_ca.as_deref().filter(|ca| *ca == name);
-        let former = ca.into_iter().flat_map(|ca| self.state.former_cas(service, ca));
-        former.chain(self.state.secret_named(name)).map(|it| it.spec.size()).sum()
-    }
-
-    /// Checks that no service publishes a port of the proxy.
-    pub(super) fn check_proxy_ports(&self) -> Result<(), ApplyError> {
-        self.state.services.values().try_for_each(|service| self.check_leaves_proxy_ports(service))
-    }
-
-    fn check_leaves_proxy_ports(&self, service: &Service) -> Result<(), ApplyError> {
-        // Within a stack, a release may hand a port over to the proxy, which listens once the release has succeeded.
-        let is_handed_over =
-            || self.state.routed_services().all(|routed| routed.id == service.id || are_in_one_stack(service, routed));
-        let serving = service.earlier_stable().filter(|_| !is_handed_over()).into_iter().flat_map(|it| &it.spec.ports);
-        let held = service.spec.ports.iter().chain(serving);
-
-        let proxy = self.state.proxy_ports();
-        let mut ports = held.filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
-        match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
-            Some(port) if self.state.has_routes() && self.needs_ports(service) => {
-                let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };
-                Err(ApplyError::ProxyPort { service: service.spec.name.clone(), port, flag })
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
 }

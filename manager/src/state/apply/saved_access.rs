@@ -1,11 +1,10 @@
 //! Withdraws the access that a backup grants, because it may have been revoked since.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::{ApiUser, Node, SecretData, Timestamp};
 
-use super::{ApplyError, Draft};
+use super::{ApplyError, Draft, cluster, moves};
 use crate::state::State;
 
 impl State {
@@ -51,14 +50,12 @@ impl State {
             return Err(ApplyError::NotFound { kind: "node", name: unknown.clone() });
         }
 
-        let version = self.version;
-        let mut draft =
-            Draft { state: self.clone(), now, actor: "", events: BTreeSet::new(), version, newest_task: None };
+        let mut draft = Draft { version: self.version, ..Draft::new(self, now, "") };
         for worker in self.current_workers().filter(|node| names.iter().any(|name| is_named(node, name))) {
             // The worker may have been in the middle of a demotion.
             draft.state.nodes.modify(worker.id, |it| it.manager = None);
-            draft.remove_node(worker.id, true)?;
-            draft.fail_moves_to(worker.id)?;
+            cluster::remove_node(&mut draft, worker.id, true)?;
+            moves::fail_moves_to(&mut draft, worker.id)?;
         }
 
         *self = draft.state;

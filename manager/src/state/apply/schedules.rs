@@ -7,8 +7,8 @@ use model::{
     Task, Timestamp,
 };
 
-use super::{ApplyError, Draft};
-use crate::state::{Event, ScheduleStep};
+use super::{ApplyError, Draft, autoscale, objects, revisions, tasks};
+use crate::state::{Event, ScheduleStep, State};
 
 /// The maximum number of handled periods per job.
 pub(super) const MAX_PERIODS: usize = 16;
@@ -42,190 +42,183 @@ fn cannot_run(service: &Service, reason: &'static str) -> ApplyError {
     ApplyError::CannotRun { service: service.spec.name.clone(), reason }
 }
 
-impl Draft<'_> {
-    fn job(&self, id: ServiceId) -> Result<Service, ApplyError> {
-        let found = self.state.services.get(&id).cloned();
-        found.ok_or_else(|| ApplyError::NotFound { kind: "service", name: id.to_string() })
+fn job(state: &State, id: ServiceId) -> Result<Service, ApplyError> {
+    let found = state.services.get(&id).cloned();
+    found.ok_or_else(|| ApplyError::NotFound { kind: "service", name: id.to_string() })
+}
+
+fn job_at_revision(state: &State, id: ServiceId, revision: u64) -> Result<Service, ApplyError> {
+    let service = job(state, id)?;
+    if service.runs.revision == revision { Ok(service) } else { Err(stale(&service, revision, service.runs.revision)) }
+}
+
+/// Stores a change to `service.runs`. The service keeps its version, so that a run does not invalidate a concurrent
+/// update or a saved plan.
+fn put_runs(draft: &mut Draft, mut service: Service) {
+    sync_schedule(draft, &mut service);
+    draft.events.insert(Event::Service(service.id));
+    draft.state.put_service(service);
+}
+
+/// Adapts the schedule state of a service that is about to be stored to the service's spec.
+pub(super) fn sync_schedule(draft: &mut Draft, service: &mut Service) {
+    let before = draft.state.services.get(&service.id);
+    let was_scheduled = before.is_some_and(Service::is_scheduled);
+    if !was_scheduled && !service.is_scheduled() {
+        return;
     }
 
-    fn job_at_revision(&self, id: ServiceId, revision: u64) -> Result<Service, ApplyError> {
-        let service = self.job(id)?;
-        if service.runs.revision == revision {
-            Ok(service)
+    service.runs.revision = service.runs.revision.wrapping_add(1);
+    let Some(history) = service.spec.schedule.as_ref().map(|schedule| schedule.history) else {
+        service.runs.history.clear();
+        return;
+    };
+
+    // `up --no-start` does not start a new schedule, and does not stop an existing one.
+    let create_only = std::mem::take(&mut service.create_only);
+    if !was_scheduled {
+        service.runs.paused = create_only;
+    }
+
+    // Occurrences from before the schedule was created, changed or resumed are not due.
+    let times = |it: &Service| it.spec.schedule.as_ref().filter(|_| it.has_active_schedule()).map(ToString::to_string);
+    if service.has_active_schedule() && before.and_then(times) != times(service) {
+        mark_handled(&mut service.runs, draft.now, false);
+    }
+    if !was_scheduled && before.is_some_and(|it| it.spec.mode.is_job()) {
+        adopt_running_tasks(draft, service);
+    }
+    if service.removing {
+        cancel_unfinished(&mut service.runs, "the service was removed", draft.now);
+    }
+    trim_history(&mut service.runs, history);
+}
+
+/// Lets a job that gets a schedule finish its current tasks, as a run.
+fn adopt_running_tasks(draft: &mut Draft, service: &mut Service) {
+    let live: Vec<Task> = draft.state.tasks_of(service.id).filter(|task| task.is_live()).cloned().collect();
+    if live.iter().any(|task| !task.status.state.is_terminal()) {
+        let status = RunStatus::new(RunState::Running, "");
+        push_run(&mut service.runs, JobRun { started_at: draft.now, status, ..JobRun::default() });
+        let run = Some(service.runs.last_number);
+        live.into_iter().for_each(|task| tasks::put_task(draft, Task { run, ..task }));
+    }
+}
+
+pub(super) fn advance_schedule(
+    draft: &mut Draft,
+    id: ServiceId,
+    step: ScheduleStep,
+    revision: u64,
+) -> Result<(), ApplyError> {
+    let mut service = job_at_revision(&draft.state, id, revision)?;
+    if !service.has_active_schedule() {
+        return Err(cannot_run(&service, "it has no active schedule"));
+    }
+    if service.runs.handled_at(step.to).is_some() {
+        return Err(cannot_run(&service, "this occurrence has already been handled"));
+    }
+
+    mark_handled(&mut service.runs, step.to, step.is_due && step.missed.count == 0);
+    add(&mut service.runs.missed, step.missed);
+    let run = JobRun { scheduled_at: step.to, ..JobRun::default() };
+    if step.is_due && enqueue(&mut service, run, draft.now).is_err() {
+        add(&mut service.runs.skipped, OccurrenceCount { count: 1, last: step.to });
+    }
+
+    put_runs(draft, service);
+    Ok(())
+}
+
+pub(super) fn set_run_status(
+    draft: &mut Draft,
+    id: ServiceId,
+    number: u64,
+    status: &RunStatus,
+    revision: u64,
+) -> Result<(), ApplyError> {
+    let mut service = job_at_revision(&draft.state, id, revision)?;
+    let runs = &mut service.runs;
+    let may_start = status.state == RunState::Running && runs.in_state(RunState::Running).is_none();
+    let found = runs.history.iter_mut().find(|run| run.number == number && !run.status.state.is_finished());
+    let Some(run) = found.filter(|_| may_start || status.state.is_finished()) else {
+        return Err(cannot_run(&service, "the run has finished, or another run is in progress"));
+    };
+    run.status = status.clone();
+
+    match may_start {
+        true => run.started_at = draft.now,
+        false => run.finished_at = draft.now,
+    }
+
+    match status.state {
+        RunState::Succeeded => runs.last_success = draft.now,
+        RunState::Missed => add(&mut runs.missed, OccurrenceCount { count: 1, last: run.scheduled_at }),
+        _ => {}
+    }
+
+    put_runs(draft, service);
+    Ok(())
+}
+
+pub(super) fn run_job(draft: &mut Draft, id: ServiceId, request: u64) -> Result<(), ApplyError> {
+    let mut service = job(&draft.state, id)?;
+    if service.removing {
+        return Err(cannot_run(&service, "it is being removed"));
+    }
+    if service.spec.is_derived() {
+        return Err(cannot_run(&service, super::one_off::RUNS_ONCE));
+    }
+
+    if !service.spec.mode.is_job() {
+        let reason = if service.spec.is_swarm() {
+            "it is not a job; add a command to run, or restart its tasks with `orca service update --force SERVICE`"
         } else {
-            Err(stale(&service, revision, service.runs.revision))
-        }
-    }
-
-    /// Stores a change to `service.runs`. The service keeps its version, so that a run does not invalidate a concurrent
-    /// update or a saved plan.
-    fn put_runs(&mut self, mut service: Service) {
-        self.sync_schedule(&mut service);
-        self.events.insert(Event::Service(service.id));
-        self.state.put_service(service);
-    }
-
-    /// Adapts the schedule state of a service that is about to be stored to the service's spec.
-    pub(super) fn sync_schedule(&mut self, service: &mut Service) {
-        let before = self.state.services.get(&service.id);
-        let was_scheduled = before.is_some_and(Service::is_scheduled);
-        if !was_scheduled && !service.is_scheduled() {
-            return;
-        }
-
-        service.runs.revision = service.runs.revision.wrapping_add(1);
-        let Some(history) = service.spec.schedule.as_ref().map(|schedule| schedule.history) else {
-            service.runs.history.clear();
-            return;
+            "it is not a job; to restart its containers, use `orca compose restart`"
         };
-
-        // `up --no-start` does not start a new schedule, and does not stop an existing one.
-        let create_only = std::mem::take(&mut service.create_only);
-        if !was_scheduled {
-            service.runs.paused = create_only;
-        }
-
-        // Occurrences from before the schedule was created, changed or resumed are not due.
-        let times =
-            |it: &Service| it.spec.schedule.as_ref().filter(|_| it.has_active_schedule()).map(ToString::to_string);
-        if service.has_active_schedule() && before.and_then(times) != times(service) {
-            mark_handled(&mut service.runs, self.now, false);
-        }
-        if !was_scheduled && before.is_some_and(|it| it.spec.mode.is_job()) {
-            self.adopt_running_tasks(service);
-        }
-        if service.removing {
-            cancel_unfinished(&mut service.runs, "the service was removed", self.now);
-        }
-        trim_history(&mut service.runs, history);
+        return Err(cannot_run(&service, reason));
     }
 
-    /// Lets a job that gets a schedule finish its current tasks, as a run.
-    fn adopt_running_tasks(&mut self, service: &mut Service) {
-        let live: Vec<Task> = self.state.tasks_of(service.id).filter(|task| task.is_live()).cloned().collect();
-        if live.iter().any(|task| !task.status.state.is_terminal()) {
-            let status = RunStatus::new(RunState::Running, "");
-            push_run(&mut service.runs, JobRun { started_at: self.now, status, ..JobRun::default() });
-            let run = Some(service.runs.last_number);
-            live.into_iter().for_each(|task| self.put_task(Task { run, ..task }));
-        }
+    if service.spec.mode.slots() == Some(0) {
+        return Err(cannot_run(&service, "it has no replicas; scale it up first"));
+    }
+    if !service.is_scheduled() {
+        return repeat_job(draft, service);
     }
 
-    pub(super) fn advance_schedule(
-        &mut self,
-        id: ServiceId,
-        step: ScheduleStep,
-        revision: u64,
-    ) -> Result<(), ApplyError> {
-        let mut service = self.job_at_revision(id, revision)?;
-        if !service.has_active_schedule() {
-            return Err(cannot_run(&service, "it has no active schedule"));
-        }
-        if service.runs.handled_at(step.to).is_some() {
-            return Err(cannot_run(&service, "this occurrence has already been handled"));
-        }
+    let run = JobRun { request, ..JobRun::default() };
+    enqueue(&mut service, run, draft.now).map_err(|reason| cannot_run(&service, reason))?;
+    put_runs(draft, service);
+    Ok(())
+}
 
-        mark_handled(&mut service.runs, step.to, step.is_due && step.missed.count == 0);
-        add(&mut service.runs.missed, step.missed);
-        let run = JobRun { scheduled_at: step.to, ..JobRun::default() };
-        if step.is_due && enqueue(&mut service, run, self.now).is_err() {
-            add(&mut service.runs.skipped, OccurrenceCount { count: 1, last: step.to });
-        }
-
-        self.put_runs(service);
-        Ok(())
+/// Runs a job without a schedule again. Its spec stays the same, so that the next deployment changes nothing.
+fn repeat_job(draft: &mut Draft, service: Service) -> Result<(), ApplyError> {
+    let tasks = || draft.state.tasks_of(service.id);
+    let has_begun = tasks().any(|task| task.spec_version == service.spec_version);
+    if !has_begun || tasks().any(|task| task.is_live() && !task.status.state.is_terminal()) {
+        return Err(cannot_run(&service, IN_PROGRESS));
     }
+    objects::put_service(draft, Service { spec_version: revisions::next_version(&draft.state, &service), ..service });
+    Ok(())
+}
 
-    pub(super) fn set_run_status(
-        &mut self,
-        id: ServiceId,
-        number: u64,
-        status: &RunStatus,
-        revision: u64,
-    ) -> Result<(), ApplyError> {
-        let mut service = self.job_at_revision(id, revision)?;
-        let runs = &mut service.runs;
-        let may_start = status.state == RunState::Running && runs.in_state(RunState::Running).is_none();
-        let found = runs.history.iter_mut().find(|run| run.number == number && !run.status.state.is_finished());
-        let Some(run) = found.filter(|_| may_start || status.state.is_finished()) else {
-            return Err(cannot_run(&service, "the run has finished, or another run is in progress"));
-        };
-        run.status = status.clone();
-
-        match may_start {
-            true => run.started_at = self.now,
-            false => run.finished_at = self.now,
-        }
-
-        match status.state {
-            RunState::Succeeded => runs.last_success = self.now,
-            RunState::Missed => add(&mut runs.missed, OccurrenceCount { count: 1, last: run.scheduled_at }),
-            _ => {}
-        }
-
-        self.put_runs(service);
-        Ok(())
+pub(super) fn pause_schedule(draft: &mut Draft, id: ServiceId, paused: bool) -> Result<(), ApplyError> {
+    if let Some(service) = draft.state.services.get(&id).filter(|it| it.spec.autoscale.is_some()).cloned() {
+        autoscale::set_idle_stopped(draft, service, paused);
+        return Ok(());
     }
+    job(&draft.state, id).map(|service| set_paused(draft, service, paused))
+}
 
-    pub(super) fn run_job(&mut self, id: ServiceId, request: u64) -> Result<(), ApplyError> {
-        let mut service = self.job(id)?;
-        if service.removing {
-            return Err(cannot_run(&service, "it is being removed"));
-        }
-        if service.spec.is_derived() {
-            return Err(cannot_run(&service, super::one_off::RUNS_ONCE));
-        }
-
-        if !service.spec.mode.is_job() {
-            let reason = if service.spec.is_swarm() {
-                "it is not a job; add a command to run, or restart its tasks with `orca service update --force SERVICE`"
-            } else {
-                "it is not a job; to restart its containers, use `orca compose restart`"
-            };
-            return Err(cannot_run(&service, reason));
-        }
-
-        if service.spec.mode.slots() == Some(0) {
-            return Err(cannot_run(&service, "it has no replicas; scale it up first"));
-        }
-        if !service.is_scheduled() {
-            return self.repeat_job(service);
-        }
-
-        let run = JobRun { request, ..JobRun::default() };
-        enqueue(&mut service, run, self.now).map_err(|reason| cannot_run(&service, reason))?;
-        self.put_runs(service);
-        Ok(())
+/// Stops or resumes the service's schedule, if it has one.
+pub(super) fn set_paused(draft: &mut Draft, service: Service, paused: bool) {
+    let mut runs = JobRuns { paused, ..service.runs.clone() };
+    if paused {
+        cancel_unfinished(&mut runs, "the job was stopped", draft.now);
     }
-
-    /// Runs a job without a schedule again. Its spec stays the same, so that the next deployment changes nothing.
-    fn repeat_job(&mut self, service: Service) -> Result<(), ApplyError> {
-        let tasks = || self.state.tasks_of(service.id);
-        let has_begun = tasks().any(|task| task.spec_version == service.spec_version);
-        if !has_begun || tasks().any(|task| task.is_live() && !task.status.state.is_terminal()) {
-            return Err(cannot_run(&service, IN_PROGRESS));
-        }
-        self.put_service(Service { spec_version: self.next_version(&service), ..service });
-        Ok(())
-    }
-
-    pub(super) fn pause_schedule(&mut self, id: ServiceId, paused: bool) -> Result<(), ApplyError> {
-        if let Some(service) = self.state.services.get(&id).filter(|it| it.spec.autoscale.is_some()).cloned() {
-            self.set_idle_stopped(service, paused);
-            return Ok(());
-        }
-        self.job(id).map(|service| self.set_paused(service, paused))
-    }
-
-    /// Stops or resumes the service's schedule, if it has one.
-    pub(super) fn set_paused(&mut self, service: Service, paused: bool) {
-        let mut runs = JobRuns { paused, ..service.runs.clone() };
-        if paused {
-            cancel_unfinished(&mut runs, "the job was stopped", self.now);
-        }
-        if service.is_scheduled() && runs != service.runs {
-            self.put_runs(Service { runs, ..service });
-        }
+    if service.is_scheduled() && runs != service.runs {
+        put_runs(draft, Service { runs, ..service });
     }
 }
 

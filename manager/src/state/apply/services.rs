@@ -7,259 +7,265 @@ use super::revisions::return_to_stable;
 use super::scale_down::slots_after;
 use super::secrets::keep_pinned_versions;
 use super::stack::recreation;
-use super::{ApplyError, Draft};
+use super::{
+    ApplyError, Draft, autoscale, backend_cas, canary, conflicts, jobs, objects, one_off, removed_replicas, revisions,
+    routes, secrets, stack_label, traffic,
+};
 use crate::state::{IdSource, Recreate};
 
-impl Draft<'_> {
-    pub(super) fn create_service(&mut self, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
-        model::check_object_name("service", &spec.name)?;
-        if self.state.service_named(&spec.name).is_some() {
-            return Err(ApplyError::AlreadyExists { kind: "service", name: spec.name.clone() });
-        }
+pub(super) fn create_service(draft: &mut Draft, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
+    model::check_object_name("service", &spec.name)?;
+    if draft.state.service_named(&spec.name).is_some() {
+        return Err(ApplyError::AlreadyExists { kind: "service", name: spec.name.clone() });
+    }
 
-        if let Some(member) = &spec.stack {
-            let name = spec.name.clone();
-            let stack = member.stack.clone();
-            return Err(ApplyError::NotInStack { kind: "service", name, stack });
-        }
-
-        let id = self.unused_service_id(&mut ids);
-
-        let mut spec = spec.clone();
-        keep_autoscaled_count(&mut spec, None);
-        if let Some(origin) = spec.container.origin() {
-            self.derive_job(id, &spec, origin)?;
-        } else {
-            self.join_labelled_stack(&mut spec)?;
-            self.pin_secrets_and_configs(&mut spec)?;
-        }
-        self.pin_backend_cas(&mut spec, []);
-        self.check_service(&spec)?;
-
-        let create_only = spec.container.needs_client();
-        let earlier = self.state.clone();
+    if let Some(member) = &spec.stack {
         let name = spec.name.clone();
-        self.submit_service(self.new_service(id, spec, create_only))?;
-        super::replica_volumes::check_service(&earlier, &self.state, &name)
+        let stack = member.stack.clone();
+        return Err(ApplyError::NotInStack { kind: "service", name, stack });
     }
 
-    /// Stores a service that a client has created or changed on its own, and checks it against the others.
-    fn submit_service(&mut self, service: Service) -> Result<(), ApplyError> {
-        let (before, name) = (self.state.clone(), service.spec.name.clone());
-        self.put_service(service);
+    let id = removed_replicas::unused_service_id(&draft.state, &mut ids);
 
-        super::second_copies::check_service(&before, &self.state, &name)?;
-        self.check_size_of_routes()?;
-        self.check_conflicts(&name)
+    let mut spec = spec.clone();
+    keep_autoscaled_count(&mut spec, None);
+    if let Some(origin) = spec.container.origin() {
+        one_off::derive_job(draft, id, &spec, origin)?;
+    } else {
+        stack_label::join_labelled_stack(&draft.state, &mut spec)?;
+        secrets::pin_secrets_and_configs(&draft.state, &mut spec)?;
+    }
+    backend_cas::pin_backend_cas(&draft.state, &mut spec, []);
+    conflicts::check_service(&draft.state, &spec)?;
+
+    let create_only = spec.container.needs_client();
+    let earlier = draft.state.clone();
+    let name = spec.name.clone();
+    submit_service(draft, removed_replicas::new_service(draft, id, spec, create_only))?;
+    super::replica_volumes::check_service(&earlier, &draft.state, &name)
+}
+
+/// Stores a service that a client has created or changed on its own, and checks it against the others.
+fn submit_service(draft: &mut Draft, service: Service) -> Result<(), ApplyError> {
+    let (before, name) = (draft.state.clone(), service.spec.name.clone());
+    objects::put_service(draft, service);
+
+    super::second_copies::check_service(&before, &draft.state, &name)?;
+    routes::check_size_of_routes(&draft.state)?;
+    conflicts::check_conflicts(&draft.state, &name)
+}
+
+pub(super) fn update_service(
+    draft: &mut Draft,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let before = draft.service_at_version(id, expected_version)?;
+    let immutable = |what| ApplyError::Immutable { service: before.spec.name.clone(), what };
+    if before.removing {
+        return Err(ApplyError::NotFound { kind: "service", name: before.spec.name });
+    }
+    if spec.name != before.spec.name || spec.stack != before.spec.stack {
+        return Err(immutable("name and stack"));
+    }
+    // Docker's clients find the members of a stack by this label.
+    let label = before.spec.stack.as_ref().and(before.spec.labels.get(model::STACK_LABEL));
+    if label.is_some() && label != spec.labels.get(model::STACK_LABEL) {
+        return Err(immutable("label com.docker.stack.namespace"));
+    }
+    if spec.mode.as_str() != before.spec.mode.as_str() {
+        return Err(immutable("mode"));
+    }
+    let mut spec = spec.clone();
+    keep_autoscaled_count(&mut spec, Some(&before));
+    secrets::pin_secrets_and_configs(&draft.state, &mut spec)?;
+    keep_pinned_versions(&mut spec, &before.spec);
+    // Only a deployment ends the trust in a CA, so that scaling does not try a failed rotation again.
+    backend_cas::pin_backend_cas(&draft.state, &mut spec, &before.spec.backend_cas);
+    conflicts::check_service(&draft.state, &spec)?;
+    let needs_recreate = before.spec.needs_recreate(&spec);
+    let is_changed = !before.spec.has_same_settings(&spec);
+    let unscaled = ServiceSpec {
+        mode: before.spec.mode,
+        autoscale: before.spec.autoscale,
+        labels: before.spec.labels.clone(),
+        volume_policies: before.spec.volume_policies.clone(),
+        ..spec.clone()
+    };
+    let is_same_release = before.spec.has_same_settings(&unscaled);
+    let stays_paused = is_changed && is_same_release && !needs_recreate && before.is_paused();
+    let recreate = if needs_recreate { Recreate::Changed } else { Recreate::Never };
+    let paused = before.update.clone().filter(|_| stays_paused);
+
+    // As in Swarm, an update of the job itself runs it again.
+    if needs_recreate && spec.job_digest().is_some() {
+        jobs::forget_completed_tasks(draft, &before);
     }
 
-    pub(super) fn update_service(
-        &mut self,
-        id: ServiceId,
-        spec: &ServiceSpec,
-        expected_version: u64,
-    ) -> Result<(), ApplyError> {
-        let before = self.service_at_version(id, expected_version)?;
-        let immutable = |what| ApplyError::Immutable { service: before.spec.name.clone(), what };
-        if before.removing {
-            return Err(ApplyError::NotFound { kind: "service", name: before.spec.name });
-        }
-        if spec.name != before.spec.name || spec.stack != before.spec.stack {
-            return Err(immutable("name and stack"));
-        }
-        // Docker's clients find the members of a stack by this label.
-        let label = before.spec.stack.as_ref().and(before.spec.labels.get(model::STACK_LABEL));
-        if label.is_some() && label != spec.labels.get(model::STACK_LABEL) {
-            return Err(immutable("label com.docker.stack.namespace"));
-        }
-        if spec.mode.as_str() != before.spec.mode.as_str() {
-            return Err(immutable("mode"));
-        }
-        let mut spec = spec.clone();
-        keep_autoscaled_count(&mut spec, Some(&before));
-        self.pin_secrets_and_configs(&mut spec)?;
-        keep_pinned_versions(&mut spec, &before.spec);
-        // Only a deployment ends the trust in a CA, so that scaling does not try a failed rotation again.
-        self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
-        self.check_service(&spec)?;
-        let needs_recreate = before.spec.needs_recreate(&spec);
-        let is_changed = !before.spec.has_same_settings(&spec);
-        let unscaled = ServiceSpec {
-            mode: before.spec.mode,
-            autoscale: before.spec.autoscale,
-            labels: before.spec.labels.clone(),
-            volume_policies: before.spec.volume_policies.clone(),
-            ..spec.clone()
-        };
-        let is_same_release = before.spec.has_same_settings(&unscaled);
-        let stays_paused = is_changed && is_same_release && !needs_recreate && before.is_paused();
-        let recreate = if needs_recreate { Recreate::Changed } else { Recreate::Never };
-        let paused = before.update.clone().filter(|_| stays_paused);
+    let mut after = revisions::with_new_spec(draft, before, spec, recreate);
+    // Scaling, labels and volume policies do not try a failed release again.
+    after.update = paused.filter(|_| after.has_new_target()).or(after.update);
+    // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
+    after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
 
-        // As in Swarm, an update of the job itself runs it again.
-        if needs_recreate && spec.job_digest().is_some() {
-            self.forget_completed_tasks(&before);
-        }
+    let earlier = draft.state.clone();
+    let name = after.spec.name.clone();
+    submit_service(draft, after)?;
+    super::replica_volumes::check_service(&earlier, &draft.state, &name)?;
+    canary::check_keeps_traffic(&draft.state, &earlier, &name)?;
+    routes::check_keeps_auth_route(&draft.state, &earlier, &name)
+}
 
-        let mut after = self.with_new_spec(before, spec, recreate);
-        // Scaling, labels and volume policies do not try a failed release again.
-        after.update = paused.filter(|_| after.has_new_target()).or(after.update);
-        // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
-        after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
-
-        let earlier = self.state.clone();
-        let name = after.spec.name.clone();
-        self.submit_service(after)?;
-        super::replica_volumes::check_service(&earlier, &self.state, &name)?;
-        self.check_keeps_traffic(&earlier, &name)?;
-        self.check_keeps_auth_route(&earlier, &name)
-    }
-
-    /// Abandons an unfinished target, or else deploys the previous spec. `failed` is the reason of the managers.
-    pub(super) fn rollback_service(
-        &mut self,
-        id: ServiceId,
-        failed: Option<&ErrorText>,
-        expected_version: u64,
-    ) -> Result<(), ApplyError> {
-        let before = self.service_at_version(id, expected_version)?;
-        let name = before.spec.name.clone();
-        let Some(mut spec) = before.previous_spec().filter(|_| !before.removing).cloned() else {
-            // A script or a second operator may react just after the automatic rollback.
-            if before.update.as_ref().is_some_and(|update| update.state.is_rollback()) {
-                let reason = "it was already rolled back. To try the rejected version again, deploy it again".into();
-                return Err(ApplyError::Invalid { kind: "service", name, reason });
-            }
-            return Err(ApplyError::NoPreviousSpec { service: name });
-        };
-        if self.state.is_release_step(&before) {
-            let reason = "it is a job, and a rollback would run its older version. Deploy the one that you want".into();
+/// Abandons an unfinished target, or else deploys the previous spec. `failed` is the reason of the managers.
+pub(super) fn rollback_service(
+    draft: &mut Draft,
+    id: ServiceId,
+    failed: Option<&ErrorText>,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let before = draft.service_at_version(id, expected_version)?;
+    let name = before.spec.name.clone();
+    let Some(mut spec) = before.previous_spec().filter(|_| !before.removing).cloned() else {
+        // A script or a second operator may react just after the automatic rollback.
+        if before.update.as_ref().is_some_and(|update| update.state.is_rollback()) {
+            let reason = "it was already rolled back. To try the rejected version again, deploy it again".into();
             return Err(ApplyError::Invalid { kind: "service", name, reason });
         }
-        if !before.has_new_target() && failed.is_none() {
-            self.check_keeps_moved_traffic(&before.spec, &spec)?;
-        }
-
-        keep_protection_of_volumes(&mut spec, &before);
-        let backup = self.state.clone();
-        let checked = self.check_service(&spec);
-        let after = self.rolled_back(before.clone(), spec, failed);
-
-        match (checked.and_then(|()| self.submit_service(after)), failed) {
-            (Ok(()), _) => Ok(()),
-            (Err(error), None) => Err(error),
-            // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
-            (Err(error), Some(reason)) => {
-                self.state = backup;
-                let message = with_rollback_error(reason, &error);
-                let begun = before.update.clone();
-                let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, self.now));
-                let canary = super::canary::rolled_back(&before, failed).or(begun.canary);
-
-                let reason = Some(reason.clone());
-                let update = Some(UpdateStatus { state: UpdateState::Paused, message, reason, canary, ..begun });
-                self.put_service(Service { update, ..before });
-                Ok(())
-            }
-        }
+        return Err(ApplyError::NoPreviousSpec { service: name });
+    };
+    if draft.state.is_release_step(&before) {
+        let reason = "it is a job, and a rollback would run its older version. Deploy the one that you want".into();
+        return Err(ApplyError::Invalid { kind: "service", name, reason });
+    }
+    if !before.has_new_target() && failed.is_none() {
+        traffic::check_keeps_moved_traffic(&draft.state, &before.spec, &spec)?;
     }
 
-    /// Returns the service after a rollback to `spec`, which is its [previous one](Service::previous_spec).
-    fn rolled_back(&mut self, mut before: Service, mut spec: ServiceSpec, failed: Option<&ErrorText>) -> Service {
-        let mut after = if before.has_new_target() {
-            keep_autoscaled_count(&mut spec, Some(&before));
-            self.wake_for_change(&mut before, &spec);
+    keep_protection_of_volumes(&mut spec, &before);
+    let backup = draft.state.clone();
+    let checked = conflicts::check_service(&draft.state, &spec);
+    let after = rolled_back(draft, before.clone(), spec, failed);
 
-            let slots = slots_after(&self.state, &before, &spec);
-            let mut after = Service { spec, slots, former: Some(Box::new(before.spec.clone())), ..before.clone() };
-            return_to_stable(&before, &mut after);
-            self.keep_placed_tasks(&before, &mut after);
-            after
-        } else {
-            // Tasks keep a CA that they have gained without an update. Only a deployment ends that trust.
-            if !spec.needs_recreate(&before.spec) {
-                self.pin_backend_cas(&mut spec, &before.spec.backend_cas);
-            }
+    match (checked.and_then(|()| submit_service(draft, after)), failed) {
+        (Ok(()), _) => Ok(()),
+        (Err(error), None) => Err(error),
+        // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
+        (Err(error), Some(reason)) => {
+            draft.state = backup;
+            let message = with_rollback_error(reason, &error);
+            let begun = before.update.clone();
+            let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, draft.now));
+            let canary = super::canary::rolled_back(&before, failed).or(begun.canary);
 
-            let recreate = before.spec.needs_recreate(&spec);
-            let mut after = self.with_new_spec(before.clone(), spec, recreation(recreate, false));
-            after.previous.take_if(|_| failed.is_some());
-            after
-        };
+            let reason = Some(reason.clone());
+            let update = Some(UpdateStatus { state: UpdateState::Paused, message, reason, canary, ..begun });
+            objects::put_service(draft, Service { update, ..before });
+            Ok(())
+        }
+    }
+}
 
-        after.update = (!after.spec.mode.is_job()).then(|| self.start_rollback(&before, failed));
+/// Returns the service after a rollback to `spec`, which is its [previous one](Service::previous_spec).
+fn rolled_back(draft: &mut Draft, mut before: Service, mut spec: ServiceSpec, failed: Option<&ErrorText>) -> Service {
+    let mut after = if before.has_new_target() {
+        keep_autoscaled_count(&mut spec, Some(&before));
+        autoscale::wake_for_change(draft, &mut before, &spec);
+
+        let slots = slots_after(&draft.state, &before, &spec);
+        let mut after = Service { spec, slots, former: Some(Box::new(before.spec.clone())), ..before.clone() };
+        return_to_stable(&before, &mut after);
+        revisions::keep_placed_tasks(draft, &before, &mut after);
         after
-    }
-
-    /// Returns the status of a rollback that starts now. It runs no canary, but keeps the evidence of a rejected one.
-    pub(super) fn start_rollback(&self, before: &Service, failed: Option<&ErrorText>) -> UpdateStatus {
-        let mut update = self.start_update(before.id, UpdateState::RollbackStarted);
-        update.canary = super::canary::rolled_back(before, failed);
-        match failed {
-            Some(reason) => update.with_reason(reason.clone()),
-            None => update,
-        }
-    }
-
-    pub(super) fn withdraw_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
-        let service = self.service_at_version(id, expected_version)?;
-        if !service.removing {
-            if let Some(member) = service.spec.stack.as_ref().filter(|_| !service.retiring) {
-                self.release_labelled(&member.stack);
-            }
-            self.put_service(Service { removing: true, ..service });
-        }
-        Ok(())
-    }
-
-    pub(super) fn set_update(
-        &mut self,
-        id: ServiceId,
-        status: &UpdateStatus,
-        expected_version: u64,
-    ) -> Result<(), ApplyError> {
-        let mut service = self.service_at_version(id, expected_version)?;
-        if status.state.is_finished() {
-            service.is_new &= !service.has_new_target();
-            self.succeed(&mut service);
+    } else {
+        // Tasks keep a CA that they have gained without an update. Only a deployment ends that trust.
+        if !spec.needs_recreate(&before.spec) {
+            backend_cas::pin_backend_cas(&draft.state, &mut spec, &before.spec.backend_cas);
         }
 
-        self.put_service(Service { update: Some(status.clone()), ..service });
-        Ok(())
+        let recreate = before.spec.needs_recreate(&spec);
+        let mut after = revisions::with_new_spec(draft, before.clone(), spec, recreation(recreate, false));
+        after.previous.take_if(|_| failed.is_some());
+        after
+    };
+
+    after.update = (!after.spec.mode.is_job()).then(|| start_rollback(draft, &before, failed));
+    after
+}
+
+/// Returns the status of a rollback that starts now. It runs no canary, but keeps the evidence of a rejected one.
+pub(super) fn start_rollback(draft: &Draft, before: &Service, failed: Option<&ErrorText>) -> UpdateStatus {
+    let mut update = revisions::start_update(draft, before.id, UpdateState::RollbackStarted);
+    update.canary = super::canary::rolled_back(before, failed);
+    match failed {
+        Some(reason) => update.with_reason(reason.clone()),
+        None => update,
+    }
+}
+
+pub(super) fn withdraw_service(draft: &mut Draft, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+    let service = draft.service_at_version(id, expected_version)?;
+    if !service.removing {
+        if let Some(member) = service.spec.stack.as_ref().filter(|_| !service.retiring) {
+            stack_label::release_labelled(draft, &member.stack);
+        }
+        objects::put_service(draft, Service { removing: true, ..service });
+    }
+    Ok(())
+}
+
+pub(super) fn set_update(
+    draft: &mut Draft,
+    id: ServiceId,
+    status: &UpdateStatus,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let mut service = draft.service_at_version(id, expected_version)?;
+    if status.state.is_finished() {
+        service.is_new &= !service.has_new_target();
+        revisions::succeed(draft, &mut service);
     }
 
-    pub(super) fn set_quarantine(
-        &mut self,
-        id: ServiceId,
-        quarantine: Option<model::Quarantine>,
-        expected_version: u64,
-    ) -> Result<(), ApplyError> {
-        let service = self.service_at_version(id, expected_version)?;
-        self.put_service(Service { quarantine, ..service });
-        Ok(())
-    }
+    objects::put_service(draft, Service { update: Some(status.clone()), ..service });
+    Ok(())
+}
 
-    pub(super) fn set_rebalance(&mut self, id: ServiceId, on: bool, expected_version: u64) -> Result<(), ApplyError> {
-        let service = self.service_at_version(id, expected_version)?;
-        if let Some(reason) = service.rebalance_blocker().filter(|_| on) {
-            return Err(ApplyError::CannotRebalance { service: service.spec.name, reason });
-        }
-        if service.rebalances != on {
-            self.put_service(Service { rebalances: on, ..service });
-        }
-        Ok(())
-    }
+pub(super) fn set_quarantine(
+    draft: &mut Draft,
+    id: ServiceId,
+    quarantine: Option<model::Quarantine>,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let service = draft.service_at_version(id, expected_version)?;
+    objects::put_service(draft, Service { quarantine, ..service });
+    Ok(())
+}
 
-    /// Starts rebalancing all movable services because a node has become available, if the cluster has automatic
-    /// rebalancing enabled.
-    pub(super) fn trigger_auto_rebalance(&mut self) {
-        if !self.state.cluster.as_ref().is_some_and(|cluster| cluster.spec.rebalance) {
-            return;
-        }
-        let may_move = |service: &&Service| !service.rebalances && service.rebalance_blocker().is_none();
-        let services: Vec<Service> = self.state.services.values().filter(may_move).cloned().collect();
-        services.into_iter().for_each(|service| self.put_service(Service { rebalances: true, ..service }));
+pub(super) fn set_rebalance(
+    draft: &mut Draft,
+    id: ServiceId,
+    on: bool,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let service = draft.service_at_version(id, expected_version)?;
+    if let Some(reason) = service.rebalance_blocker().filter(|_| on) {
+        return Err(ApplyError::CannotRebalance { service: service.spec.name, reason });
     }
+    if service.rebalances != on {
+        objects::put_service(draft, Service { rebalances: on, ..service });
+    }
+    Ok(())
+}
+
+/// Starts rebalancing all movable services because a node has become available, if the cluster has automatic
+/// rebalancing enabled.
+pub(super) fn trigger_auto_rebalance(draft: &mut Draft) {
+    if !draft.state.cluster.as_ref().is_some_and(|cluster| cluster.spec.rebalance) {
+        return;
+    }
+    let may_move = |service: &&Service| !service.rebalances && service.rebalance_blocker().is_none();
+    let services: Vec<Service> = draft.state.services.values().filter(may_move).cloned().collect();
+    services.into_iter().for_each(|service| objects::put_service(draft, Service { rebalances: true, ..service }));
 }
 
 /// Gives the `spec` of a rollback today's backups and standby copies, which belong to the service.

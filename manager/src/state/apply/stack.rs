@@ -9,8 +9,11 @@ use model::{
 
 use super::needs::Cause;
 use super::releases::Origin;
-use super::{ApplyError, Draft};
-use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
+use super::{
+    ApplyError, Draft, adoption, backend_cas, canary, conflicts, ipam, jobs, needs, objects, one_off, orphans,
+    releases, removed_replicas, revisions, routes, schedules, secrets, stack_label, tasks, validate_stack,
+};
+use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State, check_owner};
 
 /// The effect of deploying a stack on its services, as lists of service keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,429 +54,437 @@ fn is_same(old: &Service, new: &Service) -> bool {
     old.spec == new.spec && old.spec_version == new.spec_version && !old.removing
 }
 
-impl Draft<'_> {
-    pub(super) fn apply_stack(&mut self, apply: &ApplyStack) -> Result<(), ApplyError> {
-        let before = self.state.clone();
-        let mut ids = apply.ids;
-        model::check_project_name(&apply.stack.name)?;
-        super::validate_stack::check_members(&apply.stack)?;
-        self.check_same_kind(&apply.stack)?;
-        if let Some(expected_version) = apply.expected_version {
-            self.check_unchanged(&apply.stack, expected_version)?;
-        }
-
-        // A Compose project must not take over the objects of a stack that has the same name.
-        if apply.stack.services.iter().any(ServiceSpec::is_swarm) {
-            self.adopt_labelled(&apply.stack.name);
-        }
-
-        let mut changed = ChangedObjects::default();
-        for network in &apply.stack.networks {
-            self.check_host_subnets(network, &apply.stack.services)?;
-            self.apply_network(network, apply.recreate, &mut changed, &mut ids)?;
-        }
-
-        for name in &apply.stack.external_networks {
-            if self.state.network_named(name).is_none() {
-                return Err(ApplyError::NotFound { kind: "external network", name: name.clone() });
-            }
-        }
-
-        for secret in &apply.stack.secrets {
-            if self.apply_secret(secret, apply.recreate, &mut ids)? {
-                changed.secrets.insert(secret.name.clone());
-            }
-        }
-
-        for config in &apply.stack.configs {
-            if self.apply_config(config, apply.recreate, &mut ids)? {
-                changed.configs.insert(config.name.clone());
-            }
-        }
-
-        let mut recreated = BTreeSet::new();
-        for spec in &apply.stack.services {
-            let service = self.apply_service(spec, apply, &changed, &mut ids)?;
-            recreated.extend(service);
-        }
-
-        self.remove_former_steps(&apply.stack);
-        // `up` may declare only some of a project's services, so it lists the orphans.
-        let is_listed = |key: &str| apply.orphans.is_empty() || apply.orphans.iter().any(|orphan| orphan == key);
-        let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
-        if apply.deferred.is_empty() {
-            self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
-            super::second_copies::check_deployment(&before, &self.state, apply)?;
-        } else if !apply.stack.services.iter().all(|spec| spec.is_swarm() && spec.mode.is_job()) {
-            let reason = "only jobs can be deployed while other services are deferred".into();
-            return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });
-        }
-
-        self.record_passed_hooks(&before, apply);
-        self.roll_other_users(apply, &changed, &mut recreated)?;
-        super::second_copies::check_moved_storage(&before, &self.state, &apply.stack.name)?;
-        super::replica_volumes::check_deployment(&self.state, apply)?;
-        self.check_size_of_routes()?;
-        for spec in &apply.stack.services {
-            self.check_conflicts(&spec.name).map_err(|error| with_prune_hint(&self.state, apply, error))?;
-            self.check_keeps_traffic(&before, &spec.name)?;
-            self.check_keeps_auth_route(&before, &spec.name)?;
-        }
-
-        self.drop_reversed_dependencies(&apply.stack);
-        self.check_dependencies(&apply.stack.name)?;
-        self.restart_dependents(&apply.stack.name, &apply.stack.services, &recreated, &mut ids);
-        if apply.start_stopped {
-            self.start_stopped(&apply.stack.services, &mut ids);
-        }
-
-        self.record_needs(&before, &apply.stack.name, &apply.stack.services, Cause::Deployment);
-        self.record_release(&before, &apply.stack.name, Origin::Deployment(apply), &apply.keep_replicas);
-        Ok(())
+pub(super) fn apply_stack(draft: &mut Draft, apply: &ApplyStack) -> Result<(), ApplyError> {
+    let before = draft.state.clone();
+    let mut ids = apply.ids;
+    model::check_project_name(&apply.stack.name)?;
+    super::validate_stack::check_members(&apply.stack)?;
+    validate_stack::check_same_kind(&draft.state, &apply.stack)?;
+    if let Some(expected_version) = apply.expected_version {
+        check_unchanged(&draft.state, &apply.stack, expected_version)?;
     }
 
-    /// Lets the deferred services whose hooks have succeeded finish their rollout. They would otherwise wait for the
-    /// hooks of the next release, and fail with them.
-    fn record_passed_hooks(&mut self, before: &State, apply: &ApplyStack) {
-        let find = |key: &String| before.service_of_stack(&apply.stack.name, key);
-        let has_passed = |service: &&Service| {
-            let mut hooks = service.spec.depends_on.keys().map(find).peekable();
-            hooks.peek().is_some() && hooks.all(|hook| hook.is_some_and(|it| before.is_completed_one_off(it)))
-        };
-        for service in apply.deferred.iter().filter_map(find).filter(has_passed) {
-            self.record_start(service.id, service.spec_version);
+    // A Compose project must not take over the objects of a stack that has the same name.
+    if apply.stack.services.iter().any(ServiceSpec::is_swarm) {
+        stack_label::adopt_labelled(draft, &apply.stack.name);
+    }
+
+    let mut changed = ChangedObjects::default();
+    for network in &apply.stack.networks {
+        objects::check_host_subnets(&draft.state, network, &apply.stack.services)?;
+        apply_network(draft, network, apply.recreate, &mut changed, &mut ids)?;
+    }
+
+    for name in &apply.stack.external_networks {
+        if draft.state.network_named(name).is_none() {
+            return Err(ApplyError::NotFound { kind: "external network", name: name.clone() });
         }
     }
 
-    /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
-    fn check_unchanged(&self, stack: &Stack, expected_version: u64) -> Result<(), ApplyError> {
-        let is_own = |owner: &Option<String>| owner.as_ref() == Some(&stack.name);
-        let services = self.state.services_of_stack(&stack.name).map(|found| ("service", &found.spec.name, found.meta));
-        let networks = self.state.networks.values().filter(|found| is_own(&found.spec.stack));
-        let networks = networks.map(|found| ("network", &found.spec.name, found.meta));
-        let secrets = self.state.secrets.values().filter(|found| is_own(&found.spec.stack));
-        let secrets = secrets.map(|found| ("secret", &found.spec.name, found.meta));
-        let configs = self.state.configs.values().filter(|found| is_own(&found.spec.stack));
-        let configs = configs.map(|found| ("config", &found.spec.name, found.meta));
-        let mut all = services.chain(networks).chain(secrets).chain(configs);
-        match all.find(|(_, _, meta)| meta.version > expected_version) {
-            None => Ok(()),
-            Some((kind, name, meta)) => {
-                Err(ApplyError::Stale { kind, id: name.clone(), expected_version, current_version: meta.version })
-            }
+    for secret in &apply.stack.secrets {
+        if secrets::apply_secret(draft, secret, apply.recreate, &mut ids)? {
+            changed.secrets.insert(secret.name.clone());
         }
     }
 
-    pub(super) fn apply_network(
-        &mut self,
-        spec: &NetworkSpec,
-        recreate: Recreate,
-        changed: &mut ChangedObjects,
-        ids: &mut IdSource,
-    ) -> Result<(), ApplyError> {
-        super::networks::check_network_spec(spec)?;
-        self.check_subnets(&spec.name, &spec.subnets)?;
-        let Some(network) = self.state.network_named(&spec.name).cloned() else {
-            let is_taken = |bits| self.state.networks.contains_key(&NetworkId::from_random(bits));
-            let id = NetworkId::from_random(ids.next_unused(is_taken));
-            let network = Network {
-                id,
-                meta: self.new_meta(),
-                spec: spec.clone(),
-                subnets: spec.subnets.clone(),
-                leases: Default::default(),
-                claims: Vec::new(),
-            };
+    for config in &apply.stack.configs {
+        if secrets::apply_config(draft, config, apply.recreate, &mut ids)? {
+            changed.configs.insert(config.name.clone());
+        }
+    }
 
-            self.put_network(network);
-            return Ok(());
+    let mut recreated = BTreeSet::new();
+    for spec in &apply.stack.services {
+        let service = apply_service(draft, spec, apply, &changed, &mut ids)?;
+        recreated.extend(service);
+    }
+
+    remove_former_steps(draft, &apply.stack);
+    // `up` may declare only some of a project's services, so it lists the orphans.
+    let is_listed = |key: &str| apply.orphans.is_empty() || apply.orphans.iter().any(|orphan| orphan == key);
+    let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
+    if apply.deferred.is_empty() {
+        orphans::settle_orphans(draft, &before, &apply.stack.name, &apply.stack.services, is_pruned)?;
+        super::second_copies::check_deployment(&before, &draft.state, apply)?;
+    } else if !apply.stack.services.iter().all(|spec| spec.is_swarm() && spec.mode.is_job()) {
+        let reason = "only jobs can be deployed while other services are deferred".into();
+        return Err(ApplyError::Invalid { kind: "stack", name: apply.stack.name.clone(), reason });
+    }
+
+    record_passed_hooks(draft, &before, apply);
+    roll_other_users(draft, apply, &changed, &mut recreated)?;
+    super::second_copies::check_moved_storage(&before, &draft.state, &apply.stack.name)?;
+    super::replica_volumes::check_deployment(&draft.state, apply)?;
+    routes::check_size_of_routes(&draft.state)?;
+    for spec in &apply.stack.services {
+        conflicts::check_conflicts(&draft.state, &spec.name)
+            .map_err(|error| with_prune_hint(&draft.state, apply, error))?;
+        canary::check_keeps_traffic(&draft.state, &before, &spec.name)?;
+        routes::check_keeps_auth_route(&draft.state, &before, &spec.name)?;
+    }
+
+    validate_stack::drop_reversed_dependencies(draft, &apply.stack);
+    validate_stack::check_dependencies(&draft.state, &apply.stack.name)?;
+    restart_dependents(draft, &apply.stack.name, &apply.stack.services, &recreated, &mut ids);
+    if apply.start_stopped {
+        start_stopped(draft, &apply.stack.services, &mut ids);
+    }
+
+    needs::record_needs(draft, &before, &apply.stack.name, &apply.stack.services, Cause::Deployment);
+    releases::record_release(draft, &before, &apply.stack.name, Origin::Deployment(apply), &apply.keep_replicas);
+    Ok(())
+}
+
+/// Lets the deferred services whose hooks have succeeded finish their rollout. They would otherwise wait for the
+/// hooks of the next release, and fail with them.
+fn record_passed_hooks(draft: &mut Draft, before: &State, apply: &ApplyStack) {
+    let find = |key: &String| before.service_of_stack(&apply.stack.name, key);
+    let has_passed = |service: &&Service| {
+        let mut hooks = service.spec.depends_on.keys().map(find).peekable();
+        hooks.peek().is_some() && hooks.all(|hook| hook.is_some_and(|it| before.is_completed_one_off(it)))
+    };
+    for service in apply.deferred.iter().filter_map(find).filter(has_passed) {
+        revisions::record_start(draft, service.id, service.spec_version);
+    }
+}
+
+/// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
+fn check_unchanged(state: &State, stack: &Stack, expected_version: u64) -> Result<(), ApplyError> {
+    let is_own = |owner: &Option<String>| owner.as_ref() == Some(&stack.name);
+    let services = state.services_of_stack(&stack.name).map(|found| ("service", &found.spec.name, found.meta));
+    let networks = state.networks.values().filter(|found| is_own(&found.spec.stack));
+    let networks = networks.map(|found| ("network", &found.spec.name, found.meta));
+    let secrets = state.secrets.values().filter(|found| is_own(&found.spec.stack));
+    let secrets = secrets.map(|found| ("secret", &found.spec.name, found.meta));
+    let configs = state.configs.values().filter(|found| is_own(&found.spec.stack));
+    let configs = configs.map(|found| ("config", &found.spec.name, found.meta));
+    let mut all = services.chain(networks).chain(secrets).chain(configs);
+    match all.find(|(_, _, meta)| meta.version > expected_version) {
+        None => Ok(()),
+        Some((kind, name, meta)) => {
+            Err(ApplyError::Stale { kind, id: name.clone(), expected_version, current_version: meta.version })
+        }
+    }
+}
+
+pub(super) fn apply_network(
+    draft: &mut Draft,
+    spec: &NetworkSpec,
+    recreate: Recreate,
+    changed: &mut ChangedObjects,
+    ids: &mut IdSource,
+) -> Result<(), ApplyError> {
+    super::networks::check_network_spec(spec)?;
+    objects::check_subnets(&draft.state, &spec.name, &spec.subnets)?;
+    let Some(network) = draft.state.network_named(&spec.name).cloned() else {
+        let is_taken = |bits| draft.state.networks.contains_key(&NetworkId::from_random(bits));
+        let id = NetworkId::from_random(ids.next_unused(is_taken));
+        let network = Network {
+            id,
+            meta: draft.new_meta(),
+            spec: spec.clone(),
+            subnets: spec.subnets.clone(),
+            leases: Default::default(),
+            claims: Vec::new(),
         };
 
-        check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
-        let mut spec = spec.clone();
-        if recreate == Recreate::Never {
-            let before = network.spec.clone();
-            spec = NetworkSpec {
-                name: spec.name,
-                labels: spec.labels,
-                stack: spec.stack,
-                attachable: spec.attachable,
-                ..before
-            };
-        }
+        draft.put_network(network);
+        return Ok(());
+    };
 
-        if network.spec == spec {
-            return Ok(());
-        }
-
-        let of = |spec: &NetworkSpec| {
-            (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone())
+    check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
+    let mut spec = spec.clone();
+    if recreate == Recreate::Never {
+        let before = network.spec.clone();
+        spec = NetworkSpec {
+            name: spec.name,
+            labels: spec.labels,
+            stack: spec.stack,
+            attachable: spec.attachable,
+            ..before
         };
-        let moved = of(&network.spec) != of(&spec);
-        if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
-            changed.networks.insert(spec.name.clone());
-        }
-
-        let mut network = Network { spec: spec.clone(), ..network };
-        if moved {
-            network.subnets.clone_from(&spec.subnets);
-            network.leases.clear();
-            network.claims.clear();
-            self.release_vips(network.id);
-        }
-
-        self.put_network(network);
-        Ok(())
     }
 
-    /// Creates or updates one service. Returns its ID if its containers must be recreated.
-    fn apply_service(
-        &mut self,
-        spec: &ServiceSpec,
-        apply: &ApplyStack,
-        changed: &ChangedObjects,
-        ids: &mut IdSource,
-    ) -> Result<Option<ServiceId>, ApplyError> {
-        model::check_object_name("service", &spec.name)?;
-        let mut spec = spec.clone();
-        let before = self.state.service_named(&spec.name).cloned();
-        keep_replicas(&mut spec, before.as_ref(), &apply.keep_replicas);
-        if let Some(before) = before.as_ref().filter(|_| spec.is_swarm() && spec.force_update == 0) {
-            keep_restart_counter(&mut spec, before);
-        }
-
-        let unchanged = before.as_ref().filter(|_| apply.recreate == Recreate::Never);
-        if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
-            self.pin_secrets_and_configs(&mut spec)?;
-        }
-        self.pin_backend_cas(&mut spec, unchanged.iter().flat_map(|before| &before.spec.backend_cas));
-
-        self.check_service(&spec)?;
-        let Some(before) = before else {
-            self.put_service(self.new_service(self.unused_service_id(ids), spec, apply.no_start));
-            return Ok(None);
-        };
-
-        let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
-        check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
-        if before.spec.is_swarm() && !spec.is_swarm() {
-            return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
-        }
-
-        self.check_mode(&before, &spec)?;
-        check_keeps_variables(&before.spec, &spec)?;
-        let declared_labels = Vec::from_iter(spec.containers().map(|container| container.labels.clone()));
-        spec.containers_mut().zip(before.spec.containers()).for_each(|(to, from)| copy_descriptive_labels(to, from));
-        let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
-        let (current, outdated) = self.partition_tasks(&before, &spec, &apply.stale_tasks);
-        let recreate = match apply.recreate {
-            Recreate::Changed => is_forced || before.spec.needs_recreate(&spec) || !outdated.is_empty(),
-            Recreate::Force => true,
-            Recreate::Never => false,
-        };
-
-        let is_partial = apply.recreate == Recreate::Changed && !is_forced && !apply.renew_volumes;
-        let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
-        let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
-        let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
-        if recreate {
-            spec.containers_mut().zip(declared_labels).for_each(|(container, labels)| container.labels = labels);
-        }
-
-        self.redeploy_job(&before, &mut spec, recreate)?;
-
-        let id = before.id;
-        let create_only = apply.no_start || before.create_only && !apply.start_stopped;
-        let is_paused = before.is_paused() || before.is_scheduled() && before.has_new_target();
-        // `up` starts an idle service, like any other that has no container.
-        let starts = !spec.is_swarm() && before.spec.mode != spec.mode;
-        if recreate
-            || starts
-            || before.removing
-            || before.retiring
-            || before.create_only != create_only
-            || !before.spec.has_same_settings(&spec)
-            || is_paused
-        {
-            let is_forced = is_forced || apply.recreate == Recreate::Force;
-            // A target that only waits to give up traffic is judged again, against the stable revision.
-            let is_changed = recreate || before.changes_only_traffic();
-            let after = self.with_new_spec(before, spec, recreation(is_changed, is_forced));
-            let renews = recreate && apply.renew_volumes;
-            let volumes_since = if renews { after.spec_version } else { after.volumes_since };
-            for task in kept {
-                self.put_task(Task { spec_version: after.spec_version, ..task });
-            }
-            self.put_service(Service { volumes_since, removing: false, retiring: false, create_only, ..after });
-        } else if before.update.as_ref().is_some_and(|update| update.state == model::UpdateState::RollbackCompleted) {
-            // The file declares what the rollback has restored, so the failure is settled.
-            self.put_service(Service { update: None, ..before });
-        }
-        Ok((recreate && !keeps_all).then_some(id))
+    if network.spec == spec {
+        return Ok(());
     }
 
-    /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
-    /// A service has both kinds after `up --no-recreate` has added replicas.
-    fn partition_tasks(&self, service: &Service, spec: &ServiceSpec, stale: &[TaskId]) -> (Vec<&Task>, Vec<&Task>) {
-        if spec.is_swarm() || spec.schedule.is_some() {
-            return Default::default();
-        }
-        let tasks =
-            self.state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == service.spec_version);
-        tasks.partition(|task| {
-            !stale.contains(&task.id)
-                && task.spec.network == spec.network
-                && task.spec.ports == spec.container_ports().unwrap_or_default()
-                && task.spec.containers().count() == spec.containers().count()
-                && task.spec.containers().zip(spec.containers()).all(|(own, declared)| is_same_container(own, declared))
-        })
+    let of =
+        |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone());
+    let moved = of(&network.spec) != of(&spec);
+    if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
+        changed.networks.insert(spec.name.clone());
     }
 
-    /// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
-    /// the deployment themselves.
-    fn roll_other_users(
-        &mut self,
-        apply: &ApplyStack,
-        changed: &ChangedObjects,
-        recreated: &mut BTreeSet<ServiceId>,
-    ) -> Result<(), ApplyError> {
-        if apply.recreate == Recreate::Never {
-            return Ok(());
-        }
-
-        let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
-        let deferred = apply.deferred.iter().filter_map(|key| self.state.service_of_stack(&apply.stack.name, key));
-        let deferred = BTreeSet::from_iter(deferred.map(|service| service.id));
-        let concerned = |service: &&Service| {
-            !declared.contains(service.spec.name.as_str())
-                && !service.retiring
-                && !service.spec.is_derived()
-                && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
-                && (changed.affects(&service.spec) || changed.affects_backend_ca(&service.spec))
-        };
-        for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
-            let is_forced = changed.affects(&service.spec);
-            let mut spec = service.spec.clone();
-            if is_forced {
-                self.pin_secrets_and_configs(&mut spec)?;
-            }
-            self.pin_backend_cas(&mut spec, []);
-
-            let recreate = is_forced || service.spec.needs_recreate(&spec);
-            recreated.extend(recreate.then_some(service.id));
-            let after = self.with_new_spec(service, spec, recreation(recreate, is_forced));
-            self.put_service(after);
-        }
-        Ok(())
+    let mut network = Network { spec: spec.clone(), ..network };
+    if moved {
+        network.subnets.clone_from(&spec.subnets);
+        network.leases.clear();
+        network.claims.clear();
+        ipam::release_vips(draft, network.id);
     }
 
-    /// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless the
-    /// dependents are being recreated too.
-    ///
-    /// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
-    /// that shares the dependency's network namespace is skipped here, because it would join the old container's
-    /// namespace. The node restarts such a dependent once the new container exists.
-    ///
-    /// As in Compose, any other dependent is restarted only if it is one of the `selected` services and is not stopped.
-    pub(super) fn restart_dependents(
-        &mut self,
-        stack: &str,
-        selected: &[ServiceSpec],
-        recreated: &BTreeSet<ServiceId>,
-        ids: &mut IdSource,
-    ) {
-        let keys: BTreeSet<String> = recreated
-            .iter()
-            .filter_map(|id| self.state.services.get(id))
-            .map(|service| service.spec.key().to_owned())
-            .collect();
+    draft.put_network(network);
+    Ok(())
+}
 
-        let depends = |service: &&Service| {
-            let mut restarting = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
-            let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
-            !recreated.contains(&service.id)
-                && !service.retiring
-                && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
-        };
-
-        let rolls = |service: &Service| service.spec.is_swarm() && !service.spec.mode.is_job() && !service.removing;
-        let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
-        let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
-        for service in rolling {
-            let spec = service.spec.clone();
-            let after = self.with_new_spec(service, spec, Recreate::Force);
-            self.put_service(after);
-        }
-
-        let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
-        let others = others.iter().filter(is_selected).map(|service| service.id).collect();
-        for task in self.live_tasks(others).filter(|task| !task.is_down()).collect::<Vec<_>>() {
-            self.set_run_request(task, IntentAction::Restart, ids);
-        }
+/// Creates or updates one service. Returns its ID if its containers must be recreated.
+fn apply_service(
+    draft: &mut Draft,
+    spec: &ServiceSpec,
+    apply: &ApplyStack,
+    changed: &ChangedObjects,
+    ids: &mut IdSource,
+) -> Result<Option<ServiceId>, ApplyError> {
+    model::check_object_name("service", &spec.name)?;
+    let mut spec = spec.clone();
+    let before = draft.state.service_named(&spec.name).cloned();
+    keep_replicas(&mut spec, before.as_ref(), &apply.keep_replicas);
+    if let Some(before) = before.as_ref().filter(|_| spec.is_swarm() && spec.force_update == 0) {
+        keep_restart_counter(&mut spec, before);
     }
 
-    /// Starts tasks that a user has stopped or that have terminated.
-    pub(super) fn start_stopped(&mut self, specs: &[ServiceSpec], ids: &mut IdSource) {
-        let service = |spec: &ServiceSpec| self.state.service_named(&spec.name);
-        let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
-        let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
-        paused.into_iter().for_each(|service| self.set_paused(service, false));
+    let unchanged = before.as_ref().filter(|_| apply.recreate == Recreate::Never);
+    if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
+        secrets::pin_secrets_and_configs(&draft.state, &mut spec)?;
+    }
+    backend_cas::pin_backend_cas(&draft.state, &mut spec, unchanged.iter().flat_map(|before| &before.spec.backend_cas));
 
-        for task in self.live_tasks(services).filter(Task::is_down).collect::<Vec<_>>() {
-            let Some(service) = self.state.services.get(&task.service) else { continue };
-            // A completed `pre_start` step or deployment task runs only once per spec version.
-            let once = service.spec.step_of.is_some() || service.spec.is_swarm();
-            let passed = once && task.status.state == TaskState::Complete;
-            if service.spec_version != task.spec_version || passed || !service.has_slot(task.slot) {
-                continue;
-            }
+    conflicts::check_service(&draft.state, &spec)?;
+    let Some(before) = before else {
+        objects::put_service(
+            draft,
+            removed_replicas::new_service(
+                draft,
+                removed_replicas::unused_service_id(&draft.state, ids),
+                spec,
+                apply.no_start,
+            ),
+        );
+        return Ok(None);
+    };
 
-            if !task.is_compose_container() || service.is_scheduled() {
-                self.set_run_request(task, IntentAction::Start, ids);
-            } else {
-                self.start_in_order(task, ids);
-            }
-        }
+    let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
+    check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
+    if before.spec.is_swarm() && !spec.is_swarm() {
+        return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
     }
 
-    fn live_tasks(&self, services: Vec<ServiceId>) -> impl Iterator<Item = Task> {
-        let tasks = services.into_iter().flat_map(|id| self.state.tasks_of(id));
-        tasks.filter(|task| task.desired <= TaskState::Running).cloned()
+    revisions::check_mode(&draft.state, &before, &spec)?;
+    check_keeps_variables(&before.spec, &spec)?;
+    let declared_labels = Vec::from_iter(spec.containers().map(|container| container.labels.clone()));
+    spec.containers_mut().zip(before.spec.containers()).for_each(|(to, from)| copy_descriptive_labels(to, from));
+    let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
+    let (current, outdated) = partition_tasks(&draft.state, &before, &spec, &apply.stale_tasks);
+    let recreate = match apply.recreate {
+        Recreate::Changed => is_forced || before.spec.needs_recreate(&spec) || !outdated.is_empty(),
+        Recreate::Force => true,
+        Recreate::Never => false,
+    };
+
+    let is_partial = apply.recreate == Recreate::Changed && !is_forced && !apply.renew_volumes;
+    let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
+    let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
+    let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
+    if recreate {
+        spec.containers_mut().zip(declared_labels).for_each(|(container, labels)| container.labels = labels);
     }
 
-    /// Marks `pre_start` steps for removal if the service that owns them no longer declares them.
-    fn remove_former_steps(&mut self, stack: &Stack) {
-        let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
-        let is_former = |service: &&Service| {
-            let owner = service.spec.step_of.as_deref();
-            !service.removing
-                && !declared.contains(service.spec.key())
-                && owner.is_some_and(|key| declared.contains(key))
-        };
-        let former = self.state.services_of_stack(&stack.name).filter(is_former);
-        for service in former.cloned().collect::<Vec<_>>() {
-            self.put_service(Service { removing: true, ..service });
+    jobs::redeploy_job(draft, &before, &mut spec, recreate)?;
+
+    let id = before.id;
+    let create_only = apply.no_start || before.create_only && !apply.start_stopped;
+    let is_paused = before.is_paused() || before.is_scheduled() && before.has_new_target();
+    // `up` starts an idle service, like any other that has no container.
+    let starts = !spec.is_swarm() && before.spec.mode != spec.mode;
+    if recreate
+        || starts
+        || before.removing
+        || before.retiring
+        || before.create_only != create_only
+        || !before.spec.has_same_settings(&spec)
+        || is_paused
+    {
+        let is_forced = is_forced || apply.recreate == Recreate::Force;
+        // A target that only waits to give up traffic is judged again, against the stable revision.
+        let is_changed = recreate || before.changes_only_traffic();
+        let after = revisions::with_new_spec(draft, before, spec, recreation(is_changed, is_forced));
+        let renews = recreate && apply.renew_volumes;
+        let volumes_since = if renews { after.spec_version } else { after.volumes_since };
+        for task in kept {
+            tasks::put_task(draft, Task { spec_version: after.spec_version, ..task });
         }
+        objects::put_service(draft, Service { volumes_since, removing: false, retiring: false, create_only, ..after });
+    } else if before.update.as_ref().is_some_and(|update| update.state == model::UpdateState::RollbackCompleted) {
+        // The file declares what the rollback has restored, so the failure is settled.
+        objects::put_service(draft, Service { update: None, ..before });
+    }
+    Ok((recreate && !keeps_all).then_some(id))
+}
+
+/// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
+/// A service has both kinds after `up --no-recreate` has added replicas.
+fn partition_tasks<'a>(
+    state: &'a State,
+    service: &Service,
+    spec: &ServiceSpec,
+    stale: &[TaskId],
+) -> (Vec<&'a Task>, Vec<&'a Task>) {
+    if spec.is_swarm() || spec.schedule.is_some() {
+        return Default::default();
+    }
+    let tasks = state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == service.spec_version);
+    tasks.partition(|task| {
+        !stale.contains(&task.id)
+            && task.spec.network == spec.network
+            && task.spec.ports == spec.container_ports().unwrap_or_default()
+            && task.spec.containers().count() == spec.containers().count()
+            && task.spec.containers().zip(spec.containers()).all(|(own, declared)| is_same_container(own, declared))
+    })
+}
+
+/// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
+/// the deployment themselves.
+fn roll_other_users(
+    draft: &mut Draft,
+    apply: &ApplyStack,
+    changed: &ChangedObjects,
+    recreated: &mut BTreeSet<ServiceId>,
+) -> Result<(), ApplyError> {
+    if apply.recreate == Recreate::Never {
+        return Ok(());
     }
 
-    pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {
-        let found: Vec<Service> = self.state.services_of_stack(stack).cloned().collect();
-        if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
-            self.adopt_labelled(stack);
+    let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
+    let deferred = apply.deferred.iter().filter_map(|key| draft.state.service_of_stack(&apply.stack.name, key));
+    let deferred = BTreeSet::from_iter(deferred.map(|service| service.id));
+    let concerned = |service: &&Service| {
+        !declared.contains(service.spec.name.as_str())
+            && !service.retiring
+            && !service.spec.is_derived()
+            && (!deferred.contains(&service.id) || changed.affects_network(&service.spec))
+            && (changed.affects(&service.spec) || changed.affects_backend_ca(&service.spec))
+    };
+    for service in draft.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
+        let is_forced = changed.affects(&service.spec);
+        let mut spec = service.spec.clone();
+        if is_forced {
+            secrets::pin_secrets_and_configs(&draft.state, &mut spec)?;
         }
+        backend_cas::pin_backend_cas(&draft.state, &mut spec, []);
 
-        let keys = BTreeSet::from_iter(keys.iter().map(String::as_str));
-        let named = |it: &Service| keys.is_empty() || keys.contains(it.spec.key()) || keys.contains(it.spec.owner());
-        for service in found.into_iter().filter(|service| named(service) && !service.removing) {
-            self.remove_member(service);
-        }
-
-        if self.state.services_of_stack(stack).all(|service| service.removing) {
-            self.forget_services(|spec| spec.owning_stack() == Some(stack));
-            self.withdraw_one_offs(|job| job.spec.owning_stack() == Some(stack));
-        }
-        Ok(())
+        let recreate = is_forced || service.spec.needs_recreate(&spec);
+        recreated.extend(recreate.then_some(service.id));
+        let after = revisions::with_new_spec(draft, service, spec, recreation(recreate, is_forced));
+        objects::put_service(draft, after);
     }
+    Ok(())
+}
+
+/// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless the
+/// dependents are being recreated too.
+///
+/// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
+/// that shares the dependency's network namespace is skipped here, because it would join the old container's
+/// namespace. The node restarts such a dependent once the new container exists.
+///
+/// As in Compose, any other dependent is restarted only if it is one of the `selected` services and is not stopped.
+pub(super) fn restart_dependents(
+    draft: &mut Draft,
+    stack: &str,
+    selected: &[ServiceSpec],
+    recreated: &BTreeSet<ServiceId>,
+    ids: &mut IdSource,
+) {
+    let keys: BTreeSet<String> = recreated
+        .iter()
+        .filter_map(|id| draft.state.services.get(id))
+        .map(|service| service.spec.key().to_owned())
+        .collect();
+
+    let depends = |service: &&Service| {
+        let mut restarting = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
+        let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
+        !recreated.contains(&service.id)
+            && !service.retiring
+            && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
+    };
+
+    let rolls = |service: &Service| service.spec.is_swarm() && !service.spec.mode.is_job() && !service.removing;
+    let dependents = draft.state.services_of_stack(stack).filter(depends).cloned();
+    let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
+    for service in rolling {
+        let spec = service.spec.clone();
+        let after = revisions::with_new_spec(draft, service, spec, Recreate::Force);
+        objects::put_service(draft, after);
+    }
+
+    let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
+    let others = others.iter().filter(is_selected).map(|service| service.id).collect();
+    for task in live_tasks(&draft.state, others).filter(|task| !task.is_down()).collect::<Vec<_>>() {
+        tasks::set_run_request(draft, task, IntentAction::Restart, ids);
+    }
+}
+
+/// Starts tasks that a user has stopped or that have terminated.
+pub(super) fn start_stopped(draft: &mut Draft, specs: &[ServiceSpec], ids: &mut IdSource) {
+    let service = |spec: &ServiceSpec| draft.state.service_named(&spec.name);
+    let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
+    let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
+    paused.into_iter().for_each(|service| schedules::set_paused(draft, service, false));
+
+    for task in live_tasks(&draft.state, services).filter(Task::is_down).collect::<Vec<_>>() {
+        let Some(service) = draft.state.services.get(&task.service) else { continue };
+        // A completed `pre_start` step or deployment task runs only once per spec version.
+        let once = service.spec.step_of.is_some() || service.spec.is_swarm();
+        let passed = once && task.status.state == TaskState::Complete;
+        if service.spec_version != task.spec_version || passed || !service.has_slot(task.slot) {
+            continue;
+        }
+
+        if !task.is_compose_container() || service.is_scheduled() {
+            tasks::set_run_request(draft, task, IntentAction::Start, ids);
+        } else {
+            tasks::start_in_order(draft, task, ids);
+        }
+    }
+}
+
+fn live_tasks(state: &State, services: Vec<ServiceId>) -> impl Iterator<Item = Task> {
+    let tasks = services.into_iter().flat_map(|id| state.tasks_of(id));
+    tasks.filter(|task| task.desired <= TaskState::Running).cloned()
+}
+
+/// Marks `pre_start` steps for removal if the service that owns them no longer declares them.
+fn remove_former_steps(draft: &mut Draft, stack: &Stack) {
+    let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
+    let is_former = |service: &&Service| {
+        let owner = service.spec.step_of.as_deref();
+        !service.removing && !declared.contains(service.spec.key()) && owner.is_some_and(|key| declared.contains(key))
+    };
+    let former = draft.state.services_of_stack(&stack.name).filter(is_former);
+    for service in former.cloned().collect::<Vec<_>>() {
+        objects::put_service(draft, Service { removing: true, ..service });
+    }
+}
+
+pub(super) fn remove_stack(draft: &mut Draft, stack: &str, keys: &[String]) -> Result<(), ApplyError> {
+    let found: Vec<Service> = draft.state.services_of_stack(stack).cloned().collect();
+    if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
+        stack_label::adopt_labelled(draft, stack);
+    }
+
+    let keys = BTreeSet::from_iter(keys.iter().map(String::as_str));
+    let named = |it: &Service| keys.is_empty() || keys.contains(it.spec.key()) || keys.contains(it.spec.owner());
+    for service in found.into_iter().filter(|service| named(service) && !service.removing) {
+        tasks::remove_member(draft, service);
+    }
+
+    if draft.state.services_of_stack(stack).all(|service| service.removing) {
+        adoption::forget_services(draft, |spec| spec.owning_stack() == Some(stack));
+        one_off::withdraw_one_offs(draft, |job| job.spec.owning_stack() == Some(stack));
+    }
+    Ok(())
 }
 
 /// Says whether the containers of a service are recreated, and whether that has a reason outside their spec.
@@ -617,17 +628,4 @@ fn is_same_container(of_task: &ContainerSpec, declared: &ContainerSpec) -> bool 
         spec
     };
     of_task == declared || without_ids(of_task) == without_ids(declared)
-}
-
-pub(super) fn check_owner(
-    kind: &'static str,
-    name: &str,
-    owner: Option<&str>,
-    requester: Option<&str>,
-) -> Result<(), ApplyError> {
-    if owner == requester {
-        return Ok(());
-    }
-    let owner = owner.map_or_else(|| "no stack".to_owned(), |stack| format!("stack {stack}"));
-    Err(ApplyError::NameConflict { kind, name: name.to_owned(), owner })
 }

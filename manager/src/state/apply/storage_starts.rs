@@ -4,41 +4,39 @@
 
 use model::{ContainerStatus, Service, StorageStart, Task, TaskId, TaskState, Timestamp};
 
-use super::Draft;
+use super::{Draft, tasks};
 use crate::state::State;
 
-impl Draft<'_> {
-    /// Updates [`Service::started_on`] for a `task` that is about to be stored.
-    pub(super) fn track_storage(&mut self, task: &Task) {
-        let service = self.state.services.get(&task.service);
-        let Some(service) = service.filter(|it| it.has_new_target() && !it.is_scheduled()) else { return };
-        let slot = task.slot_key();
-        let known = service.started_on.get(&slot).copied();
+/// Updates [`Service::started_on`] for a `task` that is about to be stored.
+pub(super) fn track_storage(draft: &mut Draft, task: &Task) {
+    let service = draft.state.services.get(&task.service);
+    let Some(service) = service.filter(|it| it.has_new_target() && !it.is_scheduled()) else { return };
+    let slot = task.slot_key();
+    let known = service.started_on.get(&slot).copied();
 
-        let next = match known {
-            Some(start) if start.first_task == Some(task.id) => after_report(start, task),
-            _ if starts_on_storage(service, task) => Some(StorageStart {
-                spec_version: task.spec_version,
-                first_task: Some(task.id),
-                earlier_version: known.map(|it| it.spec_version),
-                stable_until: known.map_or_else(|| end_of_stable(&self.state, service, task), |it| it.stable_until),
-            }),
-            _ => known,
-        };
+    let next = match known {
+        Some(start) if start.first_task == Some(task.id) => after_report(start, task),
+        _ if starts_on_storage(service, task) => Some(StorageStart {
+            spec_version: task.spec_version,
+            first_task: Some(task.id),
+            earlier_version: known.map(|it| it.spec_version),
+            stable_until: known.map_or_else(|| end_of_stable(&draft.state, service, task), |it| it.stable_until),
+        }),
+        _ => known,
+    };
 
-        if next != known {
-            self.amend_service(task.service, |service| {
-                service.started_on.remove(&slot);
-                service.started_on.extend(next.map(|start| (slot, start)));
-            });
-        }
+    if next != known {
+        draft.amend_service(task.service, |service| {
+            service.started_on.remove(&slot);
+            service.started_on.extend(next.map(|start| (slot, start)));
+        });
     }
+}
 
-    pub(super) fn request_storage_check(&mut self, id: TaskId, since: Timestamp) {
-        let task = self.state.tasks.get(&id).filter(|task| task.storage_check_since.is_none());
-        if let Some(task) = task.map(|task| Task::clone(task)) {
-            self.put_task(Task { storage_check_since: Some(since), ..task });
-        }
+pub(super) fn request_storage_check(draft: &mut Draft, id: TaskId, since: Timestamp) {
+    let task = draft.state.tasks.get(&id).filter(|task| task.storage_check_since.is_none());
+    if let Some(task) = task.map(|task| Task::clone(task)) {
+        tasks::put_task(draft, Task { storage_check_since: Some(since), ..task });
     }
 }
 

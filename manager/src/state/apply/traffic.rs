@@ -34,46 +34,44 @@ impl Claim {
     }
 }
 
-impl Draft<'_> {
-    /// Computes [`Service::yielded`] in the stacks whose services have changed. Call this once, after an entry.
-    pub(super) fn divide_traffic(&mut self, before: &State) {
-        let changed = self.events.iter().filter_map(|event| match event {
-            Event::Service(id) => self.state.services.get(id).or_else(|| before.services.get(id)),
-            _ => None,
-        });
-        let members = changed.filter(|it| it.spec.is_swarm()).filter_map(|it| it.spec.stack.as_ref());
+/// Computes [`Service::yielded`] in the stacks whose services have changed. Call this once, after an entry.
+pub(super) fn divide_traffic(draft: &mut Draft, before: &State) {
+    let changed = draft.events.iter().filter_map(|event| match event {
+        Event::Service(id) => draft.state.services.get(id).or_else(|| before.services.get(id)),
+        _ => None,
+    });
+    let members = changed.filter(|it| it.spec.is_swarm()).filter_map(|it| it.spec.stack.as_ref());
 
-        for stack in BTreeSet::from_iter(members.map(|member| member.stack.clone())) {
-            for (id, yielded) in changed_yields(&self.state, &stack) {
-                self.amend_service(id, |it| it.yielded = yielded);
-            }
+    for stack in BTreeSet::from_iter(members.map(|member| member.stack.clone())) {
+        for (id, yielded) in changed_yields(&draft.state, &stack) {
+            draft.amend_service(id, |it| it.yielded = yielded);
         }
     }
+}
 
-    /// Rejects a rollback to `previous` that drops a route or port which the service has taken over from another one.
-    pub(super) fn check_keeps_moved_traffic(
-        &self,
-        spec: &ServiceSpec,
-        previous: &ServiceSpec,
-    ) -> Result<(), ApplyError> {
-        let Some(member) = &spec.stack else { return Ok(()) };
-        let names = |spec: &ServiceSpec| {
-            let ports = spec.ports.iter().filter_map(|port| Some(format!("port {}", port.published?)));
-            BTreeSet::from_iter(spec.routes.iter().map(|route| format!("route {}", route.name())).chain(ports))
-        };
-        let dropped = &names(spec) - &names(previous);
+/// Rejects a rollback to `previous` that drops a route or port which the service has taken over from another one.
+pub(super) fn check_keeps_moved_traffic(
+    state: &State,
+    spec: &ServiceSpec,
+    previous: &ServiceSpec,
+) -> Result<(), ApplyError> {
+    let Some(member) = &spec.stack else { return Ok(()) };
+    let names = |spec: &ServiceSpec| {
+        let ports = spec.ports.iter().filter_map(|port| Some(format!("port {}", port.published?)));
+        BTreeSet::from_iter(spec.routes.iter().map(|route| format!("route {}", route.name())).chain(ports))
+    };
+    let dropped = &names(spec) - &names(previous);
 
-        let earlier = self.state.releases_of(&member.stack).flat_map(|it| &it.services);
-        let mut others = earlier.filter(|other| other.name != spec.name);
-        let Some(moved) = others.find_map(|other| (&names(other) & &dropped).pop_first()) else { return Ok(()) };
+    let earlier = state.releases_of(&member.stack).flat_map(|it| &it.services);
+    let mut others = earlier.filter(|other| other.name != spec.name);
+    let Some(moved) = others.find_map(|other| (&names(other) & &dropped).pop_first()) else { return Ok(()) };
 
-        let reason = format!(
-            "a rollback would leave {moved} with no service, because a release moved it here. Undo that release with \
-             `orca stack rollback {}`, or deploy the definition that you want",
-            member.stack
-        );
-        Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason })
-    }
+    let reason = format!(
+        "a rollback would leave {moved} with no service, because a release moved it here. Undo that release with \
+         `orca stack rollback {}`, or deploy the definition that you want",
+        member.stack
+    );
+    Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason })
 }
 
 /// Returns the new [`Service::yielded`] of each service of `stack` whose stored one is out of date.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::access::Role;
-use model::{ApiUser, AuditEvent, Timestamp, UserCertificate};
+use model::{ApiUser, Timestamp, UserCertificate};
 
 use super::{ApplyError, Draft};
-use crate::state::{Event, UserCa, Users};
+use crate::state::{UserCa, Users};
 
 const KIND: &str = "user";
 const USERS_MAX: usize = 1000;
@@ -58,85 +58,67 @@ fn overlapping(user: &ApiUser, overlap_until: Option<Timestamp>, now: Timestamp)
     kept
 }
 
-impl Draft<'_> {
-    pub(super) fn create_user(&mut self, user: &ApiUser, ca: &UserCa) -> Result<(), ApplyError> {
-        model::check_object_name(KIND, &user.name)?;
-        user.stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
-        let users = &mut self.state.users;
-        let name = user.name.clone();
-        if let Some(reason) = problem(users, user, ca) {
-            return Err(ApplyError::Invalid { kind: KIND, name, reason });
-        }
-        if users.by_name.get(&name).is_some_and(|existing| !existing.is_expired(self.now)) {
-            return Err(ApplyError::AlreadyExists { kind: KIND, name });
-        }
-
-        users.ca = Some(Arc::new(ca.clone()));
-        users.by_name.insert(name, Arc::new(user.clone()));
-        let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
-        let reads = if user.read_all { " (reads all)" } else { "" };
-        self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}{reads}", user.role))].into());
-        Ok(())
+pub(super) fn create_user(draft: &mut Draft, user: &ApiUser, ca: &UserCa) -> Result<(), ApplyError> {
+    model::check_object_name(KIND, &user.name)?;
+    user.stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
+    let users = &mut draft.state.users;
+    let name = user.name.clone();
+    if let Some(reason) = problem(users, user, ca) {
+        return Err(ApplyError::Invalid { kind: KIND, name, reason });
+    }
+    if users.by_name.get(&name).is_some_and(|existing| !existing.is_expired(draft.now)) {
+        return Err(ApplyError::AlreadyExists { kind: KIND, name });
     }
 
-    pub(super) fn renew_user(
-        &mut self,
-        name: &str,
-        certificate: &UserCertificate,
-        overlap_until: Option<Timestamp>,
-        ca: &UserCa,
-    ) -> Result<(), ApplyError> {
-        let users = &mut self.state.users;
-        let old = users.by_name.get(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
-        let user = ApiUser {
-            certificate: certificate.pem.clone(),
-            expires_at: certificate.expires_at,
-            previous: overlapping(old, overlap_until, self.now),
-            ..ApiUser::clone(old)
-        };
-        if let Some(reason) = problem(users, &user, ca) {
-            return Err(ApplyError::Invalid { kind: KIND, name: name.into(), reason });
-        }
+    users.ca = Some(Arc::new(ca.clone()));
+    users.by_name.insert(name, Arc::new(user.clone()));
+    let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
+    let reads = if user.read_all { " (reads all)" } else { "" };
+    audit_user(draft, "create", &user.name, [("detail".into(), format!("{}{stacks}{reads}", user.role))].into());
+    Ok(())
+}
 
-        users.ca = Some(Arc::new(ca.clone()));
-        users.by_name.insert(name.into(), Arc::new(user));
-        self.audit_user("renew", name, BTreeMap::new());
-        Ok(())
+pub(super) fn renew_user(
+    draft: &mut Draft,
+    name: &str,
+    certificate: &UserCertificate,
+    overlap_until: Option<Timestamp>,
+    ca: &UserCa,
+) -> Result<(), ApplyError> {
+    let users = &mut draft.state.users;
+    let old = users.by_name.get(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+    let user = ApiUser {
+        certificate: certificate.pem.clone(),
+        expires_at: certificate.expires_at,
+        previous: overlapping(old, overlap_until, draft.now),
+        ..ApiUser::clone(old)
+    };
+    if let Some(reason) = problem(users, &user, ca) {
+        return Err(ApplyError::Invalid { kind: KIND, name: name.into(), reason });
     }
 
-    pub(super) fn revoke_user(&mut self, name: &str) -> Result<(), ApplyError> {
-        self.state.users.by_name.remove(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
-        self.audit_user("revoke", name, BTreeMap::new());
-        Ok(())
-    }
+    users.ca = Some(Arc::new(ca.clone()));
+    users.by_name.insert(name.into(), Arc::new(user));
+    audit_user(draft, "renew", name, BTreeMap::new());
+    Ok(())
+}
 
-    pub(super) fn revoke_all_users(&mut self) -> Result<(), ApplyError> {
-        // One event for all users, because one for each could evict the rest of the audit log.
-        if std::mem::take(&mut self.state.users).ca.is_some() {
-            self.audit_user("revoke", "*", BTreeMap::new());
-        }
-        Ok(())
-    }
+pub(super) fn revoke_user(draft: &mut Draft, name: &str) -> Result<(), ApplyError> {
+    draft.state.users.by_name.remove(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+    audit_user(draft, "revoke", name, BTreeMap::new());
+    Ok(())
+}
 
-    fn audit_user(&mut self, action: &str, name: &str, attributes: BTreeMap<String, String>) {
-        self.audit_setting(KIND, action, name, attributes);
+pub(super) fn revoke_all_users(draft: &mut Draft) -> Result<(), ApplyError> {
+    // One event for all users, because one for each could evict the rest of the audit log.
+    if std::mem::take(&mut draft.state.users).ca.is_some() {
+        audit_user(draft, "revoke", "*", BTreeMap::new());
     }
+    Ok(())
+}
 
-    /// Records a change to something that no [`Event`] identifies.
-    pub(super) fn audit_setting(&mut self, kind: &str, action: &str, name: &str, attributes: BTreeMap<String, String>) {
-        self.events.insert(Event::Cluster);
-        self.state.audit_log.add(AuditEvent {
-            version: self.version,
-            at: self.now,
-            actor: self.actor.to_owned(),
-            kind: kind.into(),
-            action: action.into(),
-            id: name.into(),
-            name: name.into(),
-            attributes,
-            stack: None,
-        });
-    }
+fn audit_user(draft: &mut Draft, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+    draft.audit_setting(KIND, action, name, attributes);
 }
 
 #[cfg(test)]

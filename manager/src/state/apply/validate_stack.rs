@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Service, Stack};
 
 use super::{ApplyError, Draft};
+use crate::state::State;
 use crate::state::projects::is_external_copy;
 
 /// Checks that every declared object belongs to the stack and is declared only once.
@@ -49,54 +50,52 @@ fn check_unique<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) ->
     Ok(())
 }
 
-impl Draft<'_> {
-    /// Rejects a stack that declares a service of the Compose project with the same name, and the reverse.
-    pub(super) fn check_same_kind(&self, stack: &Stack) -> Result<(), ApplyError> {
-        let name = &stack.name;
-        let clash = stack.services.iter().find(|spec| {
-            let held = self.state.service_of_stack(name, spec.key()).map(|service| &service.spec);
-            held.is_some_and(|it| it.name != spec.name && it.is_swarm() != spec.is_swarm())
-        });
-        let Some(spec) = clash else { return Ok(()) };
+/// Rejects a stack that declares a service of the Compose project with the same name, and the reverse.
+pub(super) fn check_same_kind(state: &State, stack: &Stack) -> Result<(), ApplyError> {
+    let name = &stack.name;
+    let clash = stack.services.iter().find(|spec| {
+        let held = state.service_of_stack(name, spec.key()).map(|service| &service.spec);
+        held.is_some_and(|it| it.name != spec.name && it.is_swarm() != spec.is_swarm())
+    });
+    let Some(spec) = clash else { return Ok(()) };
 
-        let (kind, holder, removal) = if spec.is_swarm() {
-            ("stack", "Compose project", format!("orca down -p {name}"))
-        } else {
-            ("project", "stack", format!("orca stack rm {name}"))
-        };
-        let reason = format!("a {holder} has the same name; remove it with `{removal}`, or choose another name");
-        Err(ApplyError::Invalid { kind, name: name.clone(), reason })
+    let (kind, holder, removal) = if spec.is_swarm() {
+        ("stack", "Compose project", format!("orca down -p {name}"))
+    } else {
+        ("project", "stack", format!("orca stack rm {name}"))
+    };
+    let reason = format!("a {holder} has the same name; remove it with `{removal}`, or choose another name");
+    Err(ApplyError::Invalid { kind, name: name.clone(), reason })
+}
+
+/// Removes the dependencies that the stack has reversed from the services that it leaves out. They are from an
+/// earlier version of the file.
+pub(super) fn drop_reversed_dependencies(draft: &mut Draft, stack: &Stack) {
+    let declared = BTreeSet::from_iter(stack.services.iter().map(|spec| spec.key()));
+    for spec in &stack.services {
+        for (key, _) in spec.depends_on.iter().filter(|(key, on)| on.skipped && !declared.contains(key.as_str())) {
+            let Some(id) = draft.state.service_of_stack(&stack.name, key).map(|other| other.id) else { continue };
+            draft.amend_service(id, |other| other.spec.depends_on.retain(|on, _| on != spec.key()));
+        }
     }
+}
 
-    /// Removes the dependencies that the stack has reversed from the services that it leaves out. They are from an
-    /// earlier version of the file.
-    pub(super) fn drop_reversed_dependencies(&mut self, stack: &Stack) {
-        let declared = BTreeSet::from_iter(stack.services.iter().map(|spec| spec.key()));
-        for spec in &stack.services {
-            for (key, _) in spec.depends_on.iter().filter(|(key, on)| on.skipped && !declared.contains(key.as_str())) {
-                let Some(id) = self.state.service_of_stack(&stack.name, key).map(|other| other.id) else { continue };
-                self.amend_service(id, |other| other.spec.depends_on.retain(|on, _| on != spec.key()));
-            }
+/// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
+/// removed.
+pub(super) fn check_dependencies(state: &State, stack: &str) -> Result<(), ApplyError> {
+    let mut waiting: BTreeMap<&str, &Service> = BTreeMap::new();
+    // Do not use the index: it holds only one service per key and would hide duplicates.
+    let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack);
+    for service in state.services.values().filter(is_member) {
+        let key = service.spec.key();
+        if waiting.insert(key, service).is_some() {
+            return Err(ApplyError::Duplicate { kind: "service key", name: key.to_owned() });
         }
     }
 
-    /// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
-    /// removed.
-    pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), ApplyError> {
-        let mut waiting: BTreeMap<&str, &Service> = BTreeMap::new();
-        // Do not use the index: it holds only one service per key and would hide duplicates.
-        let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack);
-        for service in self.state.services.values().filter(is_member) {
-            let key = service.spec.key();
-            if waiting.insert(key, service).is_some() {
-                return Err(ApplyError::Duplicate { kind: "service key", name: key.to_owned() });
-            }
-        }
-
-        find_cycle_edge(waiting).map_or(Ok(()), |(service, through)| {
-            Err(ApplyError::DependencyCycle { service: service.to_owned(), through: through.to_owned() })
-        })
-    }
+    find_cycle_edge(waiting).map_or(Ok(()), |(service, through)| {
+        Err(ApplyError::DependencyCycle { service: service.to_owned(), through: through.to_owned() })
+    })
 }
 
 /// Returns a service that is in a cycle, and its dependency. The search is depth-first, and follows each edge once.

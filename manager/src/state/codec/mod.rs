@@ -17,6 +17,7 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use super::State;
+
 pub use entry::{EntryHeader, apply_entry, entry_between, strip_unsupported};
 
 /// The format version that this Orca release writes.
