@@ -12,8 +12,9 @@ pub mod replacement;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use manager::backups::plan::{Activity, Item, plan};
+use manager::backups::plan::{Activity, plan};
 use manager::backups::records;
+use manager::backups::sources::Item;
 use manager::state::backups::{BackupChange, Password, StoredTarget};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::{

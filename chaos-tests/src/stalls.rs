@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use manager::liveness::{Down, Event, Liveness, heartbeat_interval, step};
+use manager::liveness::{Down, Event, Liveness, step};
+use manager::timing::heartbeat_interval;
 use model::NodeId;
 use testkit::Random;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use model::NodeId;
 
-use crate::state::ApplyError;
 use crate::state::codec::CodecError;
+use crate::state::{ApplyError, DecryptError};
 
 /// An error from the manager.
 #[derive(Debug, thiserror::Error)]
@@ -209,60 +209,6 @@ pub enum BackupError {
     /// The cipher cannot be set up, or encryption failed.
     #[error(transparent)]
     Cipher(DecryptError),
-}
-
-/// The reason why an encrypted record cannot be read or written. Each message follows the name of the record or file,
-/// which is what "it" refers to.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecryptError {
-    /// The record ends prematurely.
-    #[error("it is truncated; restore the file from a backup")]
-    Truncated,
-    /// The record has an unsupported format version.
-    #[error("it has format version {0}, and this release only reads version 1")]
-    Version(u8),
-    /// Authentication failed: the record is corrupt, or belongs to another key, location or cluster.
-    #[error("it is corrupt, or was written with a different key file; restore both files from the same backup")]
-    Authentication,
-    /// The decrypted content cannot be decoded.
-    #[error("this release cannot decode it ({0})")]
-    Decode(String),
-    /// The unencrypted parts of a file are invalid.
-    #[error("it is corrupt ({0}); restore the file from a backup")]
-    Framing(String),
-    /// The log has a gap at this record.
-    #[error("it is missing although later records exist; restore the file from a backup")]
-    Missing,
-    /// The log database refers to a file that is gone, or has lost its content.
-    #[error("the file is missing or damaged, and the log is incomplete without it")]
-    Lost,
-    /// The encryption key is invalid.
-    #[error("its key is not a valid AES-256-GCM key")]
-    Key,
-    /// The kernel provided no random bytes.
-    #[error("cannot get random bytes from the kernel (getrandom(2) failed)")]
-    Random,
-}
-
-impl DecryptError {
-    /// Returns whether another release has written the record, so that it is not damaged.
-    pub fn is_unreadable(&self) -> bool {
-        // The version is not authenticated, so zeros and arbitrary bytes must not pass for one.
-        matches!(self, Self::Version(2..=15) | Self::Decode(_))
-    }
-}
-
-impl From<api::aead::AeadError> for DecryptError {
-    fn from(flaw: api::aead::AeadError) -> Self {
-        use api::aead::AeadError;
-        match flaw {
-            AeadError::Truncated => Self::Truncated,
-            AeadError::Version(version) => Self::Version(version),
-            AeadError::Authentication => Self::Authentication,
-            AeadError::Key => Self::Key,
-            AeadError::Random => Self::Random,
-        }
-    }
 }
 
 /// Joins the names and appends the matching verb: "A does" or "A, B do".

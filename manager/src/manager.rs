@@ -178,7 +178,7 @@ impl Manager {
 
     /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
-        crate::recovery::remove_raft_dir(data_dir)
+        crate::store::files::remove_raft_dir(data_dir)
     }
 
     async fn wait_for_cluster(&self) -> Result<(), Error> {

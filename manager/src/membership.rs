@@ -138,7 +138,7 @@ impl Membership for MembershipApi {
         self.store.propose(leave_commands(&before, node)).await.map_err(|error| to_status(&error))?;
         tracing::info!(%node, "a node has left the cluster");
 
-        let warnings = crate::warnings::of_nodes(&before, &self.store.snapshot());
+        let warnings = crate::warnings::volumes::of_nodes(&before, &self.store.snapshot());
         Ok(Response::new(LeaveClusterResponse { warnings }))
     }
 }

@@ -11,8 +11,8 @@ use model::ClusterId;
 
 use crate::error::Error;
 use crate::raft::force_new_cluster::create_from_state;
-use crate::recovery::{remove_raft_dir, rename};
 use crate::state::codec;
+use crate::store::files::{remove_raft_dir, rename};
 use crate::store::{RAFT_DIR, Store, id_source};
 
 /// The project manager's data directory, within that of the node.
@@ -63,5 +63,5 @@ pub fn make_primary(data_dir: &Path) -> Result<(), Error> {
 pub fn discard(data_dir: &Path) -> Result<(), Error> {
     let dir = data_dir.join(DIR);
     remove_raft_dir(&dir)?;
-    crate::recovery::remove(&dir)
+    crate::store::files::remove(&dir)
 }

@@ -6,21 +6,21 @@
 
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io};
 
 use api::swarm::RestoreHeader;
-use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
+use model::{ClusterId, NodeId, NodeRole, RaftMember, Timestamp, UnlockKey};
 
 use crate::backup::Backup;
 use crate::ca;
 use crate::ca::external::OptionalSigner;
 use crate::error::Error;
 use crate::raft::{RaftKey, force_new_cluster};
-use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec, restore};
+use crate::state::apply::ApplyError;
+use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec};
+use crate::store::files::{PARTIAL, remove, remove_raft_dir, rename};
 use crate::store::{self, RAFT_DIR, Store, batch, now};
 
 const NEXT: &str = "raft.next";
-const PARTIAL: &str = "raft.partial";
 /// How long a restore waits for the nodes before it lists the differences.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -153,20 +153,6 @@ pub async fn await_differences(store: &Store) -> Vec<String> {
     store.snapshot().restore_differences()
 }
 
-/// Deletes the Raft directory. It is renamed first, because a partly deleted one would count as damaged.
-pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
-    let raft = data_dir.join(RAFT_DIR);
-    let partial = data_dir.join(PARTIAL);
-    remove(&partial)?;
-    // A mount point cannot be renamed.
-    if sys::fs::rename(&raft, &partial).is_err() {
-        return remove(&raft);
-    }
-
-    fs::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(|error| Error::file("sync", data_dir, error))?;
-    remove(&partial)
-}
-
 /// Makes this node the only manager of its cluster, keeping every entry in its log. The manager must not be running.
 ///
 /// # Errors
@@ -182,13 +168,15 @@ pub async fn force_new_cluster(data_dir: &Path, seed: &SeedManager, unlock: Opti
     force_new_cluster::force_single_member(&data_dir.join(RAFT_DIR), seed.node, &seed.address, unlock, entry).await
 }
 
-pub(crate) fn remove(dir: &Path) -> Result<(), Error> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", dir, error)),
-        _ => Ok(()),
-    }
-}
-
-pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Error> {
-    sys::fs::rename_synced(from, to).map_err(|source| Error::file("rename", from, source))
+/// Returns the state that a cluster starts with when `backup` is restored at `now`, with `seed` as its only manager.
+/// Each node must then send [`Command::RebuildTasks`] before it receives assignments.
+///
+/// # Errors
+/// Fails if the backup is not that of a swarm.
+pub fn restore(backup: &State, seed: ForceNewCluster, now: Timestamp) -> Result<State, ApplyError> {
+    let mut state = backup.clone();
+    // Fencing tokens are versions, and must also exceed those issued after an earlier restore of the same backup.
+    state.version = state.version.max(u64::try_from(now.0 / 1000).unwrap_or(0));
+    apply(&mut state, &Entry::new(now, vec![Command::ForceNewCluster(Box::new(seed))]))?;
+    Ok(state)
 }

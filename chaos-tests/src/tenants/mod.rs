@@ -9,7 +9,8 @@ mod victims;
 
 use std::time::Duration;
 
-use manager::deployer::{Refusal, Scope, admit};
+use manager::admit::admit;
+use manager::deployer::{Refusal, Scope};
 use manager::state::{Command, IdSource};
 use model::grants::{Grant, GrantChange, Resource};
 use model::{

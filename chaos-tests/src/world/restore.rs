@@ -1,6 +1,7 @@
 //! Simulates `orca swarm restore`. The nodes keep running, and know a newer state than the managers.
 
-use manager::state::{ForceNewCluster, State, restore};
+use manager::recovery::restore;
+use manager::state::{ForceNewCluster, State};
 use model::RaftMember;
 
 use super::World;

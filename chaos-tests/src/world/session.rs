@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use manager::assignment::{AssignmentTracker, Changes, Event as Progress};
-use manager::liveness;
 use manager::state::Command;
+use manager::timing;
 use model::{Assignments, AssignmentsDiff, NodeDescription, NodeState, TaskId, TaskStatus};
 
 use super::invariants::Observation;
@@ -104,7 +104,7 @@ impl World {
         self.schedule_dispatch(node);
         self.schedule_report(node);
         self.queue.after(
-            liveness::heartbeat_interval(self.manager.liveness.timeout()),
+            timing::heartbeat_interval(self.manager.liveness.timeout()),
             Event::Heartbeat { node, session: number },
         );
     }
@@ -182,10 +182,8 @@ impl World {
                 }
             }
 
-            self.queue.after(
-                liveness::heartbeat_interval(self.manager.liveness.timeout()),
-                Event::Heartbeat { node, session },
-            );
+            self.queue
+                .after(timing::heartbeat_interval(self.manager.liveness.timeout()), Event::Heartbeat { node, session });
         }
     }
 

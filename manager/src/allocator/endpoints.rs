@@ -7,7 +7,7 @@ use model::{
     Endpoint, EndpointMode, IpSubnet, Network, NetworkId, PortRange, PortSpec, Protocol, Service, Task, TaskState, Vip,
 };
 
-use super::node_blocks::vip_block;
+use super::node_blocks::{fixed_addresses, vip_block};
 use crate::dirty_set::DirtySet;
 use crate::state::{BRIDGE, Command, State};
 
@@ -84,14 +84,6 @@ fn may_need_endpoint(service: &Service) -> bool {
     let has_ports = !spec.ports.is_empty() || !service.stable_spec().ports.is_empty();
     let is_reachable = has_ports || spec.network.attachments().iter().any(|on| on.network != BRIDGE);
     is_reachable && spec.endpoint_mode != EndpointMode::Container || *endpoint != Endpoint::default()
-}
-
-/// Returns the static addresses that users have chosen for containers.
-pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
-    let attachments = state.services.values().flat_map(Service::attachments);
-    let of_services =
-        attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
-    of_services.chain(state.claims().map(|claim| claim.address))
 }
 
 fn port_key(port: &PortSpec) -> Option<(Protocol, u16)> {

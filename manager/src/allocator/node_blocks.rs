@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{IpSubnet, Network, NetworkId, NodeId, Task};
+use model::{IpSubnet, Network, NetworkId, NodeId, Service, Task};
 
-use super::endpoints::fixed_addresses;
 use super::lan::{is_small_lan, lan_blocks};
 use crate::dirty_set::DirtySet;
 use crate::state::{Command, State};
@@ -241,4 +240,12 @@ pub fn vip_block(subnet: &IpSubnet) -> Option<IpSubnet> {
     }
     let bits = block.checked_sub(subnet.prefix()).filter(|bits| *bits >= 2)?;
     subnet.block(block, (1 << bits) - 1)
+}
+
+/// Returns the static addresses that users have chosen for containers.
+pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
+    let attachments = state.services.values().flat_map(Service::attachments);
+    let of_services =
+        attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
+    of_services.chain(state.claims().map(|claim| claim.address))
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::{AffectedNodes, routes};
-use crate::liveness::Timing;
 use crate::state::State;
+use crate::timing::Timing;
 
 /// How long a task's shutdown waits for nodes to acknowledge that they no longer route to it. Later shutdowns do not
 /// wait for a node that missed this timeout, until that node has caught up.

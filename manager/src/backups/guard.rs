@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 use super::session::Session;
-use super::{records, requests, targets};
+use super::{connection, records, requests};
 use crate::state::backups::StoredTarget;
 use crate::store::now;
 
@@ -32,7 +32,7 @@ impl Guard {
     /// Connects to the target `name` for one operation.
     pub async fn open(session: &Session, name: &str) -> Result<Arc<Self>, Status> {
         let target = requests::target(&session.state(), name)?.clone();
-        let inner = targets::connect(&session.runner, &target, false).await?;
+        let inner = connection::connect(&session.runner, &target, false).await?;
         // A client's stream ends with the last sender, and the store may outlive the operation.
         let mut session = session.clone();
         session.progress = None;

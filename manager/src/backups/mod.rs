@@ -18,6 +18,8 @@
 
 mod claims;
 pub mod cluster;
+mod cluster_steps;
+mod connection;
 mod dumps;
 mod guard;
 mod listing;
@@ -30,8 +32,10 @@ pub mod records;
 mod relocation;
 mod repair;
 pub mod replacement;
+mod repository;
 mod requests;
 mod restore;
+mod restored_copies;
 mod selection;
 mod service;
 mod session;
@@ -133,7 +137,7 @@ impl Runner {
 
         let wake_at = plan.wake_at;
         let executed = self.execute(session, plan).await;
-        let of_cluster = cluster::step(session).await;
+        let of_cluster = cluster_steps::step(session).await;
         tokio::time::sleep(rest).await;
         executed.and(of_cluster).map(|other| wake_at.into_iter().chain(other).min())
     }

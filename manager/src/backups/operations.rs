@@ -14,14 +14,14 @@ use model::{
 };
 use tonic::Status;
 
-use super::guard::{Guard, is_snapshot_id};
-use super::plan::Item;
+use super::guard::Guard;
 use super::records::{self, DAY, VERIFY_INTERVAL};
+use super::repository::{check_snapshot, prepare, stored_snapshots};
 use super::restore::{Restore, resume};
 use super::session::{RUN_HOURS_MAX, Session};
-use super::sources::Source;
+use super::sources::{Item, Source};
 use super::upload::{Overflow, Upload};
-use super::{cluster, dumps, listing, nodes, repair, replacement, requests, targets};
+use super::{cluster, dumps, listing, nodes, repair, replacement, requests, restored_copies};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -193,16 +193,6 @@ fn check_source(state: &State, source: &Source) -> Result<(), Status> {
     requests::check_not_moving(state, &source.volume, source.node)
 }
 
-/// Makes a repository ready for a backup, and plans the pruning that cleans up if the backup is interrupted.
-pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) -> Result<(), Status> {
-    let repository = session.repository(id)?;
-    records::check_new_backup(&session.state().backups, &repository).map_err(Status::resource_exhausted)?;
-
-    repair::for_backup(session, guard, &repository).await?;
-    targets::refresh(session, &guard.target).await;
-    session.update(&[id], |it| records::prune_by(it, now().plus(DAY))).await
-}
-
 pub fn ordered(session: &Session, guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
     OrderedVolume {
         name: name.to_owned(),
@@ -263,30 +253,6 @@ pub fn confine(
         ids.iter().all(|id| state.backups.repositories.contains_key(id)) && is_allowed(&state)
     };
     Ok(Arc::new(Confined::new(target, keys, access, lasts)))
-}
-
-/// Checks that this run has written `snapshot`, and that the target has everything that it refers to.
-pub async fn check_snapshot(
-    session: &Session,
-    guard: &Arc<Guard>,
-    id: RepositoryId,
-    snapshot: &str,
-) -> Result<(), Status> {
-    let repository = session.repository(id)?;
-    let subject = requests::subject(&repository);
-    if guard.snapshot_in(id).await.as_deref() != Some(snapshot) {
-        return Err(Status::data_loss(format!("the node reported a backup of {subject} that it has not written")));
-    }
-
-    session.begin(&repository.volume, "Checking");
-    let password = guard.target.password_of(&repository.path);
-    let job = Verify { password, snapshots: vec![snapshot.to_owned()], read_data: false };
-    let damaged = backup::run(job, guard.files_of(&repository)).await?.damaged;
-    let Some(damage) = damaged.first() else { return Ok(()) };
-
-    // Earlier backups may share the missing data.
-    session.update(&[id], |it| it.upkeep.verify_at = it.verified_at.plus(DAY)).await?;
-    Err(Status::data_loss(format!("the new backup of {subject} is incomplete: {}", sanitize_line(&damage.reason, 500))))
 }
 
 /// Repeats a restore that was interrupted.
@@ -383,7 +349,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
 
 /// Settles the replacement of the volumes that `restore` has written, with the node's `results`.
 pub async fn settle(session: &Session, restore: &Restore, results: &[VolumeResult]) -> Result<(), Status> {
-    while !session.commit(replacement::after_restore(&session.state(), restore, results)).await? {}
+    while !session.commit(restored_copies::after_restore(&session.state(), restore, results)).await? {}
     Ok(())
 }
 
@@ -395,7 +361,7 @@ pub async fn accept(session: Session, chosen: Vec<BackupRepository>) -> Result<O
     };
     session.update(&Vec::from_iter(chosen.iter().map(|it| it.id)), keep_present).await?;
 
-    let days = records::GRACE.as_secs() / DAY.as_secs();
+    let days = replacement::GRACE.as_secs() / DAY.as_secs();
     Ok(outcome(chosen, vec![format!("The earlier scheduled backups stay for at least {days} more days.")]))
 }
 
@@ -538,13 +504,6 @@ async fn try_prune(session: &Session, id: RepositoryId) -> Result<(), Status> {
         }
     };
     session.update(&[id], record).await
-}
-
-/// Returns the IDs of the snapshots in a repository.
-pub async fn stored_snapshots(files: &SharedStore) -> Result<BTreeSet<String>, Status> {
-    let entries = files.list("snapshots").await?;
-    let names = entries.iter().filter_map(|entry| entry.name.strip_prefix("snapshots/"));
-    Ok(names.filter(|name| is_snapshot_id(name)).map(str::to_owned).collect())
 }
 
 /// Deletes all files. In this order, a backup can use or recreate whatever an interruption leaves.

@@ -10,8 +10,8 @@ use backup::{ErrorKind, Password, Prefix, SharedStore};
 use tonic::Status;
 
 use super::cluster::former_passwords;
+use super::connection::{self, PASSWORD_CHECK};
 use super::session::{Session, interrupted};
-use super::targets::{self, PASSWORD_CHECK};
 use crate::state::backups::StoredTarget;
 use crate::worker_input::sanitize_line;
 
@@ -36,8 +36,8 @@ pub async fn add(session: &Session, stored: &StoredTarget, new: &Password) -> Re
     }
 
     let add = async {
-        let store = targets::connect(&session.runner, stored, false).await?;
-        targets::mark_location(stored, store.clone()).await;
+        let store = connection::connect(&session.runner, stored, false).await?;
+        connection::mark_location(stored, store.clone()).await;
         rekey_all(session, stored, &store, new, &stored.password, FormerKeys::Keep).await?;
         Ok::<_, Status>(former_passwords::add(&store, new, &stored.password).await?)
     };
@@ -47,7 +47,7 @@ pub async fn add(session: &Session, stored: &StoredTarget, new: &Password) -> Re
 /// Deletes the keys of all passwords but that of `stored`. Returns notes about the repositories that were left out.
 pub async fn remove_former(session: &Session, stored: &StoredTarget, former: &Password) -> Result<Vec<String>, Status> {
     let remove = async {
-        let store = targets::connect(&session.runner, stored, false).await?;
+        let store = connection::connect(&session.runner, stored, false).await?;
         rekey_all(session, stored, &store, &stored.password, former, FormerKeys::Delete).await
     };
     remove

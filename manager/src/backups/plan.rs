@@ -11,7 +11,7 @@ use model::{
 };
 
 use super::records::{self, DAY, VERIFY_INTERVAL};
-use super::sources::{self, Source};
+use super::sources::{self, Item, Source};
 use super::{dumps, restore};
 use crate::state::backups::{BackupChange, Backups};
 use crate::state::{IdSource, State};
@@ -72,14 +72,6 @@ impl Run {
             && others.iter().filter(|it| it.tenant == self.tenant).count() < TENANT_RUNS_MAX
             && !others.contains(self)
     }
-}
-
-/// One volume of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
-    pub repository: RepositoryId,
-    pub source: Source,
-    pub kind: BackupKind,
 }
 
 /// What the leader does next.

@@ -8,21 +8,17 @@ use model::{
     BackupRepository, DEFAULT_MAX_PAUSE, RepositoryId, RepositoryUpkeep, RestoreIntent, Retention, Timestamp, VolumeId,
 };
 
-use super::replacement;
+use super::replacement::{self, GRACE, start_grace};
 use super::sources::Source;
 use crate::state::State;
 use crate::state::backups::Backups;
 use crate::worker_input::sanitize_line;
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long backups outlast a change that could replace them with worthless ones.
-pub const GRACE: Duration = Duration::from_secs(14 * 24 * 3600);
 /// The time between two verifications, each of which downloads the repository.
 pub(super) const VERIFY_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const BACKUPS_MAX: usize = 2500;
-/// The number of backups from which no further ones get a grace period, so that the limit stays out of reach.
-const GRACED_MAX: usize = 1200;
 /// The limit for one stack, or for the other volumes of one node.
 const TENANT_REPOSITORIES_MAX: usize = BackupRepository::MAX_PER_TENANT;
 const TENANT_BACKUPS_MAX: usize = 50_000;
@@ -248,13 +244,6 @@ fn update_grace(repository: &mut BackupRepository, next: &Backup, is_changed: bo
     {
         let kept = retained(repository, former);
         start_grace(repository, &kept);
-    }
-}
-
-/// Keeps the backups `ids` for [`GRACE`], unless the repository is close to its limit.
-pub(super) fn start_grace(repository: &mut BackupRepository, ids: &BTreeSet<BackupId>) {
-    if repository.backups.len() < GRACED_MAX {
-        repository.backups.iter_mut().filter(|it| ids.contains(&it.id)).for_each(|it| it.grace = GRACE);
     }
 }
 

@@ -7,8 +7,8 @@ use backup::{Access, Confined, ErrorKind, Prefix, SharedStore};
 use model::{BackupOwner, BackupRepository};
 use tonic::Status;
 
-use super::operations::stored_snapshots;
-use super::targets::{self, PASSWORD_CHECK};
+use super::connection::{self, PASSWORD_CHECK};
+use super::repository::stored_snapshots;
 use crate::state::State;
 use crate::state::backups::{BackupChange, StoredTarget};
 
@@ -22,7 +22,7 @@ pub async fn check(state: &State, stored: &StoredTarget, store: &SharedStore) ->
             stored.target.location
         ))
     };
-    if !targets::is_marked(&files(PASSWORD_CHECK)).await? {
+    if !connection::is_marked(&files(PASSWORD_CHECK)).await? {
         return Err(incomplete("the target's backups"));
     }
 

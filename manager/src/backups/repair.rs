@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::guard::Guard;
 use super::session::Session;
-use super::{records, requests, targets};
+use super::{connection, records, requests};
 use crate::store::now;
 use crate::worker_input::sanitize_line;
 
@@ -88,7 +88,7 @@ async fn repair(
 
 async fn create(session: &Session, guard: &Arc<Guard>, repository: &BackupRepository) -> Result<(), Status> {
     session.begin(&repository.volume, "Creating the repository");
-    targets::mark_location(&guard.target, guard.clone()).await;
+    connection::mark_location(&guard.target, guard.clone()).await;
 
     backup::run(Abandon, guard.files_of(repository)).await?;
     let key_id = backup::run(passwords(guard, repository), guard.files_of(repository)).await?.key_id;

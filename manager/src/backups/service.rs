@@ -20,10 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::claims::{Claim, Claimant};
-use super::plan::Item;
 use super::session::{Session, interrupted};
-use super::sources::Source;
-use super::{Runner, cluster, dumps, operations, records, requests, restore, targets};
+use super::sources::{Item, Source};
+use super::{Runner, cluster, cluster_steps, dumps, operations, records, requests, restore, targets};
 use crate::grpc_status::to_status;
 use crate::middleware::{Actor, RequestId};
 use crate::state::State;
@@ -230,7 +229,7 @@ impl Backups for BackupsApi {
         request: Request<ResumeRebuildRequest>,
     ) -> Result<Response<ResumeRebuildResponse>, Status> {
         let session = Session::new(self.0.clone(), meta_of(&request).actor)?;
-        cluster::resume(&session, request.into_inner().nodes).await?;
+        cluster_steps::resume(&session, request.into_inner().nodes).await?;
         Ok(Response::new(ResumeRebuildResponse {}))
     }
 

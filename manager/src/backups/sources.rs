@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, MountSource, Node, NodeId, ProjectBackup, Service,
-    SlotVolume, Task, TaskState, VolumeId, VolumeUser,
+    BackupKind, BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, MountSource, Node, NodeId, ProjectBackup,
+    RepositoryId, Service, SlotVolume, Task, TaskState, VolumeId, VolumeUser,
 };
 
 use crate::state::State;
@@ -227,4 +227,12 @@ fn of_projects(state: &State) -> Vec<Source> {
         node.description.project_backups.iter().for_each(|wanted| add(node, wanted.clone()));
     }
     sources
+}
+
+/// One volume of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    pub repository: RepositoryId,
+    pub source: Source,
+    pub kind: BackupKind,
 }

@@ -15,8 +15,9 @@ use model::{
 };
 use tonic::Code;
 
-use super::plan::{Activity, FIRST_DELAY, Item, Plan, RESTORE_ATTEMPTS_MAX, Run, TENANT_RUNS_MAX, plan};
+use super::plan::{Activity, FIRST_DELAY, Plan, RESTORE_ATTEMPTS_MAX, Run, TENANT_RUNS_MAX, plan};
 use super::records::{self, DAY};
+use super::sources::Item;
 use super::{requests, restore};
 use crate::state::backups::{BackupChange, Password, StoredTarget};
 use crate::state::{Command, codec};

@@ -5,7 +5,8 @@ use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
 use super::advice::Answer;
 use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failed_removal, after_failure, after_success};
 use super::*;
-use crate::deployer::{Scope, admit};
+use crate::admit::admit;
+use crate::deployer::Scope;
 use crate::state::certificates::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, DnsProvider, DnsRecord, DnsZone, Issued, check_successor,
     inspect,

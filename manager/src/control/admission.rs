@@ -5,7 +5,7 @@ use std::time::Duration;
 use tonic::Status;
 
 use super::{ControlApi, to_status};
-use crate::deployer;
+use crate::admit;
 use crate::error::Error;
 use crate::state::{Command, IntentAction, State};
 use crate::store::{Applied, now};
@@ -23,7 +23,7 @@ impl ControlApi {
             return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
         }
         if let Some(scope) = &self.scope {
-            deployer::admit(state, scope, commands, now())?;
+            admit::admit(state, scope, commands, now())?;
         }
         if self.has_backup_targets {
             crate::backups::check_targets(state, commands)?;

@@ -3,6 +3,7 @@
 
 mod acme_binding;
 mod admission;
+mod apply_plan;
 mod audit;
 mod backup;
 mod blocking;
@@ -533,7 +534,7 @@ impl Control for ControlApi {
     }
 
     async fn apply_plan(&self, request: Request<ApplyPlanRequest>) -> Result<Response<ApplyPlanResponse>, Status> {
-        saved_plan::apply(&self.for_request(&request), &request.into_inner().saved).await.map(Response::new)
+        apply_plan::apply(&self.for_request(&request), &request.into_inner().saved).await.map(Response::new)
     }
 
     async fn create_service(

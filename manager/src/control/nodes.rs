@@ -17,7 +17,8 @@ use super::{ControlApi, lists, parse, to_status};
 use crate::error::Error;
 use crate::state::{ApplyError, Command, Entry, NodeVolumes, State, apply};
 use crate::store::Store;
-use crate::{ca, leader, warnings};
+use crate::warnings::volumes;
+use crate::{ca, leader};
 
 /// How long a forced removal waits for the node's singletons to stop.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -208,7 +209,7 @@ pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result
     }
 
     let applied = api.propose(Command::UpdateNode { node, spec, expected_version }).await?;
-    Ok(UpdateNodeResponse { warnings: warnings::of_nodes(&applied.before, &applied.after) })
+    Ok(UpdateNodeResponse { warnings: volumes::of_nodes(&applied.before, &applied.after) })
 }
 
 /// Checks that demoting `node` leaves a quorum. Retries briefly, because a new leader may not have reached all managers
@@ -236,7 +237,7 @@ pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result
     }
 
     let applied = api.propose(remove).await?;
-    Ok(RemoveNodeResponse { warnings: warnings::of_nodes(&before, &applied.after) })
+    Ok(RemoveNodeResponse { warnings: volumes::of_nodes(&before, &applied.after) })
 }
 
 /// Returns whether only a singleton that may still be running prevents the removal of a node.

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::control::plan_request::Change;
 use api::control::{
-    FieldDiff as WireDifference, MoveVolumeRequest, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep,
-    ServicePlan, TaskPlan, plan_request::Change,
+    MoveVolumeRequest, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep, ServicePlan, TaskPlan,
 };
-use model::{FieldDiff, NodeSpec};
+use model::NodeSpec;
 use tonic::Status;
 
-use super::{
-    ControlApi, Overrides, intent_command, parse, releases, routes, saved_plan, services, stacks, to_status, volumes,
-};
+use super::releases::{self, diff_to_proto};
+use super::{ControlApi, Overrides, intent_command, parse, routes, saved_plan, services, stacks, to_status, volumes};
 use crate::deployer::{Refusal, Scope};
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run_all};
 use crate::scheduler::volume_move;
@@ -206,12 +205,6 @@ fn service_to_proto(diff: ServiceDiff) -> ServicePlan {
     let differences = differences.into_iter().map(diff_to_proto).collect();
     let tasks = task_changes.into_iter().map(task).collect();
     ServicePlan { name, action: action_to_proto(done), differences, image, tasks, kept: unchanged_tasks }
-}
-
-/// Converts a field difference to protobuf.
-pub fn diff_to_proto(FieldDiff { key, values }: FieldDiff) -> WireDifference {
-    let (before, after) = values.unzip();
-    WireDifference { key: key.into_owned(), before, after }
 }
 
 fn action_to_proto(action: Action) -> i32 {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::control::{
-    GetReleaseRequest, ListReleasesResponse, PlanAction, ReleaseSummary, RollbackStackRequest, RollbackStackResponse,
-    ServicePlan,
+    FieldDiff as WireDifference, GetReleaseRequest, ListReleasesResponse, PlanAction, ReleaseSummary,
+    RollbackStackRequest, RollbackStackResponse, ServicePlan,
 };
 use model::access::ReadScope;
 use model::{FieldDiff, Release, ReleaseStatus, SecretData, ServiceSpec};
 use tonic::Status;
 
-use super::plan::diff_to_proto;
 use super::{ControlApi, Overrides, to_status, wait_until};
 use crate::state::{Command, State};
 use crate::store::id_source;
@@ -226,6 +225,12 @@ fn response(state: &State, stack: &str, release: u64) -> RollbackStackResponse {
 
 fn secret_value<'a>(state: &'a State, name: &str) -> Option<&'a SecretData> {
     state.secret_named(name).map(|secret| &secret.spec.data)
+}
+
+/// Converts a field difference to protobuf.
+pub fn diff_to_proto(FieldDiff { key, values }: FieldDiff) -> WireDifference {
+    let (before, after) = values.unzip();
+    WireDifference { key: key.into_owned(), before, after }
 }
 
 #[cfg(test)]

@@ -22,14 +22,15 @@ use std::collections::BTreeSet;
 
 use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
-use model::{STACK_LABEL, ServiceId, ServiceSpec, TaskId, Timestamp};
+use model::{STACK_LABEL, ServiceId, ServiceSpec, TaskId};
+
+use self::ownership::{Object, check_name};
+use crate::state::{ApplyError, Command, Event, State, changed_stack};
 
 pub use self::container::check as check_container;
 pub use self::images::tenant;
 pub(crate) use self::ownership::ScopeChecks;
-use self::ownership::{Object, check_name};
 pub use self::quota::usage;
-use crate::state::{ApplyError, Command, Entry, Event, State, changed_stack, next_state};
 
 pub use model::access::Scope;
 
@@ -92,24 +93,24 @@ impl Refusal {
     }
 }
 
-/// Checks that a deployer may apply `commands` to `state`, and marks the services that they declare as confined.
-///
-/// # Errors
-/// Returns the first violation, or [`Refusal::Invalid`] if the state machine rejects the commands.
-pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timestamp) -> Result<(), Refusal> {
-    commands.iter_mut().try_for_each(|command| admit_command(state, scope, command))?;
-    let outcome = next_state(state, &Entry::new(now, commands.to_vec()));
-    let Some((after, events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
-    let change = Change { scope, before: state, after: &after };
+/// Checks that a deployer may cause the `events` with which `commands` turn `state` into `after`.
+pub(crate) fn check_outcome(
+    state: &State,
+    scope: &Scope,
+    commands: &[Command],
+    after: &State,
+    events: Vec<Event>,
+) -> Result<(), Refusal> {
+    let change = Change { scope, before: state, after };
     events.iter().try_for_each(|event| change.check(*event))?;
     if commands.iter().all(is_removal) {
         return Ok(());
     }
 
     // The quotas come first, because they bound the work of checking the grants.
-    let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(&after, event)));
-    stacks.into_iter().try_for_each(|stack| quota::check(state, &after, stack))?;
-    events.into_iter().try_for_each(|event| grants::check(state, &after, event))
+    let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(after, event)));
+    stacks.into_iter().try_for_each(|stack| quota::check(state, after, stack))?;
+    events.into_iter().try_for_each(|event| grants::check(state, after, event))
 }
 
 fn is_removal(command: &Command) -> bool {
@@ -125,7 +126,7 @@ fn is_removal(command: &Command) -> bool {
 
 /// Checks the objects that a command names. Without this check, a command that changes nothing would succeed, and so
 /// confirm a guess of another stack's secret.
-fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<(), Refusal> {
+pub(crate) fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<(), Refusal> {
     let check_service = |id: &ServiceId| scope.check(state.services.get(id).map(|it| &it.spec));
     match command {
         Command::ApplyStack(apply) => {
@@ -287,7 +288,7 @@ pub struct Forbidden {
 }
 
 impl Forbidden {
-    fn new(attributes: &'static str, text: impl Into<String>) -> Self {
+    pub(crate) fn new(attributes: &'static str, text: impl Into<String>) -> Self {
         Self { attributes, value: String::new(), text: text.into() }
     }
 

@@ -9,6 +9,7 @@ use model::{
 };
 
 use super::*;
+use crate::admit::admit;
 use crate::state::{IdSource, IntentAction, Recreate};
 use crate::test_fixture::{
     STACK, TestCluster, config, config_file, hourly, network, on, port, rolling, secret, secret_file, stack,

@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::liveness::{Timing, fencing_delay, longest_lease};
 use crate::state::State;
 use crate::store;
+use crate::timing::{Timing, fencing_delay, longest_lease};
 
 /// How long the holder has to respond, in addition to the time that it may need to reconnect in a large cluster.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -28,14 +28,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::authz::Caller;
 use crate::leader::NodeMonitor;
-use crate::liveness::Timing;
 use crate::node_proxy::{NodeProxy, TunnelStream};
 use crate::store::Store;
 use crate::throttle::Throttle;
-pub(crate) use acks::AckTracker;
+use crate::timing::Timing;
 use session::ManagerStream;
 use sessions::Sessions;
 use status_batcher::StatusBatcher;
+
+pub(crate) use acks::AckTracker;
 
 /// The gRPC service that implements the dispatcher API.
 pub struct DispatcherApi {

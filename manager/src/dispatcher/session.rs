@@ -29,9 +29,9 @@ use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
-use crate::liveness::{self, Timing};
 use crate::raft::Leadership;
 use crate::state::{Command, State};
+use crate::timing::{self, Timing};
 use crate::worker_input::{Sender, sanitize_line, validate_description};
 
 /// The stream of messages sent to an agent.
@@ -297,7 +297,7 @@ async fn send(
     let welcome = SessionAccepted {
         protocol: agent.protocol,
         cluster: shared.store.cluster().to_string(),
-        heartbeat_period: u64::try_from(liveness::heartbeat_interval(heartbeat_timeout).as_nanos()).unwrap_or(u64::MAX),
+        heartbeat_period: u64::try_from(timing::heartbeat_interval(heartbeat_timeout).as_nanos()).unwrap_or(u64::MAX),
     };
 
     let message = |message| Ok(ManagerMessage { message: Some(message) });

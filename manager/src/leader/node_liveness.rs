@@ -14,10 +14,11 @@ use super::backoff::Backoff;
 use super::hang_probe::{self, HangProbes};
 use super::loads::LoadTable;
 use crate::error::Error;
-use crate::liveness::{self, Down, Event, Liveness, Timing};
+use crate::liveness::{self, Down, Event, Liveness};
 use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
 use crate::state::{Command, Entry, State, apply};
 use crate::store::{self, Store};
+use crate::timing::{self, Timing};
 
 /// How often a leader without a quorum checks whether it has one again.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -127,7 +128,7 @@ impl NodeMonitor {
         let MonitorState { newly_alive: alive, mut feature_levels, .. } = std::mem::take(&mut *self.inner.lock());
         feature_levels.retain(|node, _| state.nodes.contains_key(node));
         self.inner.lock().feature_levels.extend(feature_levels);
-        self.inner.lock().liveness.set_timeout(liveness::longest_lease(state, wall), self.start.elapsed());
+        self.inner.lock().liveness.set_timeout(timing::longest_lease(state, wall), self.start.elapsed());
         for node in alive {
             self.record_heartbeat(node);
         }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use model::{Service, ServiceId, Task, Timestamp};
 
-use crate::allocator;
 use crate::dirty_set::DirtySet;
-use crate::orchestrator::{self, OpenSlots, Plan, ReconcileLimits};
+use crate::orchestrator::{OpenSlots, Plan, ReconcileLimits};
 use crate::scheduler::{self, Scheduler};
 use crate::state::{ApplyError, Command, Entry, IdSource, State, apply};
+use crate::{allocator, reconcile};
 
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
@@ -209,7 +209,7 @@ fn run_reconcilers(
     for _ in 0..MAX_ROUNDS {
         let before = draft.clone();
         let capacity = limits.max_commands.map(|limit| limit.saturating_sub(outcome.plan.cost()));
-        let step = orchestrator::reconcile_some(
+        let step = reconcile::reconcile_some(
             &draft,
             &scope,
             open,

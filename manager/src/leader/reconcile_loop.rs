@@ -106,7 +106,7 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
 
 /// Proposes the next steps of removals. Their effect on the state starts the next round.
 async fn remove_once(store: &Store) -> Result<Next, Error> {
-    let mut commands = crate::orchestrator::removals(&store.snapshot());
+    let mut commands = crate::reconcile::removals(&store.snapshot());
     commands.truncate(MAX_REMOVALS);
     if !commands.is_empty() {
         store.propose(commands).await?;

@@ -9,7 +9,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::{AuthProxyLayer, Body, LeaderUnavailable, Leadership, Request, Response, node_proxy};
-use crate::liveness::Timing;
+use crate::timing::Timing;
 
 /// The connect and keepalive timeout in a small cluster.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

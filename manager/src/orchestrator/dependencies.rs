@@ -8,8 +8,8 @@ use model::{
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use crate::allocator::network_missing_vip;
-use crate::liveness::Timing;
 use crate::state::State;
+use crate::timing::Timing;
 
 /// The status of a service's dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]

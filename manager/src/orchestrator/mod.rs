@@ -11,7 +11,8 @@ pub mod evacuation;
 mod failover;
 mod first_revision;
 pub mod jobs;
-mod moves;
+pub(crate) mod moves;
+mod next_slots;
 mod occurrences;
 mod one_off;
 mod open_slots;
@@ -19,10 +20,10 @@ mod ordered;
 pub mod orphaned;
 pub mod progress;
 mod published_ports;
-mod reaper;
-mod rebalance;
+pub(crate) mod reaper;
+pub(crate) mod rebalance;
 mod recreate;
-mod releases;
+pub(crate) mod releases;
 mod replace;
 mod restart;
 mod retire;
@@ -30,7 +31,7 @@ mod rolling;
 mod scheduled;
 mod separation;
 mod slots;
-mod standbys;
+pub(crate) mod standbys;
 mod storage_check;
 pub(crate) mod task;
 #[cfg(test)]
@@ -62,7 +63,7 @@ pub struct Plan {
     pub remaining: DirtySet,
     /// The size in KiB of the task specs in `commands`. It is counted only if the plan has a limit.
     pub spec_kib: usize,
-    limits: ReconcileLimits,
+    pub(crate) limits: ReconcileLimits,
     /// The open slots of the service being reconciled, if its next pass may skip the others.
     open_slots: Option<BTreeSet<SlotKey>>,
     /// The result of [`may_start`](Self::may_start), by service and spec version.
@@ -107,7 +108,7 @@ impl Plan {
 
     /// Returns whether the command limit is reached, so that remaining services and slots must wait for the next log
     /// entry.
-    fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.limits.max_commands.is_some_and(|limit| self.cost() >= limit)
     }
 
@@ -133,13 +134,8 @@ impl Plan {
     }
 }
 
-/// Reconciles all services with their tasks.
-pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource) -> Plan {
-    reconcile_some(state, &DirtySet::everything(), &mut OpenSlots::new(), ReconcileLimits::default(), now, ids)
-}
-
-/// Reconciles the services in `scope` until the command limit is reached, and updates their `open` slots.
-pub fn reconcile_some(
+/// Plans for the services in `scope` until the command limit is reached, and updates their `open` slots.
+pub(crate) fn reconcile_services(
     state: &State,
     scope: &DirtySet,
     open: &mut OpenSlots,
@@ -190,36 +186,11 @@ pub fn reconcile_some(
     if plan.is_full() {
         plan.remaining.add_served(served);
     }
-
-    releases::reconcile(state, now, ids, &mut plan);
-    rebalance::reconcile(state, now, ids, &mut plan);
-    moves::reconcile(state, now, ids, &mut plan);
-    standbys::reconcile(state, now, ids, &mut plan);
-    reaper::forget_services(state, now, &mut plan);
-    if scope.needs_gc() {
-        match plan.is_full() {
-            true => plan.remaining.request_gc(),
-            false => reaper::reap_unused(state, &mut plan),
-        }
-    }
     plan
 }
 
-/// Returns the next steps of the removals that users have requested. This is all that a leader in safe mode plans.
-pub fn removals(state: &State) -> Vec<Command> {
-    let mut plan = Plan::default();
-    for service in state.services.values() {
-        finish_removals(state, service, &mut plan);
-    }
-
-    if !state.awaits_task_reports() {
-        reaper::reap_unused(state, &mut plan);
-    }
-    plan.commands
-}
-
 /// Continues the removal of a service, or of single tasks of it, and does nothing else.
-fn finish_removals(state: &State, service: &Service, plan: &mut Plan) {
+pub(crate) fn finish_removals(state: &State, service: &Service, plan: &mut Plan) {
     if service.removing {
         retire::remove_service(state, service, plan);
     } else {
@@ -233,7 +204,7 @@ fn stack_or_name(service: &Service) -> &str {
 }
 
 fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    if let Some(at) = crate::liveness::fenced_by_restore(state, service, now) {
+    if let Some(at) = crate::timing::fenced_by_restore(state, service, now) {
         return plan.wake(at);
     }
 

@@ -1,16 +1,10 @@
 //! Adds the replicas of an ordered service in ascending order, and removes them in descending order.
 
-use std::collections::BTreeSet;
-
-use model::{NodeState, Service, SlotKey, SlotVolume, Task, TaskId};
+use model::{Service, SlotKey, SlotVolume};
 
 use super::slots::Slot;
-use super::task::{is_complete, may_run, must_evict};
+use super::task::is_complete;
 use crate::state::State;
-
-/// The most tasks of a deployer's service that wait to be stopped. They no longer count towards its quota, and the
-/// deployer controls how long each stop takes.
-const CONFINED_WAITING_MAX: usize = 8;
 
 /// Returns how many of `slots`, which are in ascending order, may have a task now. That includes every slot that has
 /// one, so healing never waits.
@@ -30,21 +24,4 @@ pub fn admitted(state: &State, service: &Service, slots: &[Slot<'_>]) -> usize {
 
     let has_arrived = last.is_available || last.live().any(|task| is_complete(service, task));
     index + 1 + usize::from(has_arrived)
-}
-
-/// Returns the tasks in the `is_removed` slots that keep running until a higher one has stopped.
-pub fn awaiting_stop(state: &State, service: &Service, is_removed: impl Fn(SlotKey) -> bool) -> BTreeSet<TaskId> {
-    if !service.spec.ordered {
-        return BTreeSet::new();
-    }
-
-    let is_reachable =
-        |task: &Task| task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|node| node.state != NodeState::Down);
-    let leaving = state.tasks_of(service.id).filter(|task| !task.is_canary() && is_removed(task.slot_key()));
-    let running = Vec::from_iter(leaving.filter(|task| may_run(task) && is_reachable(task)));
-    let highest = running.iter().map(|task| task.slot).max().unwrap_or(0);
-
-    let limit = if service.confined_to().is_some() { CONFINED_WAITING_MAX } else { usize::MAX };
-    let waiting = running.into_iter().filter(|task| task.slot < highest && !must_evict(state, service, task));
-    waiting.take(limit).map(|task| task.id).collect()
 }

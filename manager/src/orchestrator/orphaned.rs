@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use model::{Availability, ContainerPhase, Mount, MountSource, Node, NodeState, Task, TaskId, TaskState};
 
-use crate::liveness::{Liveness, fencing_delay};
+use crate::liveness::Liveness;
 use crate::state::{Command, State};
+use crate::timing::fencing_delay;
 
 /// How long orphaning is delayed when most nodes are lost together, as a multiple of the heartbeat timeout.
 const MASS_FAILURE_TIMEOUTS: u32 = 6;

@@ -10,9 +10,13 @@ use super::dependencies::{self, DependencyStatus};
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use super::{Plan, first_revision, published_ports, storage_check, update};
-use crate::deployer::{self, Refusal, Scope};
+use crate::deployer::{Refusal, Scope};
 use crate::state::running::{restart_count, restarts_forever};
 use crate::state::{Command, IdSource, State, Verdict, is_same_revision};
+
+/// Checks that a deployer may apply commands. That tries them on the state with the rules of all modules, so the
+/// function comes from the caller.
+type Admit = fn(&State, &Scope, &mut [Command], Timestamp) -> Result<(), Refusal>;
 
 /// How far one service of a release has got.
 enum Outcome {
@@ -22,11 +26,11 @@ enum Outcome {
 }
 
 /// Judges the newest release of each stack, if it has not ended.
-pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+pub fn reconcile(state: &State, admit: Admit, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let mut own = Plan { limits: plan.limits, ..Plan::default() };
     for release in state.releases.values().filter_map(|releases| releases.back()) {
         let verdict = match release.status {
-            ReleaseStatus::Running => judge(state, release, now, ids, &mut own),
+            ReleaseStatus::Running => judge(state, admit, release, now, ids, &mut own),
             ReleaseStatus::Paused => has_recovered(state, release).then_some(Verdict::Succeeded),
             ReleaseStatus::Succeeded | ReleaseStatus::RolledBack | ReleaseStatus::Replaced => None,
         };
@@ -44,22 +48,18 @@ pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut P
     own.wake_at.into_iter().for_each(|at| plan.wake(at));
 }
 
-/// Returns whether the managers will roll the whole stack back if the service fails now.
-pub fn decides_for(state: &State, service: &Service) -> bool {
-    state.running_release_of(service).is_some_and(|release| state.last_good_release(&release.stack).is_some())
-}
-
-/// Returns whether the release of the service has failed, and waits for its nodes before it is rolled back.
-pub fn is_failing(state: &State, service: &Service) -> bool {
-    let newest = service.spec.stack.as_ref().and_then(|member| state.newest_release(&member.stack));
-    newest.is_some_and(|release| release.status == ReleaseStatus::Running && release.failure.is_some())
-}
-
-fn judge(state: &State, release: &Release, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) -> Option<Verdict> {
+fn judge(
+    state: &State,
+    admit: Admit,
+    release: &Release,
+    now: Timestamp,
+    ids: &mut IdSource,
+    plan: &mut Plan,
+) -> Option<Verdict> {
     let good = state.last_good_release(&release.stack);
     if let Some(failure) = &release.failure {
         let Some(good) = good else { return Some(Verdict::Paused(failure.clone())) };
-        if let Some(refusal) = exceeds_role(state, release, good, now) {
+        if let Some(refusal) = exceeds_role(state, admit, release, good, now) {
             let (full, public) = failure.quote(|it| format!("{it}; only an admin can roll it back")).into_parts();
             return Some(Verdict::Paused(ErrorText::summarized(&public, format!("{full}: {refusal}"))));
         }
@@ -102,7 +102,7 @@ fn judge(state: &State, release: &Release, now: Timestamp, ids: &mut IdSource, p
 
 /// Returns why a deployer who has made the `failed` release could not roll back to `good`. A failure on purpose must
 /// not bring back a service or a grant that an admin has withdrawn since.
-fn exceeds_role(state: &State, failed: &Release, good: &Release, now: Timestamp) -> Option<Refusal> {
+fn exceeds_role(state: &State, admit: Admit, failed: &Release, good: &Release, now: Timestamp) -> Option<Refusal> {
     failed.services.iter().find(|spec| spec.labels.contains_key(CONFINED_LABEL))?;
 
     let scope = Scope([failed.stack.clone()].into());
@@ -112,8 +112,7 @@ fn exceeds_role(state: &State, failed: &Release, good: &Release, now: Timestamp)
         secrets: RollbackSecrets::Restore,
         ids: IdSource::new(0),
     };
-    let refusal =
-        deployer::admit(state, &scope, &mut [Command::AllowPublic, Command::AllowStorageChange, rollback], now).err();
+    let refusal = admit(state, &scope, &mut [Command::AllowPublic, Command::AllowStorageChange, rollback], now).err();
     refusal.filter(|refusal| !matches!(refusal, Refusal::Invalid(_)))
 }
 

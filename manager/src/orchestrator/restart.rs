@@ -8,6 +8,7 @@ use model::{
 
 use crate::scheduler;
 use crate::state::State;
+use crate::state::running::restart_count;
 
 /// Initial delay before retrying a task that a node rejected. Also Swarm's default delay before replacing a failed
 /// task.
@@ -135,7 +136,7 @@ fn has_exhausted_step(task: &Task) -> bool {
     let Some(limit) = task.spec.container.restart.max_attempts else { return false };
     task.member_statuses().any(|(member, status)| {
         let restarts = match member.role {
-            model::MemberRole::InitStep => super::task::restart_count(task),
+            model::MemberRole::InitStep => restart_count(task),
             model::MemberRole::CompletingSidecar => status.restart_count,
             model::MemberRole::Sidecar => return false,
         };
@@ -145,7 +146,7 @@ fn has_exhausted_step(task: &Task) -> bool {
 
 /// Returns whether the last attempt was unhealthy for another reason than a sidecar that cannot start.
 fn has_exhausted_probe(task: &Task) -> bool {
-    let restarts = u64::from(super::task::restart_count(task));
+    let restarts = u64::from(restart_count(task));
     let is_last = task.spec.container.restart.max_attempts.is_some_and(|limit| restarts >= limit);
     is_last && was_unhealthy(task) && !has_member_failed_to_start(task)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::{ReleaseStatus, Service, TaskState};
 
 use super::task::remove;
-use super::{Plan, dependencies, ordered, reaper, update};
+use super::{Plan, dependencies, reaper, slots, update};
 use crate::scheduler;
 use crate::state::{Command, State};
 
@@ -66,7 +66,7 @@ pub fn remove_service(state: &State, service: &Service, plan: &mut Plan) {
     if tasks().next().is_none() {
         plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
     } else if dependencies::dependents_are_removed(state, service) {
-        let waiting = ordered::awaiting_stop(state, service, |_| true);
+        let waiting = slots::awaiting_stop(state, service, |_| true);
         let due = tasks().filter(|task| task.desired < TaskState::Remove && !waiting.contains(&task.id));
         plan.commands.extend(due.map(remove));
     }

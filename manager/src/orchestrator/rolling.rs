@@ -13,7 +13,7 @@ use super::replace::Replacer;
 use super::slots::{self, Slot};
 use super::task::{is_available, may_run, new_task, shut_down};
 use super::update::{self, Turns};
-use super::{Plan, open_slots, ordered, progress, releases, separation};
+use super::{Plan, next_slots, ordered, progress, separation};
 use crate::scheduler;
 use crate::state::{IdSource, State};
 
@@ -35,7 +35,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     // With an order or anti-affinity, slots depend on each other, so each pass visits all of them.
     let dependencies = dependencies::check_start(state, service);
     if dependencies.is_met() && !service.spec.ordered && !is_kept_apart {
-        plan.open_slots = Some(open_slots::select(service, &slots, now, plan.limits));
+        plan.open_slots = Some(next_slots::select(service, &slots, now, plan.limits));
     }
     reconcile_slots(state, service, &slots, &dependencies, now, ids, plan);
 }
@@ -51,7 +51,7 @@ pub fn reconcile_slots(
     plan: &mut Plan,
 ) {
     // Nothing may start on the storage between its check and the rollback.
-    if update::is_irreversible(service) && releases::is_failing(state, service) {
+    if update::is_irreversible(service) && update::is_failing(state, service) {
         return;
     }
 

@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
+use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskId, TaskState};
 
+use super::Plan;
 use super::task::{is_available, is_earlier_migration, is_failing, is_terminated, may_run, must_evict, set_desired};
-use super::{Plan, ordered};
 use crate::state::State;
+
+/// The most tasks of a deployer's service that wait to be stopped. They no longer count towards its quota, and the
+/// deployer controls how long each stop takes.
+const CONFINED_WAITING_MAX: usize = 8;
 
 /// The slots of a service that should have a task.
 pub enum DesiredSlots<'a> {
@@ -149,7 +153,7 @@ pub fn replicas_among<'a>(
 ) -> Vec<Slot<'a>> {
     let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
         keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
-    let waiting = ordered::awaiting_stop(state, service, |key| !desired.keeps(key));
+    let waiting = awaiting_stop(state, service, |key| !desired.keeps(key));
     for task in tasks.filter(|task| !task.is_canary() && !waiting.contains(&task.id)) {
         if !desired.keeps(task.slot_key()) {
             let end = if must_remember(service, task) { TaskState::Shutdown } else { TaskState::Remove };
@@ -169,4 +173,21 @@ fn must_remember(service: &Service, task: &Task) -> bool {
     let rollback = service.update.as_ref().filter(|update| update.state.is_rollback());
     let is_blamed = rollback.and_then(|it| it.reason.as_deref()).is_some_and(|it| it.contains(&task.id.to_string()));
     task.home.is_some() || service.retiring || is_blamed
+}
+
+/// Returns the tasks in the `is_removed` slots that keep running until a higher one has stopped.
+pub fn awaiting_stop(state: &State, service: &Service, is_removed: impl Fn(SlotKey) -> bool) -> BTreeSet<TaskId> {
+    if !service.spec.ordered {
+        return BTreeSet::new();
+    }
+
+    let is_reachable =
+        |task: &Task| task.node.and_then(|id| state.nodes.get(&id)).is_some_and(|node| node.state != NodeState::Down);
+    let leaving = state.tasks_of(service.id).filter(|task| !task.is_canary() && is_removed(task.slot_key()));
+    let running = Vec::from_iter(leaving.filter(|task| may_run(task) && is_reachable(task)));
+    let highest = running.iter().map(|task| task.slot).max().unwrap_or(0);
+
+    let limit = if service.confined_to().is_some() { CONFINED_WAITING_MAX } else { usize::MAX };
+    let waiting = running.into_iter().filter(|task| task.slot < highest && !must_evict(state, service, task));
+    waiting.take(limit).map(|task| task.id).collect()
 }

@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use model::{
-    ContainerPhase, ContainerSpec, ContainerStatus, ErrorText, FailureAction, Health, NodeState, Service, SlotKey,
-    Task, TaskState, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
+    ContainerPhase, ContainerSpec, ContainerStatus, ErrorText, FailureAction, Health, NodeState, ReleaseStatus,
+    Service, SlotKey, Task, TaskState, Timestamp, UpdateConfig, UpdateState, UpdateStatus,
 };
 
+use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::{DesiredSlots, Slot};
 use super::task::{is_available, is_complete, is_retried_by_update, may_run};
-use super::{Plan, releases};
-use crate::liveness::Timing;
 use crate::scheduler;
 use crate::state::{Command, State};
+use crate::timing::Timing;
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
 const RATIO_SCALE: u128 = 1_000_000;
@@ -336,7 +336,7 @@ pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: Err
         && service.previous_spec().is_some()
         // An older migration must not run again.
         && !state.is_one_off(service)
-        && !releases::decides_for(state, service);
+        && !decides_for(state, service);
     if rolls_back {
         return Command::RollbackService {
             service: service.id,
@@ -375,4 +375,15 @@ fn is_monitored(service: &Service, slots: &[Slot<'_>], update: &UpdateStatus, no
         Some(_) => plan.has_elapsed(super::latest(times, now), service.active_config().monitor, now),
         None => plan.has_elapsed(update.started_at, Duration::ZERO, now),
     }
+}
+
+/// Returns whether the managers will roll the whole stack back if the service fails now.
+pub fn decides_for(state: &State, service: &Service) -> bool {
+    state.running_release_of(service).is_some_and(|release| state.last_good_release(&release.stack).is_some())
+}
+
+/// Returns whether the release of the service has failed, and waits for its nodes before it is rolled back.
+pub fn is_failing(state: &State, service: &Service) -> bool {
+    let newest = service.spec.stack.as_ref().and_then(|member| state.newest_release(&member.stack));
+    newest.is_some_and(|release| release.status == ReleaseStatus::Running && release.failure.is_some())
 }

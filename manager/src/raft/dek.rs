@@ -20,7 +20,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use sys::fs::{AtomicFile, Durability};
 
 use super::encryption::{ClusterCipher, KEY_LEN, RecordAad};
-use crate::error::{DecryptError, Error};
+use crate::error::Error;
+use crate::state::DecryptError;
 use crate::state::codec::CodecError;
 
 /// Name of the key file in the Raft directory.

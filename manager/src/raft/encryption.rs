@@ -3,10 +3,10 @@
 //! writes more than 2^32 records.
 
 use api::aead;
-pub use api::aead::KEY_LEN;
 use model::ClusterId;
 
-use crate::error::DecryptError;
+use crate::state::DecryptError;
+pub use api::aead::KEY_LEN;
 
 /// A random snapshot identifier that prevents mixing chunks from different snapshots.
 pub type SnapshotNonce = [u8; 16];

@@ -18,7 +18,7 @@ use super::types::{Address, Entry, LeaderId, LogId, Membership, Payload, Proposa
 use crate::error::Error;
 
 fn cipher_for_key(key: &RaftKey, dir: &Path) -> Result<Arc<ClusterCipher>, Error> {
-    let flaw = |flaw: crate::error::DecryptError| Error::Key { path: dir.join(dek::FILE), reason: flaw.to_string() };
+    let flaw = |flaw: crate::state::DecryptError| Error::Key { path: dir.join(dek::FILE), reason: flaw.to_string() };
     Ok(Arc::new(key.cipher().map_err(flaw)?))
 }
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::OpenRaft;
 use super::address_book::AddressBook;
-use super::node::OpenRaft;
 use super::outage::OutageTracker;
 use super::types::Types;
 

@@ -20,7 +20,8 @@ use super::record::{self, EntryRecord, LogIdRecord, MemberRecord, VoteRecord};
 use super::storage::{LOG, META, Storage, Write};
 use super::types::{Entry, LogId, Payload, Types, Vote, count_requests};
 use super::writer::Writer;
-use crate::error::{DecryptError, Error};
+use crate::error::Error;
+use crate::state::DecryptError;
 
 /// Name of the log file in the Raft directory.
 pub const FILE: &str = "log.redb";

@@ -50,12 +50,16 @@ mod writer;
 
 use std::sync::Arc;
 
+use crate::state::codec::CodecError;
+use state_machine::StateMachine;
+use types::Types;
+
 pub use dek::{FILE as KEY_FILE, FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
 pub use log::FILE as LOG_FILE;
 pub use membership::{UNREACHABLE_AFTER, missing_for_quorum};
 pub use network::PeerConfig;
-pub use node::{LOG_MARKER, Member, Raft, RaftConfig, RaftStatus};
+pub use node::{LOG_MARKER, Raft, RaftConfig, RaftStatus};
 pub(crate) use node::{verify_key, was_opened_by_this_release};
 pub(crate) use replay::replay;
 pub use service::PeerApi;
@@ -63,11 +67,11 @@ pub use snapshot::FILE as SNAPSHOT_FILE;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
-use crate::state::codec::CodecError;
-
 /// Number of requests in one write from which Raft and the proposer favor throughput over latency. Modeled on
 /// PostgreSQL's `commit_siblings`.
 pub const COMMIT_SIBLINGS: usize = 5;
+
+type OpenRaft = openraft::Raft<Types, StateMachine>;
 
 /// The result of applying a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,4 +102,18 @@ pub trait Replica: Send + Sync + 'static {
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
     /// Replaces the state with one encoded by [`freeze`](Self::freeze).
     fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
+}
+
+/// A manager's membership in the Raft group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// The member's Raft ID.
+    pub raft_id: u64,
+    /// The member's listen address.
+    pub address: String,
+    /// Whether the member is a voter. A learner that is still catching up is not.
+    pub is_voter: bool,
+    /// Whether the member has responded to the leader recently. Only the leader tracks this; followers report `true`
+    /// for all members.
+    pub is_reachable: bool,
 }

@@ -27,10 +27,9 @@ use super::record::MemberRecord;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::types::{Address, Types};
-use super::{PeerApi, Replica, Reply, membership, proposal};
-use crate::error::{DecryptError, Error};
-
-pub type OpenRaft = openraft::Raft<Types, StateMachine>;
+use super::{Member, OpenRaft, PeerApi, Replica, Reply, membership, proposal};
+use crate::error::Error;
+use crate::state::DecryptError;
 
 /// Disk space in bytes that must remain free after a proposal. The reserve lets Raft's own writes (votes, log
 /// positions, a new leader's first entry) succeed even when other processes fill the disk.
@@ -78,20 +77,6 @@ pub struct RaftStatus {
     pub learners: usize,
     /// Number of members that have not responded to the leader recently.
     pub unreachable: usize,
-}
-
-/// A manager's membership in the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
-    /// The member's Raft ID.
-    pub raft_id: u64,
-    /// The member's listen address.
-    pub address: String,
-    /// Whether the member is a voter. A learner that is still catching up is not.
-    pub is_voter: bool,
-    /// Whether the member has responded to the leader recently. Only the leader tracks this; followers report `true`
-    /// for all members.
-    pub is_reachable: bool,
 }
 
 /// The local Raft node: this manager's member of the Raft group.

@@ -7,7 +7,7 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use super::types::{Address, Entry, LeaderId, LogId, Membership, Payload, Proposal, StoredMembership, Vote};
-use crate::error::DecryptError;
+use crate::state::DecryptError;
 
 /// A log entry. Its index is not included, because it is the storage key.
 #[derive(Clone, PartialEq, Message)]

@@ -15,9 +15,7 @@ use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
-use super::node::OpenRaft;
 use super::outage::OutageTracker;
-use super::record;
 use super::round_trip::RoundTrip;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::Types;
@@ -25,6 +23,7 @@ use super::wire::{
     AppendMessage, AppendRange, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage,
     VoteMessage, VoteResponseMessage, check_format,
 };
+use super::{OpenRaft, record};
 
 /// Maximum size in bytes of a snapshot accepted from another manager.
 const MAX_SNAPSHOT_BYTES: u64 = 8 << 30;

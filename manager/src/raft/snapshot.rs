@@ -16,7 +16,8 @@ use prost::Message;
 use super::encryption::{ClusterCipher, RecordAad};
 use super::record::{self, SnapshotRecord};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
-use crate::error::{DecryptError, Error};
+use crate::error::Error;
+use crate::state::DecryptError;
 
 /// Name of the snapshot file in the Raft directory.
 pub const FILE: &str = "snapshot";

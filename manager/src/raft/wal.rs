@@ -16,7 +16,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::error::{DecryptError, Error};
+use crate::error::Error;
+use crate::state::DecryptError;
 
 /// The version of the WAL file format.
 pub const FORMAT: u32 = 1;

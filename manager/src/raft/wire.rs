@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::record::{EntryRecord, LogIdRecord, MembershipRecord, VoteRecord};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
-use crate::error::DecryptError;
+use crate::state::DecryptError;
 
 /// The message format version that this release writes. The previous release must be able to read this version, so
 /// support for reading a new version ships one release before that version is written.

@@ -5,6 +5,7 @@ mod filter;
 mod idle;
 mod image_locality;
 mod incremental;
+mod keep_apart;
 pub mod mobility;
 mod node_info;
 #[cfg(test)]

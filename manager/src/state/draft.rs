@@ -1,12 +1,14 @@
 //! The draft of the next state, which the commands of an entry change. It has only the primitives that all commands
 //! share.
 
+pub(super) mod standbys;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{
-    AuditEvent, Cluster, ClusterSpec, Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId,
-    Timestamp,
+    AuditEvent, Cluster, ClusterSpec, Meta, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, Task,
+    TaskId, Timestamp,
 };
 
 use super::{ApplyError, Event, State};
@@ -95,6 +97,18 @@ impl Draft {
     pub(crate) fn node(&self, id: NodeId) -> Result<Node, ApplyError> {
         let node = self.state.nodes.get(&id).cloned();
         node.ok_or_else(|| ApplyError::NotFound { kind: "node", name: id.to_string() })
+    }
+
+    /// Stores a changed node, and updates the standbys that it serves or stores.
+    pub(crate) fn put_node(&mut self, node: Node) {
+        standbys::observe_holder(self, &node);
+        standbys::observe_source(self, &node);
+        self.events.insert(Event::Node(node.id));
+        let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));
+        let lost_in_outage = node.lost_in_outage && node.state == NodeState::Down;
+        self.state
+            .nodes
+            .insert(node.id, Node { meta: self.updated_meta(node.meta), stale_since, lost_in_outage, ..node });
     }
 
     pub(crate) fn put_network(&mut self, mut network: Network) {

@@ -6,7 +6,7 @@
 mod alert_view;
 mod anonymous_volumes;
 mod anti_affinity;
-mod apply;
+pub(crate) mod apply;
 mod audit;
 pub mod backups;
 pub mod certificates;
@@ -44,9 +44,7 @@ use model::{
 };
 
 pub(crate) use apply::changed_yields;
-pub use apply::{
-    ApplyError, BRIDGE, MAX_RELEASES, NewCluster, StackChanges, apply, changed_services, next_state, rebuild, restore,
-};
+pub use apply::{ApplyError, DecryptError, NewCluster, StackChanges, apply, changed_services, next_state, rebuild};
 pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{
@@ -60,11 +58,15 @@ use index::{Index, NameKey, remove_name};
 pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
+pub use releases::MAX_RELEASES;
 pub(crate) use releases::is_same_revision;
 pub use restore::Restore;
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
+
+/// Name of the default network for standalone containers. Each node has a separate instance.
+pub const BRIDGE: &str = "bridge";
 
 /// The cluster state that all managers replicate through Raft.
 #[derive(Debug, Clone, Default, PartialEq)]

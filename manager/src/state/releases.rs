@@ -6,6 +6,9 @@ use model::{Release, ReleaseStatus, Service, ServiceSpec, Task, TaskState};
 
 use super::State;
 
+/// Number of releases retained per stack, including the current one.
+pub const MAX_RELEASES: usize = 10;
+
 impl State {
     /// Returns the retained releases of a stack, oldest first.
     pub fn releases_of(&self, stack: &str) -> impl DoubleEndedIterator<Item = &Release> + use<'_> {

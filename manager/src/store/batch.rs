@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::feature_level::{FIRST_LEVEL, LEVEL};
 use prost::Message;
 
-use super::replica::Published;
+use super::replica::{Published, Recorded};
 use super::rules::Rules;
 use crate::error::Error;
 use crate::migration;
@@ -31,12 +31,6 @@ pub struct Outdated {
     pub is_leader: bool,
     /// The Raft IDs of the others, including those that have not responded yet.
     pub members: Vec<u64>,
-}
-
-/// An encoded log entry, and the state that every manager gets by applying it.
-pub struct Recorded {
-    pub entry: Arc<[u8]>,
-    pub state: Arc<State>,
 }
 
 /// The decision on the first of the waiting requests. It holds only once its entry is applied.

@@ -4,6 +4,7 @@
 pub mod batch;
 mod check;
 mod consensus;
+pub(crate) mod files;
 mod proposal_metrics;
 pub(crate) mod proposer;
 pub(crate) mod replica;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::batch::Recorded;
 use crate::migration::{self, Format1};
 use crate::raft::{Replica, Reply};
 use crate::state::codec::{CodecError, EntryHeader};
@@ -165,4 +164,10 @@ impl Replica for StateReplica {
         self.shared.publish(self.current.clone());
         Ok(())
     }
+}
+
+/// An encoded log entry, and the state that every manager gets by applying it.
+pub struct Recorded {
+    pub entry: Arc<[u8]>,
+    pub state: Arc<State>,
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use super::Reader;
-use crate::backups::targets::PASSWORD_CHECK;
+use crate::backups::connection::PASSWORD_CHECK;
 
 const FILE: &str = "former-password";
 

@@ -19,7 +19,7 @@ use tonic::Status;
 use super::choice::{self, Found};
 use super::{CONTENTS_FILE, DIRECTORY, Reader, STATE_FILE, former_passwords, report, state_key};
 use crate::backup::{Backup, BackupMetadata};
-use crate::backups::targets;
+use crate::backups::connection;
 use crate::ca;
 use crate::error::BackupError;
 use crate::grpc_status::to_status;
@@ -249,7 +249,7 @@ async fn open_state(store: &SharedStore, sealed: Bytes, password: &Password) -> 
 /// Returns the files at `url`, and their location for restic.
 async fn connect(url: &str, access: &S3Access, proxies: &Proxies) -> Result<(SharedStore, String), Error> {
     if !url.starts_with('/') {
-        let bucket = targets::bucket(url, access, proxies)?;
+        let bucket = connection::bucket(url, access, proxies)?;
         let location = bucket.location();
         return Ok((Arc::new(bucket), location));
     }

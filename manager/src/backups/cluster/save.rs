@@ -25,7 +25,7 @@ use super::{CONTENTS_FILE, Reader, STATE_FILE, choice, state_key};
 use crate::backups::guard::Guard;
 use crate::backups::records::{self, DAY};
 use crate::backups::session::Session;
-use crate::backups::{Runner, nodes, old_versions, operations, targets};
+use crate::backups::{Runner, connection, nodes, old_versions, repository};
 use crate::grpc_status::to_status;
 use crate::state::State;
 use crate::store::{id_source, now};
@@ -51,7 +51,7 @@ pub async fn back_up(session: Session, ids: Vec<RepositoryId>, kind: BackupKind)
 async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> Result<(), Status> {
     let repository = session.repository(id)?;
     let guard = Guard::open(session, &repository.target).await?;
-    operations::prepare(session, &guard, id).await?;
+    repository::prepare(session, &guard, id).await?;
 
     session.begin(BackupRepository::CLUSTER, "Uploading");
     let busy = session.runner.claims.activity().busy;
@@ -65,7 +65,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         sealed_state: seal(state.clone(), &guard.target.password, at).await?,
     };
     let (saved, omission) = upload.run(&session.runner, &state).await?;
-    operations::check_snapshot(session, &guard, id, &saved.snapshot).await?;
+    repository::check_snapshot(session, &guard, id, &saved.snapshot).await?;
 
     let backup = Backup {
         id: BackupId::from_random(id_source().map_err(|error| to_status(&error))?.next_id()),
@@ -81,7 +81,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
         is_damaged: false,
         grace: Duration::ZERO,
     };
-    let deleted_files = targets::deleted_files(&session.runner, &guard.target).await;
+    let deleted_files = connection::deleted_files(&session.runner, &guard.target).await;
     let policy = BackupPolicy { keep: RETENTION, ..BackupPolicy::new(repository.target.clone()) };
     let may_expire = session.state().backups.may_prune(&repository.target);
 

@@ -16,12 +16,13 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::guard::Guard;
-use super::plan::Item;
 use super::restore::Restore;
 use super::session::Session;
+use super::sources::Item;
 use super::{nodes, operations, records, repair};
 use crate::state::State;
 use crate::store::now;
+
 pub use plan::{Load, empty_volumes, plan};
 
 /// Checks the dump, backs up the `current` data, and then runs the `restore` command.

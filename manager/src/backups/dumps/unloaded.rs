@@ -9,10 +9,9 @@ use model::{
 };
 use tonic::Status;
 
-use crate::backups::plan::Item;
 use crate::backups::records;
 use crate::backups::restore::Restore;
-use crate::backups::sources::Source;
+use crate::backups::sources::{Item, Source};
 use crate::state::State;
 use crate::state::backups::BackupChange;
 

@@ -2,7 +2,7 @@ use model::{TargetContent, VolumeId};
 
 use super::*;
 use crate::backups::cluster::plan as cluster;
-use crate::backups::replacement;
+use crate::backups::{replacement, restored_copies};
 
 const FULL: u64 = 1 << 20;
 
@@ -29,7 +29,7 @@ fn chosen(world: &TestCluster, request: &RestoreBackupRequest) -> Vec<(String, B
 fn run_restore(world: &mut TestCluster, request: &RestoreBackupRequest) {
     let restore = restore::prepare(&world.state, None, request).unwrap();
     commit(world, restore.changes());
-    let changes = replacement::after_restore(&world.state, &restore, &[]);
+    let changes = restored_copies::after_restore(&world.state, &restore, &[]);
     commit(world, changes);
 }
 

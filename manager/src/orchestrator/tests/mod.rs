@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use model::{Availability, NodeSpec, RestartCondition, ServiceSpec, TaskState, Timestamp};
 
-use super::reconcile;
+use crate::reconcile::reconcile;
 use crate::state::{Command, IdSource, IntentAction};
 use crate::test_fixture::{
     NET, STACK, TestCluster, config, config_file, node, replicas, rolling, secret, secret_file, service, stack,

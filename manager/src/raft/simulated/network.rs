@@ -30,7 +30,7 @@ use super::wire::{
     VoteResponseMessage,
 };
 use super::{OpenRaft, record};
-use crate::error::DecryptError;
+use crate::state::DecryptError;
 
 /// The state of the simulated network: running members, partitions and fault settings.
 pub struct NetworkState {

@@ -28,7 +28,7 @@ pub(super) fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> 
     let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
     let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
 
-    world.state = crate::state::restore(backup, seed, world.now).unwrap();
+    world.state = crate::recovery::restore(backup, seed, world.now).unwrap();
     world.elect(0);
     world.apply([Command::RebuildTasks { node: node(1), tasks: tasks.clone() }]);
     tasks

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::{AddressClaim, Network, NetworkId, Node, NodeId, ReservationStatus};
+use model::{AddressClaim, Network, NetworkId, NodeId, ReservationStatus};
 
-use super::conflicts::fixed_addresses;
-use super::{BRIDGE, Draft};
-use crate::state::State;
+use super::Draft;
+use super::conflicts::{describe_claimant, fixed_addresses, on_node};
+use crate::state::{BRIDGE, State};
 
 /// Maximum number of claims by one node on one network. Each claim is a route on all other nodes.
 const NODE_CLAIMS_MAX: usize = 1024;
@@ -97,13 +97,4 @@ fn address_holder(state: &State, network: &Network, address: IpAddr, requester: 
 
     let claim = network.claims.iter().find(|it| it.address == address && it.node != requester && it.is_active())?;
     Some(describe_claimant(state, claim))
-}
-
-/// Describes the container and node that own a claim, for error messages.
-pub(super) fn describe_claimant(state: &State, claim: &AddressClaim) -> String {
-    on_node(state, &format!("container {}", claim.container), claim.node)
-}
-
-fn on_node(state: &State, who: &str, node: NodeId) -> String {
-    format!("{who} on node {}", state.nodes.get(&node).map_or_else(|| node.to_string(), Node::name))
 }

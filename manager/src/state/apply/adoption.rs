@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{RunRequest, Service, ServiceId, ServiceMode, ServiceSpec, SlotHistory, Task, TaskState, compose_label};
+use model::{RunRequest, Service, ServiceId, ServiceMode, Task, TaskState, compose_label};
 
+use super::objects::{self, can_adopt};
 use super::replicas::SERVICE_MAX;
-use super::{ApplyError, Draft, conflicts, objects, routes, secrets, tasks, validate_stack};
-use crate::state::{Event, IdSource, State};
-
-fn can_adopt(spec: &ServiceSpec) -> bool {
-    spec.belongs_to_node() && !spec.is_swarm() && !spec.mode.is_job() && spec.step_of.is_none()
-}
+use super::{ApplyError, Draft, conflicts, routes, secrets, storage_starts, tasks, validate_stack};
+use crate::state::{IdSource, State};
 
 impl State {
     /// Returns the current or former service of a project whose replica has this name and these labels, and the slot.
@@ -48,7 +45,7 @@ pub(super) fn adopt_container(
         tasks::continue_task(draft, holder, TaskState::Running, &mut ids);
     }
     if let Some(task) = live_task_in(&draft.state, id, slot) {
-        tasks::put_task(draft, Task { intent: RunRequest { stopped: !running, restarts: 0 }, ..task });
+        storage_starts::put_task(draft, Task { intent: RunRequest { stopped: !running, restarts: 0 }, ..task });
     }
     Ok(())
 }
@@ -73,30 +70,4 @@ fn restore_slot(draft: &mut Draft, mut service: Service, slot: u32) -> Result<()
     routes::check_size_of_routes(&draft.state)?;
     spec.stack.iter().try_for_each(|member| validate_stack::check_dependencies(&draft.state, &member.stack))?;
     conflicts::check_conflicts(&draft.state, &spec.name)
-}
-
-/// Keeps the definition of a service whose last container is being removed.
-pub(super) fn remember_service(draft: &mut Draft, service: &Service) {
-    if service.removing || !can_adopt(&service.spec) {
-        return;
-    }
-
-    let mut former = Service {
-        meta: draft.updated_meta(service.meta),
-        slots: SlotHistory::default(),
-        previous: None,
-        ..service.clone()
-    };
-    former.spec.mode = former.spec.mode.scaled(0).unwrap_or(former.spec.mode);
-    draft.state.former_services.insert(former.spec.name.clone(), Arc::new(former));
-}
-
-/// Deletes the selected former services.
-pub(super) fn forget_services(draft: &mut Draft, is_selected: impl Fn(&ServiceSpec) -> bool) {
-    for (name, former) in draft.state.former_services.clone() {
-        if is_selected(&former.spec) {
-            draft.state.former_services.remove(&name);
-            draft.events.insert(Event::Cluster);
-        }
-    }
 }

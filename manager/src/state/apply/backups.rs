@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use model::{BackupOwner, BackupRepository, ClusterVolume, TaskState};
 
-use super::{ApplyError, Draft, places, volumes};
-use crate::state::backups::{BackupChange, StoredTarget};
+use super::{ApplyError, Draft};
+use crate::state::backups::StoredTarget;
 use crate::state::rebuild::is_backup_of;
 use crate::state::{Event, State};
 
@@ -14,33 +14,6 @@ const TARGETS_MAX: usize = 64;
 
 fn differs<'a, T: PartialEq>(before: &'a State, after: &'a State, part: impl Fn(&'a State) -> T) -> bool {
     part(before) != part(after)
-}
-
-pub(super) fn change_backups(draft: &mut Draft, change: &BackupChange) -> Result<(), ApplyError> {
-    match change {
-        BackupChange::PutTarget(target) => put_backup_target(draft, target),
-        BackupChange::RemoveTarget(name) => remove_backup_target(draft, name),
-        BackupChange::PutRepository(repository) => put_repository(draft, repository),
-        BackupChange::RemoveRepository(id) => {
-            if draft.state.backups.repositories.get(id).is_some_and(|it| it.backups.is_empty()) {
-                draft.state.backups.repositories.remove(id);
-                draft.events.insert(Event::Repository(*id));
-            }
-            Ok(())
-        }
-        BackupChange::Restored { repository, volume, node } => {
-            places::replace_lost_copy(draft, *repository, volume, *node)
-        }
-        BackupChange::AwaitNodes(count) => {
-            places::await_nodes(draft, *count);
-            Ok(())
-        }
-        BackupChange::NoteOmission(warning) => {
-            places::change_rebuild(draft, |rebuild| rebuild.note_omission(warning));
-            Ok(())
-        }
-        BackupChange::Rebind { volume, user, node } => volumes::bind_restored_copy(draft, volume, user, *node),
-    }
 }
 
 /// Records whether this entry has changed something that a rebuild needs (ADR 122).
@@ -73,7 +46,7 @@ pub(super) fn note_change_for_backup(draft: &mut Draft, before: &State) {
     }
 }
 
-fn put_backup_target(draft: &mut Draft, next: &StoredTarget) -> Result<(), ApplyError> {
+pub(super) fn put_backup_target(draft: &mut Draft, next: &StoredTarget) -> Result<(), ApplyError> {
     let name = next.target.name.clone();
     let targets = &mut draft.state.backups.targets;
     let current_version = targets.get(&name).map_or(0, |it| it.version);
@@ -90,7 +63,7 @@ fn put_backup_target(draft: &mut Draft, next: &StoredTarget) -> Result<(), Apply
     Ok(())
 }
 
-fn remove_backup_target(draft: &mut Draft, name: &str) -> Result<(), ApplyError> {
+pub(super) fn remove_backup_target(draft: &mut Draft, name: &str) -> Result<(), ApplyError> {
     let backups = &mut draft.state.backups;
     backups.targets.remove(name).ok_or_else(|| ApplyError::NotFound { kind: TARGET, name: name.to_owned() })?;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use model::proxy::CanaryStats;
 use model::route_lookup::{find_route, loses_protection};
-use model::{CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Service, ServiceId, ServiceSpec};
+use model::{CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Service, ServiceSpec};
 
-use super::{ApplyError, Draft, objects, revisions};
+use super::{ApplyError, Draft};
 use crate::state::{Event, State};
 
 pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
@@ -60,27 +60,6 @@ pub(super) fn check_keeps_traffic(state: &State, before: &State, name: &str) -> 
          `orca service rollback {name}`, and deploy again"
     );
     Err(refusal(&service.spec, reason))
-}
-
-pub(super) fn promote_service(draft: &mut Draft, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
-    let mut service = draft.service_at_version(id, expected_version)?;
-    if service.is_scheduled() {
-        revisions::record_start(draft, id, service.spec_version);
-        return Ok(());
-    }
-
-    match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
-        Some(phase) if phase.is_observed() => {}
-        Some(CanaryPhase::Promoted) => return Ok(()),
-        Some(CanaryPhase::Starting) => {
-            let reason = format!("the canary is not ready yet: run `orca service wait {}`", service.spec.name);
-            return Err(refusal(&service.spec, reason));
-        }
-        _ => return Err(refusal(&service.spec, "there is no canary to promote")),
-    }
-    service.update = service.update.map(|it| it.with_canary_phase(CanaryPhase::Promoted, "requested by a user"));
-    objects::put_service(draft, service);
-    Ok(())
 }
 
 /// Stores newer counts of a running release. The service keeps its version, so that traffic does not invalidate a

@@ -1,28 +1,16 @@
-//! Commands that change nodes and cluster-wide settings.
+//! Commands that admit, register, update and remove nodes.
 
-use model::{
-    Availability, Cluster, ClusterSpec, Firewall, FirewallAction, FirewallMatch, MAX_FIREWALL_RULES, Node,
-    NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, RootCa, RootRotation, SecretData, Timestamp,
-};
+use std::collections::BTreeSet;
 
-use super::{ApplyError, Draft, addresses, conflicts, moves, places, routes, services, standbys, tasks, volumes};
-use crate::state::{Event, ForceNewCluster, InitSwarm, MAX_CLOCK_SKEW, State, check_version};
+use model::{Availability, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, Timestamp};
+
+use super::volumes::{self, abandon_volume, follow_data, global_data};
+use super::{ApplyError, Draft, addresses, conflicts, moves, places, services, tasks};
+use crate::state::{Event, ForceNewCluster, MAX_CLOCK_SKEW, NodeVolumes, State, check_version};
 
 /// Amount added to the state version when forcing a new cluster. It exceeds the number of changes that the old cluster
 /// can have made since the backup, or since the surviving manager lost contact.
 const RECOVERY_VERSION_JUMP: u64 = 1 << 32;
-
-pub(super) fn put_node(draft: &mut Draft, node: Node) {
-    standbys::observe_holder(draft, &node);
-    standbys::observe_source(draft, &node);
-    draft.events.insert(Event::Node(node.id));
-    let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(draft.version));
-    let lost_in_outage = node.lost_in_outage && node.state == NodeState::Down;
-    draft
-        .state
-        .nodes
-        .insert(node.id, Node { meta: draft.updated_meta(node.meta), stale_since, lost_in_outage, ..node });
-}
 
 /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
 /// standalone node is created on registration.
@@ -47,7 +35,7 @@ pub(super) fn register_node(draft: &mut Draft, id: NodeId, description: &NodeDes
         None if is_swarm => return Err(ApplyError::NotFound { kind: "node", name: id.to_string() }),
         None => Node::new(id, draft.new_meta(), description.clone(), NodeState::Ready),
     };
-    put_node(draft, node);
+    draft.put_node(node);
     addresses::update_claims(draft, id, &description.claims);
     volumes::observe_node_volumes(draft, id);
     moves::follow_handovers(draft, id)?;
@@ -63,7 +51,7 @@ pub(super) fn register_node(draft: &mut Draft, id: NodeId, description: &NodeDes
 pub(super) fn set_node_state(draft: &mut Draft, id: NodeId, state: NodeState) -> Result<(), ApplyError> {
     let node = draft.node(id)?;
     if node.state != state && !draft.state.has_left(&node) {
-        put_node(draft, Node { state, ..node });
+        draft.put_node(Node { state, ..node });
         if state == NodeState::Ready {
             services::trigger_auto_rebalance(draft);
         }
@@ -73,139 +61,21 @@ pub(super) fn set_node_state(draft: &mut Draft, id: NodeId, state: NodeState) ->
 
 pub(super) fn node_lost_in_outage(draft: &mut Draft, id: NodeId) -> Result<(), ApplyError> {
     let node = draft.node(id)?;
-    put_node(draft, Node { lost_in_outage: true, ..node });
+    draft.put_node(Node { lost_in_outage: true, ..node });
     Ok(())
 }
 
 pub(super) fn node_caught_up(draft: &mut Draft, id: NodeId) -> Result<(), ApplyError> {
     let node = draft.node(id)?;
     if node.state == NodeState::Ready && node.stale_since.is_some() {
-        put_node(draft, Node { stale_since: None, ..node });
-    }
-    Ok(())
-}
-
-pub(super) fn init_swarm(draft: &mut Draft, init: &InitSwarm) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    if cluster.identity.is_some() {
-        return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.id.to_string() });
-    }
-
-    let InitSwarm { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
-        init.clone();
-    let address_pools = if address_pools.is_empty() { cluster.address_pools } else { address_pools };
-    draft.put_cluster(Cluster { spec, identity: Some(identity), address_pools, data_path_port, ..cluster });
-    let known = draft.state.nodes.get(&node).cloned();
-    let known =
-        known.unwrap_or_else(|| Node::new(node, draft.new_meta(), NodeDescription::default(), NodeState::Unknown));
-    let spec = NodeSpec { role: NodeRole::Manager, availability, ..known.spec.clone() };
-    put_node(draft, Node { spec, key, manager: Some(manager), address, ..known });
-    forget_projects(draft);
-    routes::check_proxy_ports(&draft.state)
-}
-
-/// Deletes the Compose projects without stopping their tasks, which the node's project manager has taken over.
-fn forget_projects(draft: &mut Draft) {
-    let before = draft.state.clone();
-    for service in before.services.values().filter(|service| service.spec.belongs_to_node()) {
-        for task in before.tasks_of(service.id) {
-            draft.state.drop_task(task.id);
-            draft.events.insert(Event::Task(task.id));
-        }
-        draft.state.drop_service(service.id);
-        draft.events.insert(Event::Service(service.id));
-    }
-}
-
-pub(super) fn update_cluster(draft: &mut Draft, spec: ClusterSpec) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    let moves_proxy = cluster.spec.proxy_ports != spec.proxy_ports;
-    if cluster.spec != spec {
-        draft.put_cluster(Cluster { spec, ..cluster });
-    }
-    if moves_proxy { routes::check_proxy_ports(&draft.state) } else { Ok(()) }
-}
-
-pub(super) fn set_firewall_rule(
-    draft: &mut Draft,
-    clients: FirewallMatch,
-    access: Option<FirewallAction>,
-) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    if let Some(node) = clients.node.filter(|_| access.is_some()) {
-        draft.node(node)?;
-    }
-    let mut firewall = cluster.firewall.clone();
-    firewall.set(clients, access);
-    put_firewall(draft, cluster, firewall)
-}
-
-fn put_firewall(draft: &mut Draft, cluster: Cluster, firewall: Firewall) -> Result<(), ApplyError> {
-    if firewall.rules().len() > MAX_FIREWALL_RULES {
-        return Err(ApplyError::TooManyRules { limit: MAX_FIREWALL_RULES });
-    }
-    if firewall != cluster.firewall {
-        draft.put_cluster(Cluster { firewall, ..cluster });
-    }
-    Ok(())
-}
-
-pub(super) fn rotate_token(draft: &mut Draft, role: NodeRole, secret: &SecretData) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    let mut identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
-    match role {
-        NodeRole::Worker => identity.worker_secret = secret.clone(),
-        NodeRole::Manager => identity.manager_secret = secret.clone(),
-    }
-    draft.put_cluster(Cluster { identity: Some(identity), ..cluster });
-    Ok(())
-}
-
-pub(super) fn set_unlock_key(draft: &mut Draft, key: &SecretData) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
-    let identity = RootCa { unlock_key: key.clone(), ..identity };
-    draft.put_cluster(Cluster { identity: Some(identity), ..cluster });
-    Ok(())
-}
-
-pub(super) fn rotate_ca(draft: &mut Draft, next: &RootRotation) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
-    // Reject a second rotation to a built-in CA while one is in progress, because it is redundant. Any other
-    // rotation replaces the pending one, which may never finish if an external CA has stopped responding. Replacing
-    // is safe: all nodes still trust the current CA, which has cross-signed both new CAs.
-    let is_builtin = |next: &RootRotation| next.signer.is_empty();
-    if identity.next.as_ref().is_some_and(|before| is_builtin(before) && is_builtin(next)) {
-        return Err(ApplyError::AlreadyExists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
-    }
-
-    let identity = RootCa { next: Some(next.clone()), ..identity };
-    draft.put_cluster(Cluster { identity: Some(identity), ..cluster });
-    Ok(())
-}
-
-pub(super) fn finish_rotation(draft: &mut Draft) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
-    if let Some(RootRotation { ca, ca_key, cross: _, signer }) = identity.next.clone() {
-        let identity = RootCa { ca, ca_key, signer, next: None, ..identity };
-        draft.put_cluster(Cluster { identity: Some(identity), ..cluster });
-    }
-    Ok(())
-}
-
-pub(super) fn set_level(draft: &mut Draft, level: u32) -> Result<(), ApplyError> {
-    let cluster = draft.cluster()?;
-    if level > cluster.level {
-        draft.put_cluster(Cluster { level, ..cluster });
+        draft.put_node(Node { stale_since: None, ..node });
     }
     Ok(())
 }
 
 pub(super) fn set_agent_key(draft: &mut Draft, id: NodeId, key: &[u8]) -> Result<(), ApplyError> {
     let node = draft.node(id)?;
-    put_node(draft, Node { agent_key: key.to_vec(), ..node });
+    draft.put_node(Node { agent_key: key.to_vec(), ..node });
     Ok(())
 }
 
@@ -238,7 +108,7 @@ pub(super) fn admit_node(
         }
     };
 
-    put_node(draft, node);
+    draft.put_node(node);
     Ok(())
 }
 
@@ -257,7 +127,7 @@ pub(super) fn update_node(draft: &mut Draft, id: NodeId, spec: &NodeSpec, seen: 
 
     let is_activated = node.spec.availability != Availability::Active && spec.availability == Availability::Active;
     if node.spec != *spec {
-        put_node(draft, Node { spec: spec.clone(), ..node });
+        draft.put_node(Node { spec: spec.clone(), ..node });
     }
     if is_activated {
         services::trigger_auto_rebalance(draft);
@@ -310,7 +180,7 @@ pub(super) fn remove_node(draft: &mut Draft, id: NodeId, force: bool) -> Result<
 pub(super) fn set_manager(draft: &mut Draft, id: NodeId, manager: Option<&RaftMember>) -> Result<(), ApplyError> {
     let node = draft.node(id)?;
     if node.manager.as_ref() != manager {
-        put_node(draft, Node { manager: manager.cloned(), ..node });
+        draft.put_node(Node { manager: manager.cloned(), ..node });
     }
     Ok(())
 }
@@ -323,7 +193,7 @@ pub(super) fn node_left(draft: &mut Draft, id: NodeId) -> Result<(), ApplyError>
         return Err(ApplyError::LastManager { node: id });
     }
     let spec = NodeSpec { role: NodeRole::Worker, ..node.spec.clone() };
-    put_node(draft, Node { key: Vec::new(), agent_key: Vec::new(), state: NodeState::Down, spec, ..node });
+    draft.put_node(Node { key: Vec::new(), agent_key: Vec::new(), state: NodeState::Down, spec, ..node });
     // If the machine joins again, its containers claim the same addresses as a new node.
     addresses::update_claims(draft, id, &[]);
     Ok(())
@@ -348,12 +218,12 @@ pub(super) fn force_new_cluster(draft: &mut Draft, command: &ForceNewCluster) ->
     for other in &others {
         let spec = NodeSpec { role: NodeRole::Worker, ..other.spec.clone() };
         let demoted = Node { spec, manager: None, ..other.clone() };
-        put_node(draft, demoted.clone());
+        draft.put_node(demoted.clone());
         remove_node(draft, other.id, true)?;
 
         // Without this node's description, the task would start on another copy before an operator has chosen.
         if volumes::has_awaited_copy(draft, other) {
-            put_node(draft, demoted);
+            draft.put_node(demoted);
             node_left(draft, other.id)?;
         }
     }
@@ -369,6 +239,52 @@ pub(super) fn force_new_cluster(draft: &mut Draft, command: &ForceNewCluster) ->
         node
     });
     let spec = NodeSpec { role: NodeRole::Manager, ..known.spec.clone() };
-    put_node(draft, Node { spec, key, manager: Some(manager), address, ..known });
+    draft.put_node(Node { spec, key, manager: Some(manager), address, ..known });
     Ok(())
+}
+
+/// Returns the error for the removal of a node whose `volumes` are in use.
+fn removal_error(state: &State, id: NodeId, node: String, volumes: Vec<String>) -> ApplyError {
+    let mut copied = volumes.clone();
+    copied.retain(|name| state.standby_of(name, id).is_some_and(|it| state.has_copy_elsewhere(it, id)));
+
+    if copied.is_empty() {
+        ApplyError::NodeHasVolumes { node, volumes }
+    } else {
+        ApplyError::NodeHasCopiedVolumes { node, volumes, copied }
+    }
+}
+
+/// Removes a node at a user's request, and applies `policy` to the records of its volumes.
+pub(super) fn remove_node_and_volumes(
+    draft: &mut Draft,
+    id: NodeId,
+    force: bool,
+    policy: NodeVolumes,
+) -> Result<(), ApplyError> {
+    let node = draft.state.nodes.get(&id).map(Node::name).unwrap_or_default();
+    let singleton = draft.state.leased_tasks_on(id).next().map(|task| task.name.clone());
+    let of_global = draft.state.nodes.get(&id).map(|node| global_data(&draft.state, node)).unwrap_or_default();
+    let last = draft.state.standbys.values().filter(|standby| draft.state.has_last_copy(standby, id));
+    let last = Vec::from_iter(last.flat_map(|standby| standby.volumes.keys().cloned()));
+
+    remove_node(draft, id, force)?;
+    moves::fail_moves_to(draft, id)?;
+    let volumes: Vec<String> = draft.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
+    let used = draft.state.volumes.on(id).filter(|volume| draft.state.is_volume_in_use(volume));
+    let used = Vec::from_iter(BTreeSet::from_iter(used.map(|volume| volume.name.clone()).chain(of_global)));
+
+    match policy {
+        NodeVolumes::Protect if !last.is_empty() => Err(ApplyError::NodeHasLastCopy { node, volumes: last }),
+        NodeVolumes::Protect if !used.is_empty() => Err(removal_error(&draft.state, id, node, used)),
+        NodeVolumes::Protect | NodeVolumes::Keep => {
+            // The machine may already have joined again.
+            draft.state.volumes.clone().on(id).for_each(|volume| follow_data(draft, volume));
+            Ok(())
+        }
+        NodeVolumes::Abandon => volumes.iter().try_for_each(|name| abandon_volume(draft, name, id)),
+    }?;
+
+    // This check is last, so that its error shows that nothing else prevents the removal.
+    singleton.map_or(Ok(()), |task| Err(ApplyError::MayStillRun { node: id, task }))
 }

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::{
-    EndpointMode, NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, PublishMode, RestartCondition,
+    AddressClaim, NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, PublishMode, RestartCondition,
     Service, ServiceMode, ServiceSpec, Task, UpdateOrder,
 };
 
-use super::{ApplyError, addresses, one_off, revisions, routes, secrets};
+use super::traffic::{are_in_one_stack, is_stopped, needs_ports};
+use super::{ApplyError, one_off, revisions, routes, secrets};
 use crate::state::State;
 
 /// Returns an error message if the service is a singleton and its spec could run two containers at the same time.
@@ -155,24 +156,10 @@ pub(super) fn check_conflicts(state: &State, name: &str) -> Result<(), ApplyErro
 
     if let Some(claim) = state.claims().find(|claim| addresses.contains(&claim.address)) {
         let service = name.to_owned();
-        let holder = addresses::describe_claimant(state, claim);
+        let holder = describe_claimant(state, claim);
         return Err(ApplyError::AddressInUse { service, address: claim.address, holder });
     }
     Ok(())
-}
-
-/// Returns whether the service is a Compose service without running containers. Such a service holds no ports or
-/// local addresses, and the node checks them again when the containers start.
-fn is_stopped(state: &State, service: &Service) -> bool {
-    let has_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
-    let mut tasks = state.tasks_of(service.id).peekable();
-    service.spec.endpoint_mode == EndpointMode::Container
-        && (service.create_only || tasks.peek().is_some() && tasks.all(has_stopped))
-}
-
-pub(super) fn needs_ports(state: &State, service: &Service) -> bool {
-    let has_ports = !service.spec.ports.is_empty() || !service.endpoint.ports.is_empty();
-    has_ports && service.wants_containers() && !is_stopped(state, service)
 }
 
 /// Returns the static addresses that no other service may request.
@@ -279,11 +266,6 @@ fn held_ports(service: &Service) -> impl Iterator<Item = (&PortSpec, bool)> {
     service.spec.ports.iter().map(|port| (port, false)).chain(allocated)
 }
 
-/// Returns whether both services belong to a stack, and to the same one.
-pub(super) fn are_in_one_stack(one: &Service, other: &Service) -> bool {
-    one.spec.owning_stack().is_some_and(|stack| other.spec.owning_stack() == Some(stack))
-}
-
 fn requests_port(spec: &ServiceSpec, allocated: &PortSpec) -> bool {
     spec.ports.contains(&PortSpec { published: None, ..allocated.clone() })
 }
@@ -293,4 +275,13 @@ fn requests_port(spec: &ServiceSpec, allocated: &PortSpec) -> bool {
 fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let places = one.placement.node.zip(other.placement.node);
     places.is_none_or(|(one, other)| one == other)
+}
+
+/// Describes the container and node that own a claim, for error messages.
+pub(super) fn describe_claimant(state: &State, claim: &AddressClaim) -> String {
+    on_node(state, &format!("container {}", claim.container), claim.node)
+}
+
+pub(super) fn on_node(state: &State, who: &str, node: NodeId) -> String {
+    format!("{who} on node {}", state.nodes.get(&node).map_or_else(|| node.to_string(), Node::name))
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use model::confinement::{SHARED_WITH_LABEL, shared_with};
 use model::grants::{Grant, GrantChange, Grants};
 
-use super::{ApplyError, BRIDGE, Draft, objects, routes};
-use crate::state::{Event, State};
+use super::{ApplyError, Draft, objects, routes};
+use crate::state::{BRIDGE, Event, State};
 
 const KIND: &str = "stack";
 const STACKS_MAX: usize = 1000;

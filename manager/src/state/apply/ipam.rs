@@ -1,10 +1,18 @@
-//! Validates the addresses that managers allocate: per-node address blocks and service VIPs. No address is allocated
-//! twice.
+//! Records and validates the addresses that managers allocate: subnets, per-node address blocks and service VIPs. No
+//! address is allocated twice.
 
-use model::{Endpoint, IpSubnet, Network, NetworkId, NodeId, Service, Vip};
+use model::{Endpoint, IpSubnet, Network, NetworkId, NetworkSpec, Node, NodeId, Service, ServiceId, ServiceSpec, Vip};
 
-use super::{ApplyError, Draft, objects};
-use crate::state::State;
+use super::objects::{self, put_service};
+use super::{ApplyError, Draft};
+use crate::state::{State, check_version};
+
+/// Longest allowed IPv4 subnet prefix. A /29 has 8 addresses: two are reserved, one is for the node, and some are for
+/// service VIPs.
+const PREFIX_MAX: u8 = 29;
+
+/// Longest allowed IPv6 subnet prefix.
+const PREFIX_MAX_V6: u8 = 120;
 
 /// Checks that the address blocks are inside the network and overlap neither each other, other nodes' blocks, nor
 /// service VIPs.
@@ -97,6 +105,140 @@ pub(super) fn release_vips(draft: &mut Draft, network: NetworkId) {
 fn vips_on(state: &State, network: NetworkId) -> impl Iterator<Item = (&Service, &Vip)> {
     let vips = state.services.values().flat_map(|service| service.endpoint.vips.iter().map(move |vip| (service, vip)));
     vips.filter(move |(_, vip)| vip.network == network)
+}
+
+pub(super) fn set_subnets(
+    draft: &mut Draft,
+    id: NetworkId,
+    subnets: &[IpSubnet],
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let network = draft.network_at_version(id, expected_version)?;
+    check_subnets(&draft.state, &network.spec.name, subnets)?;
+    if network.subnets != subnets {
+        release_vips(draft, id);
+        draft.put_network(Network {
+            subnets: subnets.to_vec(),
+            leases: Default::default(),
+            claims: Vec::new(),
+            ..network
+        });
+    }
+    Ok(())
+}
+
+/// Checks that the subnets are large enough and overlap neither each other nor any other network in the cluster.
+pub(super) fn check_subnets(state: &State, name: &str, subnets: &[IpSubnet]) -> Result<(), ApplyError> {
+    let is_small = |subnet: &&IpSubnet| subnet.prefix() > if subnet.is_ipv4() { PREFIX_MAX } else { PREFIX_MAX_V6 };
+    if let Some(subnet) = subnets.iter().find(is_small) {
+        return Err(ApplyError::SubnetTooSmall { network: name.to_owned(), subnet: *subnet });
+    }
+
+    for (index, subnet) in subnets.iter().enumerate() {
+        if let Some(other) = subnets[..index].iter().find(|other| other.overlaps(subnet)) {
+            let network = name.to_owned();
+            let other_subnet = *other;
+            return Err(ApplyError::SubnetOverlap { other: network.clone(), network, subnet: *subnet, other_subnet });
+        }
+    }
+
+    for other in state.networks.values().filter(|other| other.spec.name != name) {
+        let overlap = |subnet: &IpSubnet| other.subnets.iter().find(|taken| taken.overlaps(subnet)).copied();
+        if let Some((subnet, other_subnet)) = subnets.iter().find_map(|subnet| Some((*subnet, overlap(subnet)?))) {
+            let network = name.to_owned();
+            let other = other.spec.name.clone();
+            return Err(ApplyError::SubnetOverlap { network, subnet, other, other_subnet });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that user-specified subnets do not overlap the local subnets of nodes that may run the network's
+/// services. If a node gets an overlapping subnet later, the scheduler skips that node.
+pub(super) fn check_host_subnets(
+    state: &State,
+    network: &NetworkSpec,
+    services: &[ServiceSpec],
+) -> Result<(), ApplyError> {
+    let known = state.network_named(&network.name);
+    // A macvlan or ipvlan network is expected to share its parent interface's subnet.
+    if known.is_some_and(|known| known.spec.subnets == network.subnets) || network.bypasses_host() {
+        return Ok(());
+    }
+
+    let is_on =
+        |spec: &&ServiceSpec| spec.network.attachments().iter().any(|on| on.network == network.name && !on.local);
+    let on: Vec<&ServiceSpec> = services.iter().filter(is_on).collect();
+    let may_run = |node: &Node, spec: &ServiceSpec| {
+        spec.placement.node.is_none_or(|pinned| pinned == node.id) && spec.placement.unmet(node).is_none()
+    };
+    check_node_overlap(state, network, |node| on.iter().any(|spec| may_run(node, spec)))
+}
+
+/// Rejects subnets that overlap a local subnet of any node selected by `filter`.
+pub(super) fn check_node_overlap(
+    state: &State,
+    network: &NetworkSpec,
+    filter: impl Fn(&Node) -> bool,
+) -> Result<(), ApplyError> {
+    for node in state.nodes.values().filter(|node| !state.has_left(node)) {
+        let found = node.description.overlap(&network.subnets);
+        if let Some((subnet, other, holder)) = found.filter(|_| filter(node)) {
+            let network = network.name.clone();
+            let node = node.name();
+            let holder = holder.to_owned();
+            return Err(ApplyError::NodeSubnetOverlap { network, subnet, node, other, holder });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn set_lease(
+    draft: &mut Draft,
+    id: NetworkId,
+    node: NodeId,
+    blocks: &[IpSubnet],
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let not_found = || ApplyError::NotFound { kind: "network", name: id.to_string() };
+    let network = draft.state.networks.get(&id).ok_or_else(not_found)?;
+    check_version("network", id, network.meta, expected_version, draft.version)?;
+    check_blocks(&draft.state, network, node, blocks)?;
+    let is_needed = blocks.is_empty()
+        && match network.spec.bypasses_host() && network.spec.config_from.is_none() {
+            // Any node gives up its last LAN address if another needs it.
+            true => draft.state.has_task_on(network, node),
+            false => draft.state.may_hold_lease(network, node),
+        };
+    // A retry may have put a task on the node since the allocator decided, which leaves the network unchanged.
+    if is_needed && network.spec.config_from.is_none() {
+        let current_version = draft.state.version;
+        return Err(ApplyError::Stale { kind: "network", id: id.to_string(), expected_version, current_version });
+    }
+
+    // Take the network instead of copying it, because one entry can set hundreds of its leases.
+    let mut network = draft.state.networks.remove(&id).ok_or_else(not_found)?;
+    if blocks.is_empty() && !is_needed {
+        network.leases.remove(&node);
+        // A granted claim is a route to the node, so it must be removed with the node's address blocks.
+        network.claims.retain(|claim| claim.node != node);
+    } else {
+        network.leases.insert(node, blocks.to_vec());
+    }
+    draft.put_network(network);
+    Ok(())
+}
+
+pub(super) fn set_endpoint(
+    draft: &mut Draft,
+    id: ServiceId,
+    endpoint: &Endpoint,
+    expected_version: u64,
+) -> Result<(), ApplyError> {
+    let service = draft.service_at_version(id, expected_version)?;
+    check_vips(&draft.state, &service, endpoint)?;
+    put_service(draft, Service { endpoint: endpoint.clone(), ..service });
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use model::{Service, ServiceSpec, Task, TaskState, job_label};
 
-use super::{ApplyError, Draft, tasks};
+use super::{ApplyError, Draft, storage_starts};
 use crate::state::State;
 use crate::state::running::is_running_migration;
 
@@ -24,7 +24,7 @@ pub(super) fn keep_completed_tasks(draft: &mut Draft, before: &State) {
         };
         let ended = completed_tasks(&draft.state, job).chain(draft.state.tasks_of(id).filter(is_lost));
         for task in Vec::from_iter(ended.filter(|task| task.spec_version != spec_version).cloned()) {
-            tasks::put_task(draft, Task { spec_version, ..task });
+            storage_starts::put_task(draft, Task { spec_version, ..task });
         }
     }
 }
@@ -58,7 +58,7 @@ pub(super) fn redeploy_job(
 /// Lets all slots of a job run again.
 pub(super) fn forget_completed_tasks(draft: &mut Draft, job: &Service) {
     for task in Vec::from_iter(completed_tasks(&draft.state, job).cloned()) {
-        tasks::put_task(draft, Task { desired: TaskState::Shutdown, ..task });
+        storage_starts::put_task(draft, Task { desired: TaskState::Shutdown, ..task });
     }
 }
 

@@ -6,11 +6,14 @@ mod alerts;
 mod autoscale;
 mod backend_cas;
 mod backups;
+mod bindings;
 mod canary;
 mod certificates;
+mod changed_objects;
 mod cluster;
+mod cluster_settings;
 mod conflicts;
-pub(super) mod error;
+pub(crate) mod error;
 mod grants;
 mod ipam;
 mod jobs;
@@ -30,10 +33,11 @@ mod releases;
 mod removed_replicas;
 mod replica_volumes;
 mod replicas;
-mod restore;
+pub(super) mod restore;
 mod revisions;
 mod rollback;
 mod routes;
+mod runs;
 mod saved_access;
 mod scale_down;
 mod schedules;
@@ -57,11 +61,8 @@ mod volumes;
 
 use super::{Command, Draft, Entry, Event, State, audit};
 
-pub use error::ApplyError;
-pub use objects::BRIDGE;
+pub use error::{ApplyError, DecryptError};
 pub use rebuild::{NewCluster, rebuild};
-pub use releases::MAX_RELEASES;
-pub use restore::restore;
 pub use stack::{StackChanges, changed_services};
 pub(crate) use traffic::changed_yields;
 
@@ -122,7 +123,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
     }
 
     match command {
-        Command::Bootstrap { cluster, bridge } => objects::bootstrap(draft, *cluster, *bridge),
+        Command::Bootstrap { cluster, bridge } => cluster_settings::bootstrap(draft, *cluster, *bridge),
         Command::RegisterNode { node, description } => cluster::register_node(draft, *node, description),
         Command::SetNodeState { node, state } => cluster::set_node_state(draft, *node, *state),
         Command::ApplyStack(apply) => {
@@ -133,7 +134,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
             rollback::rollback_stack(draft, stack, *release, *secrets, *ids)
         }
         Command::SettleRelease { stack, release, at, verdict } => {
-            releases::settle_release(draft, stack, *release, *at, verdict)
+            rollback::settle_release(draft, stack, *release, *at, verdict)
         }
         Command::AllowPublic | Command::AllowStorageChange => Ok(()),
         Command::SetIntent { tasks, action, ids } => tasks::set_intent(draft, tasks, *action, *ids),
@@ -141,7 +142,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
             adoption::adopt_container(draft, name, labels, *running, *ids)
         }
         Command::ForgetService { name } => {
-            adoption::forget_services(draft, |spec| spec.name == *name);
+            objects::forget_services(draft, |spec| spec.name == *name);
             Ok(())
         }
         Command::ReportStatuses { node, reports } => tasks::report_statuses(draft, *node, reports),
@@ -155,19 +156,19 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
         Command::OrphanTask { task, expected_version } => tasks::orphan_task(draft, *task, *expected_version),
         Command::DeleteTask { task, expected_version } => tasks::delete_task(draft, *task, *expected_version),
         Command::SetSubnets { network, subnets, expected_version } => {
-            objects::set_subnets(draft, *network, subnets, *expected_version)
+            ipam::set_subnets(draft, *network, subnets, *expected_version)
         }
         Command::SetLease { network, node, blocks, expected_version } => {
-            objects::set_lease(draft, *network, *node, blocks, *expected_version)
+            ipam::set_lease(draft, *network, *node, blocks, *expected_version)
         }
         Command::SetEndpoint { service, endpoint, expected_version } => {
-            objects::set_endpoint(draft, *service, endpoint, *expected_version)
+            ipam::set_endpoint(draft, *service, endpoint, *expected_version)
         }
         Command::RemoveService { service, expected_version } => {
-            objects::remove_service(draft, *service, *expected_version)
+            services::remove_service(draft, *service, *expected_version)
         }
         Command::RemoveNetwork { network, expected_version } => {
-            objects::remove_network(draft, *network, *expected_version)
+            networks::remove_network(draft, *network, *expected_version)
         }
         Command::CreateSecret { spec, ids } => secrets::create_secret(draft, spec, *ids),
         Command::CreateConfig { spec, ids } => secrets::create_config(draft, spec, *ids),
@@ -187,10 +188,10 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
         Command::WithdrawNetwork { network } => networks::withdraw_network(draft, *network),
         Command::RemoveSecret { secret, expected_version } => secrets::remove_secret(draft, *secret, *expected_version),
         Command::RemoveConfig { config, expected_version } => secrets::remove_config(draft, *config, *expected_version),
-        Command::InitSwarm(open) => cluster::init_swarm(draft, open),
-        Command::UpdateCluster { spec } => cluster::update_cluster(draft, spec.clone()),
-        Command::SetFirewallRule { clients, access } => cluster::set_firewall_rule(draft, *clients, *access),
-        Command::RotateToken { role, secret } => cluster::rotate_token(draft, *role, secret),
+        Command::InitSwarm(open) => cluster_settings::init_swarm(draft, open),
+        Command::UpdateCluster { spec } => cluster_settings::update_cluster(draft, spec.clone()),
+        Command::SetFirewallRule { clients, access } => cluster_settings::set_firewall_rule(draft, *clients, *access),
+        Command::RotateToken { role, secret } => cluster_settings::rotate_token(draft, *role, secret),
         Command::AdmitNode { node, key, role, address, availability } => {
             cluster::admit_node(draft, *node, key, *role, address, *availability)
         }
@@ -198,7 +199,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
             cluster::update_node(draft, *node, spec, *expected_version)
         }
         Command::RemoveNode { node, force, volumes } => {
-            volumes::remove_node_and_volumes(draft, *node, *force, *volumes)
+            cluster::remove_node_and_volumes(draft, *node, *force, *volumes)
         }
         Command::AbandonVolume { name, node } => volumes::abandon_volume(draft, name, *node),
         Command::ChangeGrants(change) => grants::change_grants(draft, change),
@@ -238,7 +239,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
             services::withdraw_service(draft, *service, *expected_version)
         }
         Command::PromoteService { service, expected_version } => {
-            canary::promote_service(draft, *service, *expected_version)
+            services::promote_service(draft, *service, *expected_version)
         }
         Command::ScaleService(change) => {
             autoscale::scale_service(draft, change);
@@ -269,14 +270,14 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
         Command::RebuildTasks { node, tasks } => restore::rebuild_tasks(draft, *node, tasks),
         Command::NodeLeft { node } => cluster::node_left(draft, *node),
         Command::ForceNewCluster(seed) => restore::recover(draft, seed),
-        Command::RotateCa(next) => cluster::rotate_ca(draft, next),
+        Command::RotateCa(next) => cluster_settings::rotate_ca(draft, next),
         Command::RecordBackup => {
             restore::record_backup(draft);
             Ok(())
         }
-        Command::ChangeBackups(change) => backups::change_backups(draft, change),
-        Command::FinishRotation => cluster::finish_rotation(draft),
-        Command::SetLevel { level } => cluster::set_level(draft, *level),
+        Command::ChangeBackups(change) => restore::change_backups(draft, change),
+        Command::FinishRotation => cluster_settings::finish_rotation(draft),
+        Command::SetLevel { level } => cluster_settings::set_level(draft, *level),
         Command::SetAgentKey { node, key } => cluster::set_agent_key(draft, *node, key),
         Command::CreateUser { user, ca } => users::create_user(draft, user, ca),
         Command::RenewUser { name, certificate, overlap_until, ca } => {
@@ -290,6 +291,6 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
         Command::RevokeUser { name } => users::revoke_user(draft, name),
         Command::RevokeAllUsers => users::revoke_all_users(draft),
         Command::ChangeCertificates(change) => certificates::change_certificates(draft, change),
-        Command::SetUnlockKey { key } => cluster::set_unlock_key(draft, key),
+        Command::SetUnlockKey { key } => cluster_settings::set_unlock_key(draft, key),
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use model::{ClusterVolume, MoveId, MovePhase, NodeId, StandbyPromotion, VolumeId, VolumeMove};
 
-use super::{ApplyError, Draft, objects, standbys};
+use super::standbys::{self, completes_return, rebind};
+use super::{ApplyError, Draft, objects};
 use crate::state::{Event, IdSource, State};
 
 /// The number of finished moves that are kept, so that clients can read their results.
@@ -78,13 +79,6 @@ pub(super) fn put_move(draft: &mut Draft, next: &VolumeMove) -> Result<(), Apply
     Ok(())
 }
 
-/// Returns whether `failed` has the identities that the source gave its copies in `Returning`. The step must not be
-/// stored yet.
-pub(super) fn completes_return(state: &State, failed: &VolumeMove) -> bool {
-    let current = state.volume_move(failed.id);
-    current.is_some_and(|it| it.phase == MovePhase::Returning && it.volumes != failed.volumes)
-}
-
 /// Drops the constraints of stable revisions that exclude the destination, if the newest ones may run there.
 fn relax_stable_constraints(draft: &mut Draft, moving: &VolumeMove) {
     let before = draft.state.clone();
@@ -99,15 +93,6 @@ fn relax_stable_constraints(draft: &mut Draft, moving: &VolumeMove) {
             objects::put_service(draft, service);
         }
     }
-}
-
-/// Moves a volume's record to the node `to`, where its data has the identity `id`.
-pub(super) fn rebind(draft: &mut Draft, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
-    let Some(volume) = draft.state.volumes.get(name, from).cloned() else { return };
-    let hostname = draft.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
-    let released_id = volume.released_id.map(|old| id.unwrap_or(old));
-    draft.state.volumes.remove(name, from);
-    draft.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
 }
 
 /// Updates restored records from the moves that `node` has taken part in since the backup.

@@ -1,10 +1,11 @@
-//! Networks that belong to no stack. Users create them, and they exist until a user removes them.
+//! Creates and removes networks. Those that belong to no stack exist until a user removes them.
 
-use model::{DriverOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
+use model::{DriverOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service, ServiceSpec};
 
-use super::stack::ChangedObjects;
-use super::{ApplyError, BRIDGE, Draft, objects, stack};
-use crate::state::{IdSource, Recreate, State};
+use super::changed_objects::ChangedObjects;
+use super::secrets::check_unused;
+use super::{ApplyError, Draft, ipam};
+use crate::state::{BRIDGE, Event, IdSource, Recreate, State, check_owner};
 
 /// Network names with a special meaning on every node. `bridge` is also unavailable, because it always exists.
 pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
@@ -47,8 +48,8 @@ pub(super) fn create_network(draft: &mut Draft, spec: &NetworkSpec, mut ids: IdS
     }
 
     // Any node may attach to the network later, so check all of them. Macvlan and ipvlan may overlap.
-    objects::check_node_overlap(&draft.state, spec, |_| !spec.bypasses_host())?;
-    stack::apply_network(draft, spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
+    ipam::check_node_overlap(&draft.state, spec, |_| !spec.bypasses_host())?;
+    apply_network(draft, spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
 }
 
 /// Removes a network at a user's request. The network is deleted immediately, or the request fails if it is in use.
@@ -63,7 +64,7 @@ pub(super) fn withdraw_network(draft: &mut Draft, id: NetworkId) -> Result<(), A
     if !users.is_empty() {
         return Err(ApplyError::NetworkInUse { network: name, users: users.join(", ") });
     }
-    objects::remove_network(draft, id, network.meta.version)
+    remove_network(draft, id, network.meta.version)
 }
 
 /// Describes the services and containers that use the network, including services that would use it again after a
@@ -92,4 +93,76 @@ fn users_of_network(state: &State, network: &Network) -> Vec<String> {
 
     let nodes = state.nodes.values().filter(|node| !state.has_left(node));
     state.services.values().filter_map(service).chain(nodes.flat_map(containers)).collect()
+}
+
+pub(super) fn remove_network(draft: &mut Draft, id: NetworkId, expected_version: u64) -> Result<(), ApplyError> {
+    let network = draft.network_at_version(id, expected_version)?;
+    let uses =
+        |spec: &ServiceSpec| spec.network.attachments().iter().any(|on| on.network == network.spec.name && !on.local);
+    check_unused(&draft.state, "network", id, expected_version, uses)?;
+    ipam::release_vips(draft, id);
+    draft.events.insert(Event::Network(id));
+    draft.state.drop_network(id);
+    Ok(())
+}
+
+pub(super) fn apply_network(
+    draft: &mut Draft,
+    spec: &NetworkSpec,
+    recreate: Recreate,
+    changed: &mut ChangedObjects,
+    ids: &mut IdSource,
+) -> Result<(), ApplyError> {
+    check_network_spec(spec)?;
+    ipam::check_subnets(&draft.state, &spec.name, &spec.subnets)?;
+    let Some(network) = draft.state.network_named(&spec.name).cloned() else {
+        let is_taken = |bits| draft.state.networks.contains_key(&NetworkId::from_random(bits));
+        let id = NetworkId::from_random(ids.next_unused(is_taken));
+        let network = Network {
+            id,
+            meta: draft.new_meta(),
+            spec: spec.clone(),
+            subnets: spec.subnets.clone(),
+            leases: Default::default(),
+            claims: Vec::new(),
+        };
+
+        draft.put_network(network);
+        return Ok(());
+    };
+
+    check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
+    let mut spec = spec.clone();
+    if recreate == Recreate::Never {
+        let before = network.spec.clone();
+        spec = NetworkSpec {
+            name: spec.name,
+            labels: spec.labels,
+            stack: spec.stack,
+            attachable: spec.attachable,
+            ..before
+        };
+    }
+
+    if network.spec == spec {
+        return Ok(());
+    }
+
+    let of =
+        |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone());
+    let moved = of(&network.spec) != of(&spec);
+    if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
+        changed.networks.insert(spec.name.clone());
+    }
+
+    let mut network = Network { spec: spec.clone(), ..network };
+    if moved {
+        network.subnets.clone_from(&spec.subnets);
+        network.leases.clear();
+        network.claims.clear();
+        ipam::release_vips(draft, network.id);
+    }
+
+    draft.put_network(network);
+    Ok(())
 }

@@ -8,7 +8,7 @@ use model::{
     SlotKey, Task, TaskState,
 };
 
-use super::{ApplyError, Draft, backups, cluster, tasks, volumes};
+use super::{ApplyError, Draft, backups, storage_starts, volumes};
 use crate::state::rebuild::{Place, Rebuild, is_backup_of};
 use crate::state::{Event, State};
 
@@ -75,7 +75,7 @@ fn replace_successor(draft: &mut Draft, mut down: Node) {
             take_place(draft, old, node);
         }
     }
-    cluster::put_node(draft, down);
+    draft.put_node(down);
 }
 
 /// Returns whether `node` has no data, and either blocks a restore or has no tasks.
@@ -218,7 +218,7 @@ fn take_place(draft: &mut Draft, old: &Node, mut node: Node) {
     inherit_settings(draft, old.id, node.id);
     inherit_completed_jobs(draft, old.id, node.id);
     inherit_labels(&draft.state, old, &mut node);
-    cluster::put_node(draft, node);
+    draft.put_node(node);
 }
 
 /// Adds the labels of `old` to `node`, and lets it meet the constraints that still only `old` meets.
@@ -272,7 +272,7 @@ fn inherit_completed_jobs(draft: &mut Draft, old: NodeId, new: NodeId) {
         let is_free = draft.state.tasks_in_slot(task.service, SlotKey::Node(new)).next().is_none();
         if is_free && task.status.state == TaskState::Complete {
             draft.state.drop_task(task.id);
-            tasks::put_task(draft, Task { node: Some(new), pinned_node: Some(new), ..Task::clone(task) });
+            storage_starts::put_task(draft, Task { node: Some(new), pinned_node: Some(new), ..Task::clone(task) });
         }
     }
 }

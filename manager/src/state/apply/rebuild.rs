@@ -8,7 +8,7 @@ use model::{
     RepositoryId, RootCa, RunRequest, Service, SurvivingVolumes, Task, TaskState, TaskStatus, Timestamp,
 };
 
-use super::{ApplyError, Draft, cluster, lost_migrations, one_off, schedules, survivors, tasks};
+use super::{ApplyError, Draft, cluster, lost_migrations, one_off, runs, storage_starts, survivors};
 use crate::state::State;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::{Place, Rebuild, is_backup_of, pinned_volumes};
@@ -98,7 +98,7 @@ fn note_former_members(saved: &State, plan: &mut Rebuild) {
 fn carry_over(draft: &mut Draft, service: &Service, node: NodeId) {
     let mut next = service.clone();
     if next.is_scheduled() {
-        schedules::mark_handled(&mut next.runs, draft.now, true);
+        runs::mark_handled(&mut next.runs, draft.now, true);
     }
     next.spec.placement.node = next.spec.placement.node.and(Some(node));
     draft.state.put_service(next);
@@ -108,7 +108,7 @@ fn carry_over(draft: &mut Draft, service: &Service, node: NodeId) {
     let unfinished = tasks.filter(|task| task.run.is_none() && !task.status.state.is_terminal());
     for task in Vec::from_iter(unfinished.cloned()) {
         draft.state.drop_task(task.id);
-        tasks::put_task(
+        storage_starts::put_task(
             draft,
             Task {
                 node: None,

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{Release, ReleaseStatus, SecretId, Service, ServiceSpec, Timestamp};
+use model::{Release, ReleaseStatus, SecretId, Service, ServiceSpec};
 
-use super::services::with_rollback_error;
-use super::{ApplyError, Draft, pull_credentials, rollback};
-use crate::state::{ApplyStack, Event, State, Verdict, size};
+use super::{Draft, pull_credentials};
+use crate::state::releases::MAX_RELEASES;
+use crate::state::{ApplyStack, Event, State, size};
 
-/// Number of releases retained per stack, including the current one.
-pub const MAX_RELEASES: usize = 10;
 /// A stack retains only as many releases as would fit into this size, if all were as large as the newest.
 const RELEASES_MAX_BYTES: usize = 16 << 20;
 
@@ -88,64 +86,9 @@ pub(super) fn record_release(
     pull_credentials::sync_pull_credentials_of_stack(draft, stack);
 }
 
-pub(super) fn settle_release(
-    draft: &mut Draft,
-    stack: &str,
-    number: u64,
-    at: Timestamp,
-    verdict: &Verdict,
-) -> Result<(), ApplyError> {
-    let is_open = |it: &&Release| {
-        it.status == ReleaseStatus::Running || it.status == ReleaseStatus::Paused && *verdict == Verdict::Succeeded
-    };
-    let newest = draft.state.newest_release(stack).filter(|it| it.number == number && it.at == at).filter(is_open);
-    let Some(mut release) = newest.cloned() else { return Ok(()) };
-
-    let had_failed = release.failure.is_some();
-    (release.status, release.failure) = match verdict {
-        Verdict::Failing(failure) => (ReleaseStatus::Running, Some(failure.clone())),
-        Verdict::Succeeded => (ReleaseStatus::Succeeded, None),
-        Verdict::Replaced => (ReleaseStatus::Replaced, None),
-        Verdict::Paused(failure) => (ReleaseStatus::Paused, Some(failure.clone())),
-        Verdict::RollBack { failure, kept, ids } => {
-            let backup = draft.state.clone();
-            match rollback::undo_release(draft, stack, failure, kept, *ids) {
-                Ok(()) => {
-                    let kept = Vec::from_iter(kept.iter().filter_map(|id| draft.state.services.get(id)));
-                    release.kept = kept.iter().map(|service| service.spec.name.clone()).collect();
-
-                    let works = kept.iter().all(|it| !it.is_paused());
-                    (if works { ReleaseStatus::RolledBack } else { ReleaseStatus::Paused }, Some(failure.clone()))
-                }
-                // The managers have no caller to return the error to.
-                Err(error) => {
-                    draft.state = backup;
-                    (ReleaseStatus::Paused, Some(with_rollback_error(failure, &error)))
-                }
-            }
-        }
-    };
-
-    if !had_failed && release.failure.is_some() {
-        release.failed_at = draft.now;
-    }
-    if let Some(newest) = draft.state.releases.get_mut(stack).and_then(|releases| releases.back_mut()) {
-        *newest = Arc::new(release);
-    }
-    announce_release(draft, stack);
-    Ok(())
-}
-
 /// Emits an event for one of the stack's services. Releases have no event type, and an entry needs an event.
-fn announce_release(draft: &mut Draft, stack: &str) {
+pub(super) fn announce_release(draft: &mut Draft, stack: &str) {
     draft.events.extend(draft.state.services_of_stack(stack).next().map(|service| Event::Service(service.id)));
-}
-
-/// Deletes a stack's releases once it has no services left.
-pub(super) fn delete_releases_if_empty(draft: &mut Draft, stack: &str) {
-    if draft.state.services_of_stack(stack).next().is_none() {
-        draft.state.releases.remove(stack);
-    }
 }
 
 /// Returns the spec that a release records for a service. If it does not declare the service, it is not to blame for an

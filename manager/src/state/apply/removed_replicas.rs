@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Node, NodeDescription, RemovedReplica, Service, ServiceId, ServiceSpec, Task};
 
-use super::{Draft, cluster};
+use super::Draft;
 use crate::state::{IdSource, State};
 
 /// Returns an ID that no service has.
@@ -48,7 +48,7 @@ pub(super) fn remember_replicas(draft: &mut Draft, service: &Service) {
     }
 
     for node in changed {
-        cluster::put_node(draft, node);
+        draft.put_node(node);
     }
 }
 

@@ -3,23 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::held_task::{HeldTask, TASKS_MAX, spec_digest, written_by};
-use model::{BackupOwner, Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use model::{BackupOwner, Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus};
 
-use super::{ApplyError, Draft, apply, backups, cluster, moves, objects, one_off, schedules, standbys, tasks};
-use crate::state::{BRIDGE, Command, Entry, Event, ForceNewCluster, Restore, State};
-
-/// Returns the state that a cluster starts with when `backup` is restored at `now`, with `seed` as its only manager.
-/// Each node must then send [`Command::RebuildTasks`] before it receives assignments.
-///
-/// # Errors
-/// Fails if the backup is not that of a swarm.
-pub fn restore(backup: &State, seed: ForceNewCluster, now: Timestamp) -> Result<State, ApplyError> {
-    let mut state = backup.clone();
-    // Fencing tokens are versions, and must also exceed those issued after an earlier restore of the same backup.
-    state.version = state.version.max(u64::try_from(now.0 / 1000).unwrap_or(0));
-    apply(&mut state, &Entry::new(now, vec![Command::ForceNewCluster(Box::new(seed))]))?;
-    Ok(state)
-}
+use super::backups::{self, put_backup_target, put_repository, remove_backup_target};
+use super::{ApplyError, Draft, cluster, moves, objects, one_off, places, runs, storage_starts, volumes};
+use crate::state::backups::BackupChange;
+use crate::state::draft::standbys;
+use crate::state::{BRIDGE, Event, ForceNewCluster, Restore, State};
 
 /// Returns whether the service's tasks run to completion, as those of a migration do.
 fn is_one_off(state: &State, service: &Service) -> bool {
@@ -27,7 +17,7 @@ fn is_one_off(state: &State, service: &Service) -> bool {
 }
 
 impl State {
-    /// Returns whether a node that connects with the tasks `held` needs [`Command::RebuildTasks`] before it receives
+    /// Returns whether a node that connects with the tasks `held` needs [`Command::RebuildTasks`](crate::state::command::Command::RebuildTasks) before it receives
     /// assignments: either the managers or the node have lost their records.
     pub fn must_rebuild_tasks(&self, node: NodeId, held: &[HeldTask]) -> bool {
         self.restore.unreported.contains(&node) || !self.forgotten_runs(node, held).is_empty()
@@ -87,7 +77,7 @@ pub(super) fn recover(draft: &mut Draft, seed: &ForceNewCluster) -> Result<(), A
 fn resume_from_backup(draft: &mut Draft, backup: &State, service: &Service) {
     if let Some(mut service) = draft.state.services.get(&service.id).filter(|it| it.is_scheduled()).cloned() {
         // The former managers may have run every occurrence since the backup.
-        schedules::mark_handled(&mut service.runs, draft.now, true);
+        runs::mark_handled(&mut service.runs, draft.now, true);
         objects::put_service(draft, service);
     }
 
@@ -192,7 +182,7 @@ fn adopt_held_task(draft: &mut Draft, task: &Task, held: &HeldTask) {
     }
 
     if next != *task {
-        tasks::put_task(draft, next);
+        storage_starts::put_task(draft, next);
     }
 }
 
@@ -264,14 +254,14 @@ fn fail_without_result(draft: &mut Draft, task: &Task, cause: &str) {
 fn fail(draft: &mut Draft, task: &Task, error: String) {
     let error = Some(model::ErrorText::public(error));
     let status = TaskStatus { state: TaskState::Failed, at: draft.now, error, ..task.status.clone() };
-    tasks::put_task(draft, Task { status, ..task.clone() });
+    storage_starts::put_task(draft, Task { status, ..task.clone() });
 }
 
 /// Empties the task's slot. The orchestrator fills it again, whatever the restart policy is.
 fn vacate_slot(draft: &mut Draft, service: &Service, id: TaskId) {
     let desired = if service.spec.is_swarm() { TaskState::Shutdown } else { TaskState::Remove };
     if let Some(task) = draft.state.tasks.get(&id).map(|task| Task::clone(task)) {
-        tasks::put_task(draft, Task { desired, ..task });
+        storage_starts::put_task(draft, Task { desired, ..task });
     }
 }
 
@@ -300,4 +290,31 @@ fn take_successor<'a>(task: &Task, unknown: &mut BTreeMap<TaskId, &'a HeldTask>)
     let wanted = (task.service, task.slot, spec_digest(&task.spec));
     let id = unknown.values().find(|it| (it.service, it.slot, it.spec_digest) == wanted)?.id;
     unknown.remove(&id)
+}
+
+pub(super) fn change_backups(draft: &mut Draft, change: &BackupChange) -> Result<(), ApplyError> {
+    match change {
+        BackupChange::PutTarget(target) => put_backup_target(draft, target),
+        BackupChange::RemoveTarget(name) => remove_backup_target(draft, name),
+        BackupChange::PutRepository(repository) => put_repository(draft, repository),
+        BackupChange::RemoveRepository(id) => {
+            if draft.state.backups.repositories.get(id).is_some_and(|it| it.backups.is_empty()) {
+                draft.state.backups.repositories.remove(id);
+                draft.events.insert(Event::Repository(*id));
+            }
+            Ok(())
+        }
+        BackupChange::Restored { repository, volume, node } => {
+            places::replace_lost_copy(draft, *repository, volume, *node)
+        }
+        BackupChange::AwaitNodes(count) => {
+            places::await_nodes(draft, *count);
+            Ok(())
+        }
+        BackupChange::NoteOmission(warning) => {
+            places::change_rebuild(draft, |rebuild| rebuild.note_omission(warning));
+            Ok(())
+        }
+        BackupChange::Rebind { volume, user, node } => volumes::bind_restored_copy(draft, volume, user, *node),
+    }
 }

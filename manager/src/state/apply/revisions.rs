@@ -9,7 +9,7 @@ use model::{
 };
 
 use super::scale_down::slots_after;
-use super::{ApplyError, Draft, autoscale, canary, tasks};
+use super::{ApplyError, Draft, autoscale, canary, storage_starts};
 use crate::state::{Recreate, State};
 
 /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
@@ -120,7 +120,7 @@ fn release_homes(draft: &mut Draft, service: &Service) {
         task.is_live() && task.home.is_some() && !service.spec_for(task.spec_version).has_exclusive_path()
     };
     for task in Vec::from_iter(draft.state.tasks_of(service.id).filter(is_free).cloned()) {
-        tasks::put_task(draft, Task { home: None, ..task });
+        storage_starts::put_task(draft, Task { home: None, ..task });
     }
 }
 
@@ -306,7 +306,7 @@ pub(super) fn keep_placed_tasks(draft: &mut Draft, before: &Service, after: &mut
 fn relabel_tasks(draft: &mut Draft, service: &Service, from: u64, stays: impl Fn(&Draft, &Task) -> bool) {
     let tasks = draft.state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == from);
     for task in Vec::from_iter(tasks.filter(|task| stays(draft, task)).cloned()) {
-        tasks::put_task(draft, Task { spec_version: service.spec_version, ..task });
+        storage_starts::put_task(draft, Task { spec_version: service.spec_version, ..task });
     }
 }
 
@@ -372,4 +372,13 @@ fn may_lose_volume(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     after.labels.contains_key(CONFINED_LABEL)
         && !before.labels.contains_key(CONFINED_LABEL)
         && after.mounts().any(is_foreign)
+}
+
+/// Says whether the containers of a service are recreated, and whether that has a reason outside their spec.
+pub(super) fn recreation(recreate: bool, is_forced: bool) -> Recreate {
+    match (recreate, is_forced) {
+        (false, _) => Recreate::Never,
+        (true, false) => Recreate::Changed,
+        (true, true) => Recreate::Force,
+    }
 }

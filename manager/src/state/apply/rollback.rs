@@ -1,22 +1,25 @@
 //! Returns a stack to an earlier release, for a user or after a failure (ADR 83). Neither runs a job.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use model::{
-    ErrorText, Mount, Node, Release, RollbackSecrets, Secret, Service, ServiceId, ServiceSpec, SlotVolume, UpdateState,
-    UpdateStatus, global_volumes,
+    ErrorText, Mount, Node, Release, ReleaseStatus, RollbackSecrets, Secret, Service, ServiceId, ServiceSpec,
+    SlotVolume, Timestamp, UpdateState, UpdateStatus, global_volumes,
 };
 
+use super::changed_objects::ChangedObjects;
 use super::needs::Cause;
 use super::orphans::{check_not_migrating, is_in_the_way};
-use super::releases::Origin;
-use super::services::keep_protection_of_volumes;
-use super::stack::{ChangedObjects, keep_replicas, recreation};
+use super::releases::{self, Origin, announce_release};
+use super::revisions::{self, recreation};
+use super::services::{self, keep_protection_of_volumes, with_rollback_error};
+use super::stack::{self, keep_replicas};
 use super::{
-    ApplyError, Draft, backend_cas, conflicts, needs, objects, releases, removed_replicas, revisions, routes, secrets,
-    services, stack, stack_label, validate_stack,
+    ApplyError, Draft, backend_cas, conflicts, needs, networks, objects, removed_replicas, routes, secrets,
+    stack_label, validate_stack,
 };
-use crate::state::{IdSource, Recreate, State, check_owner, is_same_revision};
+use crate::state::{IdSource, Recreate, State, Verdict, check_owner, is_same_revision};
 
 /// One rollback of a stack.
 struct Rollback<'a> {
@@ -89,7 +92,7 @@ fn restore_release(draft: &mut Draft, rollback: &Rollback<'_>, mut ids: IdSource
     stack_label::adopt_labelled(draft, stack);
     let mut changed = ChangedObjects::default();
     for network in &release.networks {
-        stack::apply_network(draft, network, Recreate::Changed, &mut changed, &mut ids)?;
+        networks::apply_network(draft, network, Recreate::Changed, &mut changed, &mut ids)?;
     }
 
     let specs = Vec::from_iter(release.services.iter().filter(|it| rollback.restores(&before, it)).cloned());
@@ -330,4 +333,52 @@ impl State {
         let of_slot = |slot| SlotVolume::of_slot(service, slot).filter(move |it| slot == 1 || it.is_per_slot());
         (1..=slots).flat_map(of_slot).find(|it| !exists(it)).map(|it| it.name())
     }
+}
+
+pub(super) fn settle_release(
+    draft: &mut Draft,
+    stack: &str,
+    number: u64,
+    at: Timestamp,
+    verdict: &Verdict,
+) -> Result<(), ApplyError> {
+    let is_open = |it: &&Release| {
+        it.status == ReleaseStatus::Running || it.status == ReleaseStatus::Paused && *verdict == Verdict::Succeeded
+    };
+    let newest = draft.state.newest_release(stack).filter(|it| it.number == number && it.at == at).filter(is_open);
+    let Some(mut release) = newest.cloned() else { return Ok(()) };
+
+    let had_failed = release.failure.is_some();
+    (release.status, release.failure) = match verdict {
+        Verdict::Failing(failure) => (ReleaseStatus::Running, Some(failure.clone())),
+        Verdict::Succeeded => (ReleaseStatus::Succeeded, None),
+        Verdict::Replaced => (ReleaseStatus::Replaced, None),
+        Verdict::Paused(failure) => (ReleaseStatus::Paused, Some(failure.clone())),
+        Verdict::RollBack { failure, kept, ids } => {
+            let backup = draft.state.clone();
+            match undo_release(draft, stack, failure, kept, *ids) {
+                Ok(()) => {
+                    let kept = Vec::from_iter(kept.iter().filter_map(|id| draft.state.services.get(id)));
+                    release.kept = kept.iter().map(|service| service.spec.name.clone()).collect();
+
+                    let works = kept.iter().all(|it| !it.is_paused());
+                    (if works { ReleaseStatus::RolledBack } else { ReleaseStatus::Paused }, Some(failure.clone()))
+                }
+                // The managers have no caller to return the error to.
+                Err(error) => {
+                    draft.state = backup;
+                    (ReleaseStatus::Paused, Some(with_rollback_error(failure, &error)))
+                }
+            }
+        }
+    };
+
+    if !had_failed && release.failure.is_some() {
+        release.failed_at = draft.now;
+    }
+    if let Some(newest) = draft.state.releases.get_mut(stack).and_then(|releases| releases.back_mut()) {
+        *newest = Arc::new(release);
+    }
+    announce_release(draft, stack);
+    Ok(())
 }

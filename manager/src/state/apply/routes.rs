@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use model::grants::{RouteGrant, command};
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
-use super::conflicts::are_in_one_stack;
-use super::{ApplyError, conflicts};
+use super::ApplyError;
+use super::traffic::{self, are_in_one_stack};
 use crate::state::State;
 
 /// More than the longest valid route name, so only an invalid name is truncated in an error.
@@ -255,7 +255,7 @@ fn check_leaves_proxy_ports(state: &State, service: &Service) -> Result<(), Appl
     let proxy = state.proxy_ports();
     let mut ports = held.filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
     match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
-        Some(port) if state.has_routes() && conflicts::needs_ports(state, service) => {
+        Some(port) if state.has_routes() && traffic::needs_ports(state, service) => {
             let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };
             Err(ApplyError::ProxyPort { service: service.spec.name.clone(), port, flag })
         }

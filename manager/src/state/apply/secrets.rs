@@ -5,7 +5,7 @@ use model::{
     Config, ConfigFile, ConfigId, ConfigSpec, RouteSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec,
 };
 
-use super::{ApplyError, Draft, objects};
+use super::{ApplyError, Draft};
 use crate::state::{Event, IdSource, Recreate, State, check_owner, check_version};
 
 /// Validates the name and size of a secret or config.
@@ -136,7 +136,7 @@ macro_rules! contents {
                 files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
                     || by_route(spec)
             };
-            objects::check_unused(&draft.state, $kind, id, expected_version, uses)?;
+            check_unused(&draft.state, $kind, id, expected_version, uses)?;
             // A rollback gives a container today's version of a secret that is not the stack's own.
             let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
             let has_file = |spec: &ServiceSpec| spec.containers().flat_map(|it| &it.$all).any(is_meant);
@@ -251,4 +251,19 @@ pub(super) fn check_secrets_and_configs(state: &State, spec: &ServiceSpec) -> Re
         }
     }
     Ok(())
+}
+
+/// Checks that no service uses an object that is about to be removed. Returns [`ApplyError::Stale`] if a service
+/// has started to use the object, even though the object itself is unchanged.
+pub(super) fn check_unused(
+    state: &State,
+    kind: &'static str,
+    id: impl ToString,
+    expected_version: u64,
+    uses: impl Fn(&ServiceSpec) -> bool,
+) -> Result<(), ApplyError> {
+    match state.service_specs().any(uses) {
+        true => Err(ApplyError::Stale { kind, id: id.to_string(), expected_version, current_version: state.version }),
+        false => Ok(()),
+    }
 }

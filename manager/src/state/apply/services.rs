@@ -1,17 +1,17 @@
 //! Commands on individual services: create, update, roll back and remove.
 
-use model::{ErrorText, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
+use model::{CanaryPhase, ErrorText, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
 
 use super::autoscale::keep_autoscaled_count;
-use super::revisions::return_to_stable;
+use super::canary::{self, refusal};
+use super::revisions::{self, recreation, return_to_stable};
 use super::scale_down::slots_after;
 use super::secrets::keep_pinned_versions;
-use super::stack::recreation;
 use super::{
-    ApplyError, Draft, autoscale, backend_cas, canary, conflicts, jobs, objects, one_off, removed_replicas, revisions,
-    routes, secrets, stack_label, traffic,
+    ApplyError, Draft, autoscale, backend_cas, bindings, conflicts, jobs, objects, one_off, removed_replicas, routes,
+    secrets, stack_label, traffic,
 };
-use crate::state::{IdSource, Recreate};
+use crate::state::{Event, IdSource, Recreate};
 
 pub(super) fn create_service(draft: &mut Draft, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
     model::check_object_name("service", &spec.name)?;
@@ -279,4 +279,49 @@ pub(super) fn keep_protection_of_volumes(spec: &mut ServiceSpec, service: &Servi
 pub(super) fn with_rollback_error(failure: &ErrorText, error: &ApplyError) -> ErrorText {
     let (full, public) = failure.quote(|failure| format!("{failure}; the service cannot be rolled back")).into_parts();
     ErrorText::summarized(&public, format!("{full}: {error}"))
+}
+
+pub(super) fn promote_service(draft: &mut Draft, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+    let mut service = draft.service_at_version(id, expected_version)?;
+    if service.is_scheduled() {
+        revisions::record_start(draft, id, service.spec_version);
+        return Ok(());
+    }
+
+    match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
+        Some(phase) if phase.is_observed() => {}
+        Some(CanaryPhase::Promoted) => return Ok(()),
+        Some(CanaryPhase::Starting) => {
+            let reason = format!("the canary is not ready yet: run `orca service wait {}`", service.spec.name);
+            return Err(refusal(&service.spec, reason));
+        }
+        _ => return Err(refusal(&service.spec, "there is no canary to promote")),
+    }
+    service.update = service.update.map(|it| it.with_canary_phase(CanaryPhase::Promoted, "requested by a user"));
+    objects::put_service(draft, service);
+    Ok(())
+}
+
+pub(super) fn remove_service(draft: &mut Draft, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+    let service = draft.service_at_version(id, expected_version)?;
+    if let Some(task) = draft.state.tasks_of(id).next() {
+        return Err(ApplyError::AlreadyExists { kind: "task", name: task.name.clone() });
+    }
+    draft.events.insert(Event::Service(id));
+    draft.state.drop_service(id);
+    bindings::release_volumes(draft, &service.spec.name);
+    if service.spec.is_derived() {
+        one_off::unbind_one_off(draft, &service.spec.name);
+    }
+    if let Some(member) = &service.spec.stack {
+        delete_releases_if_empty(draft, &member.stack);
+    }
+    Ok(())
+}
+
+/// Deletes a stack's releases once it has no services left.
+pub(super) fn delete_releases_if_empty(draft: &mut Draft, stack: &str) {
+    if draft.state.services_of_stack(stack).next().is_none() {
+        draft.state.releases.remove(stack);
+    }
 }

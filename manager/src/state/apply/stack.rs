@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskId,
-    TaskState, compose_label,
+    ContainerSpec, NetworkMode, Service, ServiceId, ServiceSpec, Stack, Task, TaskId, TaskState, compose_label,
 };
 
+use super::changed_objects::ChangedObjects;
 use super::needs::Cause;
+use super::networks::apply_network;
 use super::releases::Origin;
+use super::revisions::{self, recreation};
 use super::{
-    ApplyError, Draft, adoption, backend_cas, canary, conflicts, ipam, jobs, needs, objects, one_off, orphans,
-    releases, removed_replicas, revisions, routes, schedules, secrets, stack_label, tasks, validate_stack,
+    ApplyError, Draft, backend_cas, canary, conflicts, ipam, jobs, needs, objects, one_off, orphans, releases,
+    removed_replicas, routes, schedules, secrets, stack_label, storage_starts, tasks, validate_stack,
 };
 use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State, check_owner};
 
@@ -71,7 +73,7 @@ pub(super) fn apply_stack(draft: &mut Draft, apply: &ApplyStack) -> Result<(), A
 
     let mut changed = ChangedObjects::default();
     for network in &apply.stack.networks {
-        objects::check_host_subnets(&draft.state, network, &apply.stack.services)?;
+        ipam::check_host_subnets(&draft.state, network, &apply.stack.services)?;
         apply_network(draft, network, apply.recreate, &mut changed, &mut ids)?;
     }
 
@@ -167,67 +169,6 @@ fn check_unchanged(state: &State, stack: &Stack, expected_version: u64) -> Resul
     }
 }
 
-pub(super) fn apply_network(
-    draft: &mut Draft,
-    spec: &NetworkSpec,
-    recreate: Recreate,
-    changed: &mut ChangedObjects,
-    ids: &mut IdSource,
-) -> Result<(), ApplyError> {
-    super::networks::check_network_spec(spec)?;
-    objects::check_subnets(&draft.state, &spec.name, &spec.subnets)?;
-    let Some(network) = draft.state.network_named(&spec.name).cloned() else {
-        let is_taken = |bits| draft.state.networks.contains_key(&NetworkId::from_random(bits));
-        let id = NetworkId::from_random(ids.next_unused(is_taken));
-        let network = Network {
-            id,
-            meta: draft.new_meta(),
-            spec: spec.clone(),
-            subnets: spec.subnets.clone(),
-            leases: Default::default(),
-            claims: Vec::new(),
-        };
-
-        draft.put_network(network);
-        return Ok(());
-    };
-
-    check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
-    let mut spec = spec.clone();
-    if recreate == Recreate::Never {
-        let before = network.spec.clone();
-        spec = NetworkSpec {
-            name: spec.name,
-            labels: spec.labels,
-            stack: spec.stack,
-            attachable: spec.attachable,
-            ..before
-        };
-    }
-
-    if network.spec == spec {
-        return Ok(());
-    }
-
-    let of =
-        |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone());
-    let moved = of(&network.spec) != of(&spec);
-    if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
-        changed.networks.insert(spec.name.clone());
-    }
-
-    let mut network = Network { spec: spec.clone(), ..network };
-    if moved {
-        network.subnets.clone_from(&spec.subnets);
-        network.leases.clear();
-        network.claims.clear();
-        ipam::release_vips(draft, network.id);
-    }
-
-    draft.put_network(network);
-    Ok(())
-}
-
 /// Creates or updates one service. Returns its ID if its containers must be recreated.
 fn apply_service(
     draft: &mut Draft,
@@ -312,7 +253,7 @@ fn apply_service(
         let renews = recreate && apply.renew_volumes;
         let volumes_since = if renews { after.spec_version } else { after.volumes_since };
         for task in kept {
-            tasks::put_task(draft, Task { spec_version: after.spec_version, ..task });
+            storage_starts::put_task(draft, Task { spec_version: after.spec_version, ..task });
         }
         objects::put_service(draft, Service { volumes_since, removing: false, retiring: false, create_only, ..after });
     } else if before.update.as_ref().is_some_and(|update| update.state == model::UpdateState::RollbackCompleted) {
@@ -481,44 +422,10 @@ pub(super) fn remove_stack(draft: &mut Draft, stack: &str, keys: &[String]) -> R
     }
 
     if draft.state.services_of_stack(stack).all(|service| service.removing) {
-        adoption::forget_services(draft, |spec| spec.owning_stack() == Some(stack));
+        objects::forget_services(draft, |spec| spec.owning_stack() == Some(stack));
         one_off::withdraw_one_offs(draft, |job| job.spec.owning_stack() == Some(stack));
     }
     Ok(())
-}
-
-/// Says whether the containers of a service are recreated, and whether that has a reason outside their spec.
-pub(super) fn recreation(recreate: bool, is_forced: bool) -> Recreate {
-    match (recreate, is_forced) {
-        (false, _) => Recreate::Never,
-        (true, false) => Recreate::Changed,
-        (true, true) => Recreate::Force,
-    }
-}
-
-/// Names of the networks, secrets and configs that a deployment has changed.
-#[derive(Debug, Default)]
-pub(super) struct ChangedObjects {
-    networks: BTreeSet<String>,
-    secrets: BTreeSet<String>,
-    configs: BTreeSet<String>,
-}
-
-impl ChangedObjects {
-    /// Returns whether the service's containers use any of the changed objects.
-    pub(super) fn affects(&self, spec: &ServiceSpec) -> bool {
-        self.affects_network(spec)
-            || spec.secret_files().any(|file| self.secrets.contains(&file.secret))
-            || spec.config_files().any(|file| self.configs.contains(&file.config))
-    }
-
-    fn affects_backend_ca(&self, spec: &ServiceSpec) -> bool {
-        spec.backend_ca_names().into_iter().any(|name| self.secrets.contains(name))
-    }
-
-    fn affects_network(&self, spec: &ServiceSpec) -> bool {
-        spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
-    }
 }
 
 /// Gives `spec` the restart counter of the revision whose containers it has, so that it restarts nothing.

@@ -1,32 +1,18 @@
 //! Records standbys, the reports of their holders, and their part in moves (ADR 119).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use model::{
-    FailoverRecord, MovePhase, Node, NodeId, NodeState, Standby, StandbyCopy, StandbyReport, Task, Timestamp,
-    VolumeMove,
+    ClusterVolume, FailoverRecord, MovePhase, Node, NodeId, NodeState, Standby, StandbyCopy, StandbyReport, Timestamp,
+    VolumeId, VolumeMove,
 };
 
-use super::{ApplyError, Draft, moves, tasks};
-use crate::state::standbys::is_unleased_writer;
-use crate::state::{Event, State};
+use super::{ApplyError, Draft, tasks};
+use crate::state::State;
+use crate::state::draft::standbys::{standbys_where, store_standby};
 
 /// How far the date of a copy may be ahead of the leader's clock because of drift.
 const MAX_DRIFT: Duration = Duration::from_secs(5);
-
-fn store_standby(draft: &mut Draft, standby: Standby) {
-    draft.events.insert(Event::Standby(standby.id));
-    if standby.is_wanted() || !standby.copies.is_empty() {
-        draft.state.standbys.insert(standby.id, Arc::new(standby));
-    } else {
-        draft.state.standbys.remove(&standby.id);
-    }
-}
-
-fn standbys_where(state: &State, is_selected: impl Fn(&Standby) -> bool) -> Vec<Standby> {
-    state.standbys.values().map(Arc::as_ref).filter(|it| is_selected(it)).cloned().collect()
-}
 
 /// Stores the leader's decisions. It keeps what was observed meanwhile, so that no report makes a plan stale.
 pub(super) fn put_standby(draft: &mut Draft, next: &Standby) -> Result<(), ApplyError> {
@@ -88,49 +74,6 @@ pub(super) fn report_standby(draft: &mut Draft, node: NodeId, report: &StandbyRe
     store_standby(draft, standby);
 }
 
-/// Notes that a source has replaced the files of a volume, if it has. `node` must not be stored yet.
-pub(super) fn observe_source(draft: &mut Draft, node: &Node) {
-    let Some(before) = draft.state.nodes.get(&node.id) else { return };
-    let is_replaced = |name: &String| {
-        let at = node.description.replaced_volumes.get(name);
-        at.is_some() && at != before.description.replaced_volumes.get(name)
-    };
-
-    for standby in standbys_where(&draft.state, |it| it.source == node.id && it.volumes.keys().any(is_replaced)) {
-        store_standby(draft, Standby { replaced_at: draft.now, ..standby });
-    }
-}
-
-/// Notes that a holder has come back, if it has. `node` must not be stored yet.
-pub(super) fn observe_holder(draft: &mut Draft, node: &Node) {
-    let Some(before) = draft.state.nodes.get(&node.id) else { return };
-    let has_rebooted = before.description.boot_id != node.description.boot_id;
-    let has_reconnected = before.state == NodeState::Down && node.state == NodeState::Ready;
-    if !has_rebooted && !has_reconnected {
-        return;
-    }
-
-    for mut standby in standbys_where(&draft.state, |it| it.copies.iter().any(|copy| copy.holder == node.id)) {
-        for copy in standby.copies.iter_mut().filter(|copy| copy.holder == node.id) {
-            copy.has_rebooted = has_rebooted || copy.has_rebooted && copy.returned_at > copy.report.as_of;
-            copy.returned_at = draft.now;
-        }
-        store_standby(draft, standby);
-    }
-}
-
-/// Remembers that an orphaned task may still be writing. The task itself may soon leave the history.
-pub(super) fn observe_orphan(draft: &mut Draft, task: &Task) {
-    mark_unfenced(draft, |standby| is_unleased_writer(standby, task));
-}
-
-/// Rules out an automatic failover of the selected standbys until their sources have caught up.
-pub(super) fn mark_unfenced(draft: &mut Draft, is_selected: impl Fn(&Standby) -> bool) {
-    for standby in standbys_where(&draft.state, is_selected) {
-        store_standby(draft, Standby { is_unfenced: true, ..standby });
-    }
-}
-
 /// Applies a step of a move to the standby of its volumes. The step must not be stored yet.
 pub(super) fn move_standby(draft: &mut Draft, next: &VolumeMove) -> Result<(), ApplyError> {
     let Some(standby) = draft.state.standby_of_move(next).cloned() else { return Ok(()) };
@@ -152,7 +95,7 @@ pub(super) fn move_standby(draft: &mut Draft, next: &VolumeMove) -> Result<(), A
         MovePhase::Stopping if is_promotion => give_up_unleased_tasks(draft, &standby),
         MovePhase::Cleaning if was_activating => follow_move(draft, standby, next),
         MovePhase::Failed if is_promotion && was_activating => undo_promotion(draft, standby, next),
-        MovePhase::Failed if moves::completes_return(&draft.state, next) => follow_return(draft, standby, next),
+        MovePhase::Failed if completes_return(&draft.state, next) => follow_return(draft, standby, next),
         MovePhase::Failed => store_standby(draft, Standby { move_failed_at: draft.now, ..standby }),
         _ => {}
     }
@@ -210,7 +153,7 @@ fn follow_return(draft: &mut Draft, mut standby: Standby, failed: &VolumeMove) {
 /// Binds the slots to the source's data again, which still has its identity.
 fn undo_promotion(draft: &mut Draft, mut standby: Standby, failed: &VolumeMove) {
     for (name, id) in &standby.volumes {
-        moves::rebind(draft, name, failed.target, failed.source, *id);
+        rebind(draft, name, failed.target, failed.source, *id);
     }
 
     for copy in standby.copies.iter_mut().filter(|copy| copy.holder == failed.target) {
@@ -222,4 +165,20 @@ fn undo_promotion(draft: &mut Draft, mut standby: Standby, failed: &VolumeMove) 
         }
     }
     store_standby(draft, standby);
+}
+
+/// Returns whether `failed` has the identities that the source gave its copies in `Returning`. The step must not be
+/// stored yet.
+pub(super) fn completes_return(state: &State, failed: &VolumeMove) -> bool {
+    let current = state.volume_move(failed.id);
+    current.is_some_and(|it| it.phase == MovePhase::Returning && it.volumes != failed.volumes)
+}
+
+/// Moves a volume's record to the node `to`, where its data has the identity `id`.
+pub(super) fn rebind(draft: &mut Draft, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
+    let Some(volume) = draft.state.volumes.get(name, from).cloned() else { return };
+    let hostname = draft.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
+    let released_id = volume.released_id.map(|old| id.unwrap_or(old));
+    draft.state.volumes.remove(name, from);
+    draft.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
 }

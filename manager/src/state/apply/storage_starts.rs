@@ -1,11 +1,9 @@
-//! Records on which exclusive storage a new revision may have started (ADR 83).
-//!
-//! The entry that lets a task run writes the record, so a lost node cannot hide a start.
+//! Stores a changed task, and records on which exclusive storage a new revision may have started (ADR 83).
 
 use model::{ContainerStatus, Service, StorageStart, Task, TaskId, TaskState, Timestamp};
 
-use super::{Draft, tasks};
-use crate::state::State;
+use super::Draft;
+use crate::state::{Event, State};
 
 /// Updates [`Service::started_on`] for a `task` that is about to be stored.
 pub(super) fn track_storage(draft: &mut Draft, task: &Task) {
@@ -36,7 +34,7 @@ pub(super) fn track_storage(draft: &mut Draft, task: &Task) {
 pub(super) fn request_storage_check(draft: &mut Draft, id: TaskId, since: Timestamp) {
     let task = draft.state.tasks.get(&id).filter(|task| task.storage_check_since.is_none());
     if let Some(task) = task.map(|task| Task::clone(task)) {
-        tasks::put_task(draft, Task { storage_check_since: Some(since), ..task });
+        put_task(draft, Task { storage_check_since: Some(since), ..task });
     }
 }
 
@@ -70,4 +68,15 @@ fn end_of_stable(state: &State, service: &Service, task: &Task) -> Timestamp {
     let is_stable = |other: &&Task| other.spec_version == service.stable_version() && other.node == task.node;
     let earlier = state.tasks_in_slot(service.id, task.slot_key()).filter(is_stable);
     earlier.flat_map(|it| it.status.containers()).map(|it| it.finished_at).max().unwrap_or(Timestamp::NEVER)
+}
+
+pub(super) fn put_task(draft: &mut Draft, mut task: Task) {
+    if let Some(since) = draft.state.claim_anonymous_volume(&mut task) {
+        draft.amend_service(task.service, |service| service.anonymous_volume_since = Some(since));
+    }
+    track_storage(draft, &task);
+
+    task.meta = draft.updated_meta(task.meta);
+    draft.events.insert(Event::Task(task.id));
+    draft.state.put_task(task);
 }

@@ -8,7 +8,9 @@ use model::{
     TaskId, TaskState, TaskStatus,
 };
 
-use super::{ApplyError, Draft, adoption, autoscale, conflicts, objects, revisions, standbys, storage_starts, volumes};
+use super::storage_starts::put_task;
+use super::{ApplyError, Draft, autoscale, bindings, conflicts, objects, revisions};
+use crate::state::draft::standbys;
 use crate::state::{BRIDGE, Event, IdSource, IntentAction, State, check_version};
 
 /// Returns `next`, which still shows an exited container if a swarm task has run and then ends without starting. Its
@@ -38,17 +40,6 @@ fn with_earlier_run(task: &Task, next: &TaskStatus) -> TaskStatus {
     next
 }
 
-pub(super) fn put_task(draft: &mut Draft, mut task: Task) {
-    if let Some(since) = draft.state.claim_anonymous_volume(&mut task) {
-        draft.amend_service(task.service, |service| service.anonymous_volume_since = Some(since));
-    }
-    storage_starts::track_storage(draft, &task);
-
-    task.meta = draft.updated_meta(task.meta);
-    draft.events.insert(Event::Task(task.id));
-    draft.state.put_task(task);
-}
-
 fn put_status(draft: &mut Draft, task: Task, status: TaskStatus) {
     if status.has_run() && task.desired >= TaskState::Running {
         revisions::record_start(draft, task.service, task.spec_version);
@@ -57,7 +48,7 @@ fn put_status(draft: &mut Draft, task: Task, status: TaskStatus) {
     let task = Task { status, ..task };
     let with_volumes = (!task.volumes.is_empty()).then(|| task.clone());
     put_task(draft, task);
-    with_volumes.iter().for_each(|task| volumes::observe_task_volumes(draft, task));
+    with_volumes.iter().for_each(|task| bindings::observe_task_volumes(draft, task));
 }
 
 pub(super) fn create_task(draft: &mut Draft, task: &Task, expected_version: u64) -> Result<(), ApplyError> {
@@ -136,7 +127,7 @@ pub(super) fn assign_task(
     };
     let home = service.filter(keeps_data).filter(|it| it.spec.is_swarm() && task.pinned_node.is_none()).map(|_| node);
 
-    let volumes = volumes::bind_volumes(draft, &task, node)?;
+    let volumes = bindings::bind_volumes(draft, &task, node)?;
     put_task(draft, Task { node: Some(node), home, status, fencing_token, volumes, ..task });
     Ok(())
 }
@@ -263,7 +254,7 @@ fn remove_slot(draft: &mut Draft, task: &Task) {
         return objects::put_service(draft, service);
     }
 
-    adoption::remember_service(draft, &service);
+    objects::remember_service(draft, &service);
     let Some(member) = &service.spec.stack else { return };
     let own = |other: &&Service| other.id == service.id || other.spec.owner() == member.key;
     for other in draft.state.services_of_stack(&member.stack).filter(own).cloned().collect::<Vec<_>>() {
@@ -417,7 +408,7 @@ pub(super) fn continue_task(draft: &mut Draft, ended: Task, desired: TaskState, 
     };
 
     let has_node = ended.node.is_some_and(|node| draft.state.nodes.contains_key(&node));
-    let next = match volumes::renewed_claims(&draft.state, &ended)
+    let next = match bindings::renewed_claims(&draft.state, &ended)
         .filter(|_| has_node && !(rolls && must_reschedule(&draft.state, &ended)))
     {
         Some(volumes) => Task { volumes, ..next },

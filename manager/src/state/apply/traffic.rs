@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{PortSpec, PublishMode, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, Traffic};
+use model::{
+    EndpointMode, PortSpec, PublishMode, RouteSpec, Service, ServiceId, ServiceSpec, Task, Timestamp, Traffic,
+};
 
 use super::{ApplyError, Draft};
 use crate::state::{Event, State};
@@ -129,4 +131,23 @@ fn yielded_traffic(members: &[&Service]) -> Vec<Traffic> {
 /// Returns whether `port` takes the traffic of `held`, and both services can run meanwhile.
 pub(super) fn can_hand_over(held: &PortSpec, port: &PortSpec) -> bool {
     held.conflicts_with(port) && held.mode == PublishMode::Ingress && port.mode == PublishMode::Ingress
+}
+
+/// Returns whether the service is a Compose service without running containers. Such a service holds no ports or
+/// local addresses, and the node checks them again when the containers start.
+pub(super) fn is_stopped(state: &State, service: &Service) -> bool {
+    let has_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
+    let mut tasks = state.tasks_of(service.id).peekable();
+    service.spec.endpoint_mode == EndpointMode::Container
+        && (service.create_only || tasks.peek().is_some() && tasks.all(has_stopped))
+}
+
+pub(super) fn needs_ports(state: &State, service: &Service) -> bool {
+    let has_ports = !service.spec.ports.is_empty() || !service.endpoint.ports.is_empty();
+    has_ports && service.wants_containers() && !is_stopped(state, service)
+}
+
+/// Returns whether both services belong to a stack, and to the same one.
+pub(super) fn are_in_one_stack(one: &Service, other: &Service) -> bool {
+    one.spec.owning_stack().is_some_and(|stack| other.spec.owning_stack() == Some(stack))
 }

@@ -1,8 +1,6 @@
 //! The zones in which hosts use the DNS-01 challenge, and the records that the cluster has put there (ADR 113).
 
-use model::{CertificateSource, RouteSpec, SecretData, Service, Timestamp, is_in_domain};
-
-use crate::state::State;
+use model::{SecretData, Timestamp};
 
 /// How the leader changes the records of a zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,28 +38,4 @@ pub struct DnsRecord {
     /// The number of failed attempts to remove the record.
     pub failures: u32,
     pub retry_at: Timestamp,
-}
-
-impl State {
-    /// Returns the name of the most specific zone that contains `host`.
-    pub fn dns_zone(&self, host: &str) -> Option<&String> {
-        self.certificates.acme.zones.keys().filter(|zone| is_in_domain(host, zone)).max_by_key(|zone| zone.len())
-    }
-
-    /// Returns the zone of `host`, if an admin has deployed or granted one of its HTTPS routes. A deployer's route may
-    /// be older than the zone, or may have outlived its grant.
-    pub fn granted_dns_zone(&self, host: &str) -> Option<&String> {
-        let is_granted = |(service, route): (&Service, &RouteSpec)| {
-            CertificateSource::of(route) == Some(CertificateSource::Acme)
-                && service.confined_to().is_none_or(|stack| self.route_grant(stack, route).is_some())
-        };
-        self.dns_zone(host).filter(|_| self.routes_of_host(host).any(is_granted))
-    }
-
-    /// Returns whether `route` needs a wildcard certificate that no zone can provide.
-    pub fn lacks_dns_zone(&self, route: &RouteSpec) -> bool {
-        route.host.starts_with("*.")
-            && CertificateSource::of(route) == Some(CertificateSource::Acme)
-            && self.dns_zone(&route.host).is_none()
-    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::proxy::{HostCredentials, KeyedCertificate};
-use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls, Secret, SecretData};
+use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls, Secret, SecretData, Service, is_in_domain};
 
 use super::{CertificateError, inspect};
 use crate::state::State;
@@ -108,4 +108,28 @@ impl State {
 /// Returns the intact certificates of a stored secret as PEM, so that a damaged one does not stop the others.
 fn intact_certificates(pem: &[u8]) -> String {
     sys::tls::parse_certificates(pem).iter().map(api::identity::to_pem).collect()
+}
+
+impl State {
+    /// Returns the name of the most specific zone that contains `host`.
+    pub fn dns_zone(&self, host: &str) -> Option<&String> {
+        self.certificates.acme.zones.keys().filter(|zone| is_in_domain(host, zone)).max_by_key(|zone| zone.len())
+    }
+
+    /// Returns the zone of `host`, if an admin has deployed or granted one of its HTTPS routes. A deployer's route may
+    /// be older than the zone, or may have outlived its grant.
+    pub fn granted_dns_zone(&self, host: &str) -> Option<&String> {
+        let is_granted = |(service, route): (&Service, &RouteSpec)| {
+            CertificateSource::of(route) == Some(CertificateSource::Acme)
+                && service.confined_to().is_none_or(|stack| self.route_grant(stack, route).is_some())
+        };
+        self.dns_zone(host).filter(|_| self.routes_of_host(host).any(is_granted))
+    }
+
+    /// Returns whether `route` needs a wildcard certificate that no zone can provide.
+    pub fn lacks_dns_zone(&self, route: &RouteSpec) -> bool {
+        route.host.starts_with("*.")
+            && CertificateSource::of(route) == Some(CertificateSource::Acme)
+            && self.dns_zone(&route.host).is_none()
+    }
 }

@@ -154,7 +154,7 @@ fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
     let without_tasks = copies(&encode_state(&world.state));
 
     let declared = world.state.clone();
-    let plan = crate::orchestrator::reconcile(&declared, world.now, &mut world.ids);
+    let plan = crate::reconcile::reconcile(&declared, world.now, &mut world.ids);
     world.apply(plan.commands);
     assert_eq!(world.state.tasks.len(), 20);
     assert_eq!(copies(&entry_between(&declared, &world.state).encode_to_vec()), 1);

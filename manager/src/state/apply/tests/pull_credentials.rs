@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use model::{SecretData, ServiceSpec};
 
+use crate::admit::admit;
 use crate::assignment::test_agents::TestAgents;
-use crate::deployer::{Scope, admit};
+use crate::deployer::Scope;
 use crate::state::codec::{decode_state, encode_state};
 use crate::state::{Command, MAX_RELEASES, PullCredentials};
 use crate::test_fixture::{STACK, TestCluster, node, rolling, stack};

@@ -33,7 +33,7 @@ fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
     let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
 
     world.now = world.now.plus(Duration::from_secs(24 * 3600));
-    world.state = crate::state::restore(backup, seed, world.now).unwrap();
+    world.state = crate::recovery::restore(backup, seed, world.now).unwrap();
     world.elect(0);
     held
 }
