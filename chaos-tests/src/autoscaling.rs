@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager::autoscaler::{Autoscaler, Reports};
+use manager::services::autoscaler::{Autoscaler, Reports};
 use manager::state::{Command, ScaleService};
 use model::load::{REPORT_INTERVAL, TaskLoad};
 use model::{Autoscale, ScalingTarget, ServiceSpec, Task};

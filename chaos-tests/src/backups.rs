@@ -15,8 +15,9 @@ use std::time::Duration;
 use manager::backups::plan::{Activity, plan};
 use manager::backups::records;
 use manager::backups::sources::Item;
+use manager::rules::apply::apply;
 use manager::state::backups::{BackupChange, Password, StoredTarget};
-use manager::state::{Command, Entry, IdSource, State, apply, codec};
+use manager::state::{Command, Entry, IdSource, State, codec};
 use model::{
     Backup, BackupContent, BackupId, BackupOperation, BackupPolicy, BackupRepository, BackupTarget, ClusterId,
     NetworkId, NodeDescription, NodeId, ProjectBackup, Retention, Timestamp,

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use manager::nodes::worker_input::CanaryLedger;
 use manager::state::{Command, IdSource};
-use manager::worker_input::CanaryLedger;
 use model::proxy::{CanaryStats, RequestCounts};
 use model::{
     AttachmentSpec, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition, RouteSpec,

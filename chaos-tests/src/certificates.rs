@@ -11,10 +11,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use manager::certificates::advice::{Advice, Answer};
-use manager::certificates::plan::{FailureKind, after_failure, after_success, plan};
+use manager::leader::certificates::advice::{Advice, Answer};
+use manager::leader::certificates::plan::{FailureKind, after_failure, after_success, plan};
+use manager::rules::apply::apply;
 use manager::state::certificates::{AcmeOrder, CertificateChange, DnsRecord, HostCertificate, Issued};
-use manager::state::{Command, Entry, IdSource, State, apply, codec};
+use manager::state::{Command, Entry, IdSource, State, codec};
 use model::proxy::KeyedCertificate;
 use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceKind, ServiceSpec, Timestamp};
 use testkit::Random;

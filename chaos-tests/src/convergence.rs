@@ -2,10 +2,11 @@
 //! agent may have work left.
 
 use agent::worker;
-use manager::assignment::assignments;
-use manager::leader::plan::plan;
-use manager::orchestrator::dependencies;
-use manager::state::{Command, Entry, apply, invariants};
+use manager::nodes::assignment::assignments;
+use manager::rules::apply::apply;
+use manager::rules::plan::plan;
+use manager::services::reconcile::dependencies;
+use manager::state::{Command, Entry, invariants};
 use model::{
     FailureAction, Health, Node, ReleaseStatus, RestartCondition, Service, SlotKey, Task, TaskSpec, TaskState,
     TaskStatus,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use agent::task;
 use agent::worker;
-use manager::orchestrator::orphaned::OrphanPlan;
+use manager::nodes::orphaned::OrphanPlan;
 use manager::state::{Command, Entry, State, codec};
 use model::{AssignmentsDiff, Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 
-use manager::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables};
-use manager::leader::plan::{WorkQueue, plan};
-use manager::state::{Command, Entry, IdSource, State, apply, codec};
-use manager::store::batch::MAX_ENTRY_BYTES;
+use manager::nodes::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables};
+use manager::raft::store::batch::MAX_ENTRY_BYTES;
+use manager::rules::apply::apply;
+use manager::rules::plan::{WorkQueue, plan};
+use manager::state::{Command, Entry, IdSource, State, codec};
 use model::{
     ClusterId, ContainerId, ContainerPhase, ContainerStatus, Health, NetworkId, NetworkMode, NodeDescription, NodeId,
     ServiceKind, ServiceMode, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager::orchestrator::evacuation;
+use manager::services::reconcile::evacuation;
 use model::{Mount, MountSource, RestartCondition, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use testkit::Random;
 

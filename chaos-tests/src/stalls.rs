@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use manager::liveness::{Down, Event, Liveness, step};
-use manager::timing::heartbeat_interval;
+use manager::nodes::liveness::{Down, Event, Liveness, step};
+use manager::scheduling::timing::heartbeat_interval;
 use model::NodeId;
 use testkit::Random;
 

@@ -1,5 +1,7 @@
 //! Manager errors, with messages that say what the operator should do.
 
+pub(crate) mod status;
+
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -16,21 +16,24 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use crate::autolock::Autolock;
-use crate::backups::{BackupsApi, Runner};
-use crate::ca::external::OptionalSigner;
-use crate::control::{ClusterReader, ControlApi, SwarmStore};
-use crate::dispatcher::{AckTracker, DispatcherApi};
+use crate::backups::Runner;
 use crate::error::Error;
-use crate::leader::{self, NodeMonitor};
-use crate::membership::MembershipApi;
-use crate::middleware::AuthProxyLayer;
-use crate::node_proxy::NodeProxy;
+use crate::leader::acks::AckTracker;
+use crate::leader::node_proxy::NodeProxy;
+use crate::leader::{self, NodeMonitor, certificates};
+use crate::nodes::ca;
+use crate::nodes::ca::external::OptionalSigner;
+use crate::raft::autolock::Autolock;
 use crate::raft::encryption::RecordAad;
+use crate::raft::store::{RAFT_DIR, Store, now};
 use crate::raft::{PeerConfig, RaftKey};
+use crate::scheduling::allocator;
+use crate::server::backups::BackupsApi;
+use crate::server::control::{ClusterReader, ControlApi, SwarmStore};
+use crate::server::dispatcher::DispatcherApi;
+use crate::server::membership::MembershipApi;
+use crate::server::middleware::AuthProxyLayer;
 use crate::state::{ApplyError, Command, InitSwarm};
-use crate::store::{RAFT_DIR, Store, now};
-use crate::{allocator, ca, certificates};
 
 /// Timeout for creating the cluster on the first start.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -178,7 +181,7 @@ impl Manager {
 
     /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
-        crate::store::files::remove_raft_dir(data_dir)
+        crate::raft::store::files::remove_raft_dir(data_dir)
     }
 
     async fn wait_for_cluster(&self) -> Result<(), Error> {
@@ -200,7 +203,7 @@ impl Manager {
 
     /// Returns this manager's metrics.
     pub fn metrics(&self) -> Vec<model::Metric> {
-        crate::metrics::metrics(&self.store)
+        crate::server::metrics::metrics(&self.store)
     }
 
     /// Returns a reader that has read nothing yet.
@@ -212,7 +215,7 @@ impl Manager {
     pub async fn missing_managers(&self) -> std::collections::BTreeMap<NodeId, String> {
         let tls = self.peers.tls().borrow().clone();
         let Some(tls) = tls else { return Default::default() };
-        crate::middleware::quorum::missing(&self.store, tls).await
+        crate::server::middleware::quorum::missing(&self.store, tls).await
     }
 
     /// Returns whether this manager has no disk space for its Raft log.

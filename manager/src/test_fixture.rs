@@ -10,10 +10,11 @@ use model::{
     ServiceMode, ServiceSpec, Stack, StackMember, Task, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
 
-use crate::leader::plan::WorkQueue;
-use crate::liveness::{self, Liveness};
-use crate::orchestrator::orphaned;
-use crate::state::{ApplyError, ApplyStack, Command, Entry, Event, IdSource, Recreate, State, apply, invariants};
+use crate::nodes::liveness::{self, Liveness};
+use crate::nodes::orphaned;
+use crate::rules::apply::apply;
+use crate::rules::plan::WorkQueue;
+use crate::state::{ApplyError, ApplyStack, Command, Entry, Event, IdSource, Recreate, State, invariants};
 
 /// A duration that exceeds every node timeout.
 const ONE_DAY: Duration = Duration::from_secs(86_400);

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use api::dispatcher::agent_message::Message as Body;
 use api::dispatcher::{AgentMessage, TaskReport};
-use manager::assignment::assignments;
-use manager::leader::plan::WorkQueue;
-use manager::state::{ApplyStack, Command, Entry, IdSource, Recreate, State, apply, codec, invariants};
-use manager::worker_input::{Sender, validate_description, validate_status};
+use manager::nodes::assignment::assignments;
+use manager::nodes::worker_input::{Sender, validate_description, validate_status};
+use manager::rules::apply::apply;
+use manager::rules::plan::WorkQueue;
+use manager::state::{ApplyStack, Command, Entry, IdSource, Recreate, State, codec, invariants};
 use model::{
     AttachmentSpec, Availability, ClusterId, NetworkId, NetworkMode, NetworkSpec, NodeDescription, NodeId, NodeRole,
     RestartCondition, RootCa, ServiceMode, ServiceSpec, Stack, StackMember, Timestamp,
@@ -36,13 +37,13 @@ pub fn run(mut data: &[u8]) {
             Body::Description(description) => leader.register(description),
             Body::Statuses(statuses) => Some(leader.report(statuses.reports)),
             Body::CanaryReport(report) => report.stats.into_iter().find_map(|stats| {
-                let mut ledger = manager::worker_input::CanaryLedger::default();
+                let mut ledger = manager::nodes::worker_input::CanaryLedger::default();
                 ledger.record(&leader.state, OTHER_NODE, &stats.try_into().ok()?, std::time::Duration::ZERO)
             }),
             Body::LoadReport(report) => {
                 let _ = report
                     .try_into()
-                    .map(|report| manager::worker_input::validate_load(&leader.state, WORKER.node, report));
+                    .map(|report| manager::nodes::worker_input::validate_load(&leader.state, WORKER.node, report));
                 None
             }
             Body::Heartbeat(_) | Body::Acknowledge(_) | Body::ChallengeResponse(_) | Body::Barrier(_) => None,

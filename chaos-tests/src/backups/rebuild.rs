@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use manager::backups::plan::Activity;
+use manager::backups::rebuild::first_state::{self, NewCluster};
 use manager::backups::{cluster, records};
-use manager::leader;
+use manager::rules::apply::apply;
+use manager::rules::plan;
 use manager::state::backups::{BackupChange, StoredTarget};
 use manager::state::rebuild::Rebuild;
-use manager::state::{self, Command, Entry, IdSource, NewCluster, apply, codec};
+use manager::state::{Command, Entry, IdSource, codec};
 use model::{
     BackupId, BackupOperation, BackupRepository, ClusterId, Mount, MountSource, NodeDescription, NodeId, NodeState,
     RestartCondition, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig,
@@ -94,7 +96,7 @@ impl Simulation {
             plan,
         };
 
-        self.state = state::rebuild(&self.state, new, self.now).map_err(|error| error.to_string())?;
+        self.state = first_state::rebuild(&self.state, new, self.now).map_err(|error| error.to_string())?;
         self.commit(Command::RegisterNode { node: self.node, description: NodeDescription::default() })
     }
 
@@ -143,7 +145,7 @@ impl Simulation {
 
         // Enough rounds to create a task, allocate its addresses and assign it.
         for _ in 0..4 {
-            let commands = leader::plan::plan(&self.state, self.now, &mut self.ids).plan.commands;
+            let commands = plan::plan(&self.state, self.now, &mut self.ids).plan.commands;
             if !commands.is_empty() {
                 apply(&mut self.state, &Entry::new(self.now, commands)).map_err(|error| error.to_string())?;
             }

@@ -1,10 +1,10 @@
 //! The manager RPCs that a worker can call. They use the same validation code as the real dispatcher and membership
 //! service.
 
-use manager::assignment::assignments;
-use manager::authz::Caller;
+use manager::nodes::assignment::assignments;
+use manager::nodes::worker_input::{Account, Join, Sender, assign_id, validate_description, validate_status};
 use manager::state::Command;
-use manager::worker_input::{Account, Join, Sender, assign_id, validate_description, validate_status};
+use manager::users::authz::Caller;
 use model::{
     Assignments, Availability, Node, NodeDescription, NodeId, NodeRole, StandaloneEndpoint, TaskId, TaskStatus,
 };

@@ -19,11 +19,12 @@ pub(crate) use setup::init_swarm;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use manager::liveness;
-use manager::worker_input::Budgets;
+use manager::nodes::liveness;
+use manager::nodes::worker_input::Budgets;
 use model::{NodeId, TaskId, TaskStatus};
 
 use crate::world::World;
+
 pub use attacks::ATTACKS;
 pub use invariants::INVARIANTS;
 pub use mutants::Mutant;

@@ -1,6 +1,6 @@
 //! Bugs in the confinement of a deployer. Only [`crate::tenants`] detects them.
 
-use manager::deployer::Refusal;
+use manager::users::deployer::Refusal;
 use model::Assignments;
 
 /// A bug that [`super::Mutant::Tenant`] injects.

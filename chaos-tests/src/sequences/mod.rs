@@ -9,11 +9,11 @@ mod table;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use manager::state::{ApplyStack, Command, Entry, IdSource, apply};
+use manager::rules::apply::apply;
+use manager::state::{ApplyStack, Command, Entry, IdSource};
 use model::{Availability, ContainerId, ReleaseStatus, RollbackSecrets, Service, ServiceSpec};
 
 use self::file::STACK;
-pub use self::table::SEQUENCES;
 use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
@@ -21,6 +21,8 @@ use crate::stacks::deployment;
 use crate::world::invariants::own_routes::routes_to;
 use crate::world::invariants::{Invariant, Observation};
 use crate::world::{Node, World};
+
+pub use self::table::SEQUENCES;
 
 /// How long an expectation may take to come true.
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -9,9 +9,9 @@ mod victims;
 
 use std::time::Duration;
 
-use manager::admit::admit;
-use manager::deployer::{Refusal, Scope};
+use manager::rules::admit::admit;
 use manager::state::{Command, IdSource};
+use manager::users::deployer::{Refusal, Scope};
 use model::grants::{Grant, GrantChange, Resource};
 use model::{
     AttachmentSpec, NetworkMode, NetworkSpec, RouteSpec, RouteTls, STACK_LABEL, ServiceSpec, Stack, StackMember,

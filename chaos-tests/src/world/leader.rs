@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use manager::assignment::{AffectedNodes, DrainBarrier, SharedTables};
-use manager::leader::plan::WorkQueue;
-use manager::liveness::{self, Down, Liveness};
-use manager::orchestrator::orphaned;
-use manager::state::{Command, Entry, IdSource, State, apply};
+use manager::nodes::assignment::{AffectedNodes, DrainBarrier, SharedTables};
+use manager::nodes::liveness::{self, Down, Liveness};
+use manager::nodes::orphaned;
+use manager::rules::apply::apply;
+use manager::rules::plan::WorkQueue;
+use manager::state::{Command, Entry, IdSource, State};
 use model::{ClusterId, NetworkId, NodeState};
 
 use super::World;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::scheduler::volume_move::prepare;
+use manager::scheduling::scheduler::volume_move::prepare;
 use manager::state::Command;
 use model::{MoveId, MoveOutcome, MovePhase, MoveReport, VolumeMove};
 

@@ -1,6 +1,6 @@
 //! Simulates `orca swarm restore`. The nodes keep running, and know a newer state than the managers.
 
-use manager::recovery::restore;
+use manager::backups::recovery::restore;
 use manager::state::{ForceNewCluster, State};
 use model::RaftMember;
 

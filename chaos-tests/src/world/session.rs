@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use manager::assignment::{AssignmentTracker, Changes, Event as Progress};
+use manager::nodes::assignment::{AssignmentTracker, Changes, Event as Progress};
+use manager::scheduling::timing;
 use manager::state::Command;
-use manager::timing;
 use model::{Assignments, AssignmentsDiff, NodeDescription, NodeState, TaskId, TaskStatus};
 
 use super::invariants::Observation;

@@ -135,7 +135,7 @@ fn name_of_a_cluster_network_wins_over_a_prefix_of_several_local_ids() {
 fn assert_init_settings_apply(cluster: &Cluster) {
     let first = cluster.host(1);
     let node_cert = api::identity::certificate(&certificate(first)).unwrap();
-    let left = api::identity::not_after(&node_cert).unwrap().since(manager::store::now()).as_secs();
+    let left = api::identity::not_after(&node_cert).unwrap().since(manager::raft::store::now()).as_secs();
     assert!((35 * 3600..=36 * 3600).contains(&left), "{left} s");
 
     first.ok(&["network", "create", "-d", "overlay", "wide"]);

@@ -29,7 +29,7 @@ pub fn read_cluster_state(host: &Host) -> State {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let key = host.ok(&["swarm", "backup", "-q", path.to_str().unwrap()]).trim().parse().unwrap();
-    manager::backup::open(std::fs::File::open(path).unwrap(), &key).unwrap().state
+    manager::backups::cluster::format::open(std::fs::File::open(path).unwrap(), &key).unwrap().state
 }
 
 /// Replaces the certificate of a stopped host with one that was issued `age` ago and is valid for `validity`.
@@ -38,11 +38,16 @@ fn backdate_certificate(host: &Host, state: &State, age: Duration, validity: Dur
     let key = std::fs::read_to_string(host.data_dir().join("swarm/key.pem")).unwrap();
     let public_key = &NodeKey::from_pem(&key).unwrap().public;
     let current = api::identity::peer(&api::identity::certificate(&certificate(host)).unwrap()).unwrap();
-    let request =
-        manager::ca::Request { node: current.node, role: current.role, cluster: current.cluster, public_key, validity };
-    let then = Timestamp(manager::store::now().0 - i64::try_from(age.as_nanos()).unwrap());
+    let request = manager::nodes::ca::Request {
+        node: current.node,
+        role: current.role,
+        cluster: current.cluster,
+        public_key,
+        validity,
+    };
+    let then = Timestamp(manager::raft::store::now().0 - i64::try_from(age.as_nanos()).unwrap());
     let identity = state.cluster.as_ref().unwrap().identity.as_ref().unwrap();
-    let issued = manager::ca::issue(identity, request, then).unwrap();
+    let issued = manager::nodes::ca::issue(identity, request, then).unwrap();
     (membership["issued_at"], membership["expires_at"]) = (then.0.into(), issued.expires_at.0.into());
     membership["certificate"] = issued.chain.into();
     std::fs::write(host.data_dir().join("swarm/node.json"), membership.to_string()).unwrap();

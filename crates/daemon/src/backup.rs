@@ -9,7 +9,7 @@ use api::swarm::RebuildRequest;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http_client::Proxies;
 use manager::BackupError;
-use manager::backup::{Backup, BackupMetadata, open};
+use manager::backups::cluster::format::{Backup, BackupMetadata, open};
 use manager::backups::cluster::{self, SavedCluster};
 use model::{NodeId, NodeRole, UnlockKey};
 use prost::Message;

@@ -9,7 +9,7 @@ use http::header::CONTENT_LENGTH;
 use http::{Request, Response};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as _, Frame};
-use manager::pacing::{Account, Accounts, SMALL_REQUEST_BYTES};
+use manager::server::pacing::{Account, Accounts, SMALL_REQUEST_BYTES};
 use model::access::Principal;
 use parking_lot::Mutex;
 use tonic::Status;
@@ -60,7 +60,7 @@ impl CallLimits {
     ) -> Result<Response<Body>, Status> {
         let call = self.calls.admit(principal.clone()).ok_or_else(|| Status::resource_exhausted(TOO_MANY_CALLS))?;
         let account = self.accounts.of(&principal.name);
-        let is_watch = manager::authz::is_long_lived(request.uri().path());
+        let is_watch = manager::users::authz::is_long_lived(request.uri().path());
         let is_for_leader = request.uri().path().starts_with("/orca.control.v1.Control/");
         // An Engine API handler is charged as a whole.
         let payer =

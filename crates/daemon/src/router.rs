@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use api::client::{NOT_A_MANAGER, PROJECTS_HEADER, Transport};
 use api::missing::Missing;
 use http::{Request, Response};
-use manager::middleware::{self, Actor, AuthProxyLayer};
+use manager::server::middleware::{self, Actor, AuthProxyLayer};
 use model::access::{Principal, ReadScope, Role};
 use tokio::sync::watch;
 use tonic::Status;

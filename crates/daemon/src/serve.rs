@@ -104,8 +104,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let hangups = signal(SignalKind::hangup()).map_err(Error::Signals)?;
     upgrade::reap()?;
     // Before the agent writes anything, so that the release that wrote the data can start again.
-    for dir in [data_dir.clone(), data_dir.join(manager::projects::DIR)] {
-        manager::store::check_readable(&dir, None).map_err(failed("start"))?;
+    for dir in [data_dir.clone(), data_dir.join(manager::raft::projects::DIR)] {
+        manager::raft::store::check_readable(&dir, None).map_err(failed("start"))?;
     }
 
     create_run_dir(&run_dir)?;

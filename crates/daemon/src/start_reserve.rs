@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use manager::disk_space::free_bytes;
+use manager::raft::disk_space::free_bytes;
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 

@@ -10,9 +10,9 @@ use super::cluster::{awaited_repositories, plan};
 use super::restore::Restore;
 use super::session::Session;
 use super::{operations, records};
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
+use crate::raft::store::{id_source, now};
 use crate::state::backups::BackupChange;
-use crate::store::{id_source, now};
 
 /// Starts the backups of the cluster and the restores that are due. Returns when the next one is.
 pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status> {
@@ -49,7 +49,7 @@ async fn restore_lost(session: Session, restore: Restore) -> Result<Outcome, Sta
 }
 
 /// Retries the failed restores of a rebuild now. Unless `nodes` is 0, sets how many nodes the cluster gets.
-pub(super) async fn resume(session: &Session, nodes: u32) -> Result<(), Status> {
+pub(crate) async fn resume(session: &Session, nodes: u32) -> Result<(), Status> {
     if nodes > 0 {
         session.commit(vec![BackupChange::AwaitNodes(nodes)]).await?;
     }

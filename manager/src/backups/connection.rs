@@ -10,10 +10,10 @@ use tonic::Status;
 
 use super::session::Session;
 use super::{Runner, nodes};
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
+use crate::raft::store::RequestMeta;
 use crate::state::Command;
 use crate::state::backups::{BackupChange, StoredTarget};
-use crate::store::RequestMeta;
 
 /// A repository without backups that the operator's password opens. All clusters that use a location share it.
 pub const PASSWORD_CHECK: &str = "password-check";

@@ -13,8 +13,8 @@ use tonic::Status;
 
 use super::session::Session;
 use super::{connection, records, requests};
+use crate::raft::store::now;
 use crate::state::backups::StoredTarget;
-use crate::store::now;
 
 /// The time limit of one call to a target.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);

@@ -1,48 +1,53 @@
-//! Backs up and restores volumes. Only the leader of a node's main manager does this (ADR 118).
+//! Backs up and restores volumes and the cluster. Only the leader of a node's main manager makes backups (ADR 118).
 //!
 //! - [`sources`], [`plan`], [`records`]: what is covered, what is due and what expires. Pure
 //! - [`replacement`]: notices that a volume was replaced or emptied. Pure
 //! - `requests`, `selection`, `restore`: what a user's request means, and who may make it
-//! - `service`, `targets`: the users' API
+//! - `targets`, `connection`: change targets, and connect to them
 //! - `password`, `relocation`: change the password and the URL of a target
 //! - `claims`: one operation at a time for each repository
 //! - `session`: what every operation has: the term, the actor, progress and access to the records
-//! - `operations`: backup, restore, verification and pruning
-//! - `dumps`: the restore of a dump, which a running service loads
+//! - `operations`, `repository`: backup, restore, verification and pruning
+//! - `dumps`, `dump_plan`, `unloaded_dumps`: the restore of a dump, which a running service loads
 //! - `listing`: finds the backups that restored managers do not know
 //! - [`cluster`]: the backup of the cluster itself, and the rebuild
+//! - [`recovery`], `rebuild`, `saved_access`: the first state of a cluster that is restored or rebuilt
 //! - `nodes`: the calls to nodes
 //! - `old_versions`: reports a bucket that keeps deleted files
 //! - `guard`: the checks before each change to a target
 //! - `upload`: the limits on what a node adds to a target
 
-mod claims;
+pub(crate) mod claims;
 pub mod cluster;
-mod cluster_steps;
+pub(crate) mod cluster_steps;
 mod connection;
-mod dumps;
+pub(crate) mod dump_plan;
+pub(crate) mod dumps;
 mod guard;
 mod listing;
 mod nodes;
 mod old_versions;
-mod operations;
+pub(crate) mod operations;
 mod password;
 pub mod plan;
+pub mod rebuild;
 pub mod records;
+pub mod recovery;
 mod relocation;
 mod repair;
 pub mod replacement;
 mod repository;
-mod requests;
-mod restore;
+pub(crate) mod requests;
+pub(crate) mod restore;
 mod restored_copies;
+mod saved_access;
 mod selection;
-mod service;
-mod session;
+pub(crate) mod session;
 pub mod sources;
-mod targets;
+pub(crate) mod targets;
 #[cfg(test)]
 mod tests;
+pub mod unloaded_dumps;
 mod upload;
 
 use std::sync::Arc;
@@ -54,12 +59,12 @@ use tonic::Status;
 use self::claims::{Claimant, Claims};
 use self::plan::{Plan, Run};
 use self::session::Session;
-use crate::grpc_status::to_status;
-use crate::node_proxy::NodeProxy;
+use crate::error::status::to_status;
+use crate::leader::node_proxy::NodeProxy;
 use crate::raft::Leadership;
-use crate::store::{Store, id_source, now};
+use crate::raft::store::{Store, id_source, now};
+
 pub(crate) use requests::check_targets;
-pub(crate) use service::BackupsApi;
 
 /// The longest sleep while repositories exist, which bounds the delay after a clock jump or a suspend.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -74,10 +79,10 @@ const TAKEOVER_DELAY: Duration = guard::CALL_TIMEOUT.saturating_mul(2);
 
 /// The handles that all operations share.
 pub(crate) struct Runner {
-    store: Arc<Store>,
+    pub(crate) store: Arc<Store>,
     proxy: Arc<NodeProxy>,
     http_proxies: http_client::Proxies,
-    claims: Claims,
+    pub(crate) claims: Claims,
 }
 
 impl Runner {

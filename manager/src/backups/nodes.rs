@@ -24,7 +24,7 @@ use tower::util::BoxCloneSyncService;
 
 use super::Runner;
 use super::session::Session;
-use crate::worker_input::sanitize_line;
+use crate::nodes::worker_input::sanitize_line;
 
 /// Twice the size of a store's frames, in bytes.
 pub const MESSAGE_MAX: usize = 512 << 10;

@@ -21,11 +21,11 @@ use super::restore::{Restore, resume};
 use super::session::{RUN_HOURS_MAX, Session};
 use super::sources::{Item, Source};
 use super::upload::{Overflow, Upload};
-use super::{cluster, dumps, listing, nodes, repair, replacement, requests, restored_copies};
-use crate::grpc_status::to_status;
+use super::{cluster, dump_plan, listing, nodes, repair, replacement, requests, restored_copies, unloaded_dumps};
+use crate::error::status::to_status;
+use crate::nodes::worker_input::sanitize_line;
+use crate::raft::store::{id_source, now};
 use crate::state::State;
-use crate::store::{id_source, now};
-use crate::worker_input::sanitize_line;
 
 /// The most that a node may upload in one run.
 const RUN_BYTES_MAX: u64 = 16 << 40;
@@ -52,7 +52,7 @@ pub async fn back_up(session: Session, set: Vec<Item>) -> Result<Outcome, Status
 pub async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<Option<String>, Status> {
     let Some(Item { source: first, .. }) = set.first() else { return Ok(None) };
     set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
-    set.iter().try_for_each(|item| dumps::unloaded::check(&session.state(), item))?;
+    set.iter().try_for_each(|item| unloaded_dumps::check(&session.state(), item))?;
     let guard = Guard::open(session, &first.policy.target).await?;
     // Snapshots that are older than the last recorded one are never added.
     listing::update_outdated(session, &guard, ids).await?;
@@ -280,7 +280,7 @@ pub async fn restore(session: Session, restore: Restore, intent: Option<RestoreI
         return Err(Status::failed_precondition(refusal));
     }
 
-    dumps::unloaded::check_finished(&session.state(), &restore)?;
+    unloaded_dumps::check_finished(&session.state(), &restore)?;
 
     let Restore { volumes, mut notes, .. } = restore;
     notes.extend(warning.map(|warning| format!("The restore is incomplete: {warning}.")));
@@ -296,7 +296,7 @@ pub async fn restore(session: Session, restore: Restore, intent: Option<RestoreI
 async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId]) -> Result<RunResult, Status> {
     let Some((_, first)) = restore.volumes.first() else { return Ok(RunResult::default()) };
     let guard = Guard::open(session, &first.target).await?;
-    let empty = dumps::empty_volumes(&session.state(), restore)?;
+    let empty = dump_plan::empty_volumes(&session.state(), restore)?;
 
     let mut volumes = Vec::new();
     for (name, chosen) in &restore.volumes {
@@ -331,7 +331,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     }
 
     // They share one entry, because a client stops following a rebuild as soon as the last volume is restored.
-    let mut changes = dumps::unloaded::changes(&session.state(), restore, &empty);
+    let mut changes = unloaded_dumps::changes(&session.state(), restore, &empty);
     changes.extend(restore.changes());
     changes.extend(restore.omission(&session.state(), result.warning.as_deref()));
     if !session.commit(changes).await? {
@@ -357,7 +357,7 @@ pub async fn settle(session: &Session, restore: &Restore, results: &[VolumeResul
 pub async fn accept(session: Session, chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
     let keep_present = |it: &mut BackupRepository| {
         replacement::settle(it);
-        dumps::unloaded::clear(it);
+        unloaded_dumps::clear(it);
     };
     session.update(&Vec::from_iter(chosen.iter().map(|it| it.id)), keep_present).await?;
 

@@ -12,8 +12,8 @@ use tonic::Status;
 use super::cluster::former_passwords;
 use super::connection::{self, PASSWORD_CHECK};
 use super::session::{Session, interrupted};
+use crate::nodes::worker_input::sanitize_line;
 use crate::state::backups::StoredTarget;
-use crate::worker_input::sanitize_line;
 
 /// The number of repositories that a response names.
 const NOTES_MAX: usize = 20;

@@ -12,7 +12,7 @@ use model::{
 
 use super::records::{self, DAY, VERIFY_INTERVAL};
 use super::sources::{self, Item, Source};
-use super::{dumps, restore};
+use super::{restore, unloaded_dumps};
 use crate::state::backups::{BackupChange, Backups};
 use crate::state::{IdSource, State};
 
@@ -295,7 +295,7 @@ impl<'a> Planner<'a> {
             self.put(next);
         }
 
-        if let Some(next) = dumps::unloaded::reported(self.state, repository, self.now) {
+        if let Some(next) = unloaded_dumps::reported(self.state, repository, self.now) {
             self.put(next);
         }
 
@@ -303,7 +303,7 @@ impl<'a> Planner<'a> {
         for failure in &repository.failures {
             let is_retried = match failure.operation {
                 BackupOperation::Backup => is_covered,
-                BackupOperation::Restore => dumps::unloaded::of(repository).is_some(),
+                BackupOperation::Restore => unloaded_dumps::of(repository).is_some(),
                 BackupOperation::Verify => is_maintained && !repository.backups.is_empty(),
                 BackupOperation::Prune => true,
                 BackupOperation::List => repository.upkeep.is_outdated,

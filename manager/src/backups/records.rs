@@ -10,9 +10,9 @@ use model::{
 
 use super::replacement::{self, GRACE, start_grace};
 use super::sources::Source;
+use crate::nodes::worker_input::sanitize_line;
 use crate::state::State;
 use crate::state::backups::Backups;
-use crate::worker_input::sanitize_line;
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The time between two verifications, each of which downloads the repository.

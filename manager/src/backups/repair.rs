@@ -9,8 +9,8 @@ use tonic::Status;
 use super::guard::Guard;
 use super::session::Session;
 use super::{connection, records, requests};
-use crate::store::now;
-use crate::worker_input::sanitize_line;
+use crate::nodes::worker_input::sanitize_line;
+use crate::raft::store::now;
 
 enum Condition {
     Intact,

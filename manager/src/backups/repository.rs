@@ -12,8 +12,8 @@ use super::guard::{Guard, is_snapshot_id};
 use super::records::{self, DAY};
 use super::session::Session;
 use super::{connection, repair, requests};
-use crate::store::now;
-use crate::worker_input::sanitize_line;
+use crate::nodes::worker_input::sanitize_line;
+use crate::raft::store::now;
 
 /// Makes a repository ready for a backup, and plans the pruning that cleans up if the backup is interrupted.
 pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) -> Result<(), Status> {

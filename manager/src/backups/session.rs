@@ -12,11 +12,11 @@ use tonic::Status;
 use super::claims::Claim;
 use super::{Runner, STORE_RETRY, records};
 use crate::error::Error;
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
 use crate::raft::Leadership;
+use crate::raft::store::{RequestMeta, now};
 use crate::state::backups::BackupChange;
 use crate::state::{ApplyError, Command, State};
-use crate::store::{RequestMeta, now};
 
 /// The time limit of an operation, in hours.
 pub const RUN_HOURS_MAX: u64 = 48;

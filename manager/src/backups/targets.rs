@@ -19,9 +19,9 @@ use super::connection::{
 };
 use super::session::Session;
 use super::{Runner, cluster, old_versions, password, relocation, requests};
+use crate::raft::store::{RequestMeta, now};
 use crate::state::State;
 use crate::state::backups::{BackupChange, StoredTarget};
-use crate::store::{RequestMeta, now};
 
 /// The size limit of a target's settings, in bytes.
 const SETTINGS_MAX: usize = 512 << 10;

@@ -188,7 +188,8 @@ fn failed_backup_is_retried_with_backoff_but_not_during_a_move() {
     }
 
     let id = MoveId::from_random(1);
-    let moving = crate::scheduler::volume_move::prepare(&world.state, id, "data", node(1), Some(node(2))).unwrap();
+    let moving =
+        crate::scheduling::scheduler::volume_move::prepare(&world.state, id, "data", node(1), Some(node(2))).unwrap();
     world.apply([Command::PutMove(Box::new(moving))]);
     assert!(after(&mut world, HOUR).backups.is_empty());
 }
@@ -295,7 +296,7 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     assert!(returned.try_apply(rebinds.iter().cloned().map(Command::ChangeBackups)).is_err());
 
     commit(&mut world, rebinds);
-    let binding = |number| crate::assignment::assignments(&world.state, node(number)).volumes["data"].clone();
+    let binding = |number| crate::nodes::assignment::assignments(&world.state, node(number)).volumes["data"].clone();
     assert_eq!(binding(3).replaces, lost);
     assert_eq!(binding(1).abandoned, lost);
     let set_aside = world.state.move_of("data", node(1)).unwrap();

@@ -6,9 +6,9 @@ use model::load::REPORT_INTERVAL;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::NodeMonitor;
-use crate::autoscaler::{self, Autoscaler};
+use crate::raft::store::Store;
+use crate::services::autoscaler::{self, Autoscaler};
 use crate::state::Command;
-use crate::store::Store;
 
 /// The pause after each round, because a worker can signal waiting requests at any rate.
 const ROUND_PAUSE: Duration = Duration::from_millis(5);

@@ -1,10 +1,10 @@
 //! Finishes a CA rotation. Once every node has a certificate from the new CA, the old CA is no longer trusted.
 
 use super::backoff::Backoff;
-use crate::ca;
 use crate::error::Error;
+use crate::nodes::ca;
+use crate::raft::store::Store;
 use crate::state::{Command, State};
-use crate::store::Store;
 
 /// Returns whether a rotation is in progress and every member node has a certificate from the new CA.
 fn is_done(state: &State) -> Result<bool, Error> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use api::feature_level::FIRST_LEVEL;
 
 use super::backoff::Backoff;
-use crate::migration::FORMAT_1;
 use crate::raft::UNREACHABLE_AFTER;
+use crate::raft::migration::FORMAT_1;
+use crate::raft::store::Store;
 use crate::state::Command;
-use crate::store::Store;
 
 /// The pause before each attempt to pass on the leadership. A manager that has just stopped is unreachable by then.
 const YIELD_INTERVAL: Duration = UNREACHABLE_AFTER.saturating_add(Duration::from_secs(1));

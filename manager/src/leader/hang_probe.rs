@@ -11,8 +11,8 @@ use model::{Node, NodeId, NodeState};
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-use crate::orchestrator::orphaned::affected_by_hang;
-use crate::store::Store;
+use crate::nodes::orphaned::affected_by_hang;
+use crate::raft::store::Store;
 
 /// Timeout for the probe's TCP connection. Rescheduling the tasks of a dead manager is delayed by this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);

@@ -1,7 +1,6 @@
 //! The loops that run only on the leader. They start when this manager is elected, and may be cancelled at any point
 //! when its term ends. The next leader recomputes any unfinished work from the state.
 //!
-//! - `plan`: runs all reconcilers on one draft of the state. Pure
 //! - `reconcile_loop`: proposes a plan after every change and at the next deadline
 //! - `autoscaling`: proposes the decisions of the autoscaler
 //! - `quarantine`: records the services on which this manager has crashed
@@ -10,15 +9,19 @@
 //! - `feature_level`: raises the cluster's feature level
 //! - [`NodeMonitor`]: marks nodes as ready or down
 //! - `loads`: keeps each node's latest load report
+//! - [`certificates`]: obtains and renews the certificates of routes
+//! - `node_proxy`, `acks`: calls to nodes, and the state versions that they have acknowledged
 
+pub(crate) mod acks;
 mod autoscaling;
 mod backoff;
 mod ca_rotation;
+pub mod certificates;
 mod feature_level;
 mod hang_probe;
 mod loads;
 mod node_liveness;
-pub mod plan;
+pub(crate) mod node_proxy;
 pub(crate) mod quarantine;
 mod raft_membership;
 mod reconcile_loop;
@@ -27,14 +30,14 @@ use std::sync::Arc;
 
 use model::NetworkId;
 
-pub use node_liveness::NodeMonitor;
-pub use raft_membership::{can_apply_log, check_demotion};
-
 use crate::error::Error;
 use crate::raft::Leadership;
+use crate::raft::store::{Store, id_source};
 use crate::state::{ApplyError, Command};
-use crate::store::{Store, id_source};
 use backoff::Backoff;
+
+pub use node_liveness::NodeMonitor;
+pub use raft_membership::{can_apply_log, check_demotion};
 
 /// Runs the leader loops whenever this manager is the leader. Returns when Raft stops.
 pub async fn run(store: Arc<Store>, nodes: Arc<NodeMonitor>) {

@@ -14,11 +14,12 @@ use super::backoff::Backoff;
 use super::hang_probe::{self, HangProbes};
 use super::loads::LoadTable;
 use crate::error::Error;
-use crate::liveness::{self, Down, Event, Liveness};
-use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
-use crate::state::{Command, Entry, State, apply};
-use crate::store::{self, Store};
-use crate::timing::{self, Timing};
+use crate::nodes::liveness::{self, Down, Event, Liveness};
+use crate::nodes::orphaned::{self, DelayReason, OrphanDelay};
+use crate::raft::store::{self, Store};
+use crate::rules::apply::apply;
+use crate::scheduling::timing::{self, Timing};
+use crate::state::{Command, Entry, State};
 
 /// How often a leader without a quorum checks whether it has one again.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);

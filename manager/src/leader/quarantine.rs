@@ -3,10 +3,10 @@
 use model::{Quarantine, Service};
 use sys::crash::{self, Stage};
 
-use crate::crash_site::revision;
 use crate::error::Error;
+use crate::raft::store::Store;
+use crate::scheduling::crash_site::revision;
 use crate::state::Command;
-use crate::store::Store;
 
 /// Quarantines the services on which this manager has crashed repeatedly, and lifts the quarantines of other builds.
 ///
@@ -46,8 +46,8 @@ fn decide(service: &Service, build: u64, has_crashed: impl Fn(Stage) -> bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assignment::assignments;
-    use crate::assignment::test_agents::TestAgents;
+    use crate::nodes::assignment::assignments;
+    use crate::nodes::assignment::test_agents::TestAgents;
     use crate::test_fixture::{TestCluster, node, rolling, stack};
 
     fn crash_at(world: &mut TestCluster, stage: Stage) {

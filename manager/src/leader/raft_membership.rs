@@ -7,9 +7,9 @@ use model::{Node, NodeId, NodeRole};
 
 use super::backoff::Backoff;
 use crate::error::Error;
+use crate::raft::store::Store;
 use crate::raft::{Member, missing_for_quorum};
 use crate::state::{Command, State};
-use crate::store::Store;
 
 /// Delay before retrying a membership change.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

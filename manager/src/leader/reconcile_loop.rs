@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use model::Timestamp;
 
 use super::backoff::Backoff;
-use super::plan::{PlanOutcome, WorkQueue};
 use crate::error::Error;
+use crate::raft::store::{Store, id_source, now};
+use crate::rules::plan::{PlanOutcome, WorkQueue};
 use crate::state::ApplyError;
-use crate::store::{Store, id_source, now};
 
 /// Minimum interval between two plans. Changes within the interval are handled together.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
@@ -106,7 +106,7 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
 
 /// Proposes the next steps of removals. Their effect on the state starts the next round.
 async fn remove_once(store: &Store) -> Result<Next, Error> {
-    let mut commands = crate::reconcile::removals(&store.snapshot());
+    let mut commands = crate::rules::reconcile::removals(&store.snapshot());
     commands.truncate(MAX_REMOVALS);
     if !commands.is_empty() {
         store.propose(commands).await?;

@@ -1,6 +1,9 @@
 //! Raft consensus: orders and persists all changes to the cluster state. The openraft crate implements the algorithm.
 //! Its types are not exposed outside this module or written to disk.
 //!
+//! - [`store`]: reads and changes the state, for all other modules
+//! - [`migration`]: opens what earlier builds have stored
+//! - [`projects`]: the files of a swarm member's Compose projects
 //! - [`Raft`]: this manager's Raft member. It runs on dedicated threads, so that other load cannot delay it
 //! - [`Replica`]: the state machine that entries are applied to
 //! - `log`, `storage`, `wal`, `writer`: the log in redb, with group commit
@@ -13,22 +16,26 @@
 //! - `runtime`: the async runtime
 //! - `simulated`: the same source files, compiled against a virtual clock
 //! - `record`: the on-disk record format
-//! - `encryption`, `dek`: encryption at rest
+//! - `encryption`, `dek`, `autolock`: encryption at rest
 //! - `round_trip`: protection of a leader on slow links
 //! - `network`, `connections`, `rpc_timeout`, `address_book`, `service`, `wire`: communication with other managers
 
 mod address_book;
 mod append_stream;
+pub(crate) mod autolock;
 mod connections;
 mod dek;
+pub mod disk_space;
 pub(crate) mod encryption;
 pub(crate) mod force_new_cluster;
 mod leadership;
 mod log;
 mod membership;
+pub mod migration;
 mod network;
 mod node;
 mod outage;
+pub mod projects;
 mod proposal;
 mod record;
 mod replay;
@@ -41,6 +48,7 @@ mod simulated;
 mod snapshot;
 mod state_machine;
 mod storage;
+pub mod store;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -310,7 +310,7 @@ impl RaftNetworkV2<Types> for Peer {
             self.call::<SnapshotResponseMessage, _>(RPCTypes::InstallSnapshot, Lane::Dedicated, Duration::MAX, call);
         tokio::select! {
             response = sent => match response {
-                Ok(response) => response.try_into().map_err(|flaw: crate::state::DecryptError| unreachable(flaw.to_string())),
+                Ok(response) => response.try_into().map_err(|flaw: crate::DecryptError| unreachable(flaw.to_string())),
                 Err(error) => Err(unreachable(error.to_string())),
             },
             () = wait_for_stall(remaining, option.hard_ttl()) => Err(unreachable("raft snapshot transfer stalled".into())),

@@ -415,7 +415,7 @@ impl Raft {
 }
 
 fn free_bytes(dir: &Path) -> Result<u64, Error> {
-    crate::disk_space::free_bytes(dir).map_err(|error| Error::file("get the free space of", dir, error))
+    super::disk_space::free_bytes(dir).map_err(|error| Error::file("get the free space of", dir, error))
 }
 
 pub(super) fn config() -> Config {

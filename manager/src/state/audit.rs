@@ -450,11 +450,13 @@ fn identity(old: &RootCa, new: &RootCa) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::state::ring::CAPACITY;
-    use crate::state::{Command, Entry, IdSource, IntentAction, apply};
-    use crate::test_fixture::{TestCluster, node as node_id, replicas, rolling, secret, secret_file, stack};
     use model::{Availability, ClusterSpec, NodeSpec, Protocol};
+
+    use super::*;
+    use crate::rules::apply::apply;
+    use crate::state::ring::CAPACITY;
+    use crate::state::{Command, Entry, IdSource, IntentAction};
+    use crate::test_fixture::{TestCluster, node as node_id, replicas, rolling, secret, secret_file, stack};
 
     fn apply_as(world: &mut TestCluster, actor: &str, command: Command) -> Vec<String> {
         let entry = Entry { actor: actor.into(), ..Entry::new(Timestamp(77), vec![command]) };

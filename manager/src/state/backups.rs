@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Returns the repositories of the stacks in `scope`, and the targets that they use or may use.
-    pub(super) fn visible_backups(&self, scope: &ReadScope) -> Backups {
+    pub(crate) fn visible_backups(&self, scope: &ReadScope) -> Backups {
         let mut visible = Backups::default();
         for (id, repository) in self.backups.repositories.iter().filter(|(_, it)| scope.includes(it.stack.as_deref())) {
             visible.repositories.insert(*id, Arc::clone(repository));

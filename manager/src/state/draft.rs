@@ -1,7 +1,7 @@
 //! The draft of the next state, which the commands of an entry change. It has only the primitives that all commands
 //! share.
 
-pub(super) mod standbys;
+pub(crate) mod standbys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -32,12 +32,12 @@ impl State {
     }
 
     /// Returns the value that [`Service::granted_nodes`] must have.
-    pub(super) fn granted_nodes(&self, service: &Service) -> &[Constraint] {
+    pub(crate) fn granted_nodes(&self, service: &Service) -> &[Constraint] {
         service.confined_to().map(|stack| self.grants_of(stack).nodes.as_slice()).unwrap_or_default()
     }
 
     /// Returns the [`Service::inherited_hosts`] of `service`, which belongs to the state after this one.
-    pub(super) fn inherited_hosts(&self, service: &Service) -> BTreeSet<String> {
+    pub(crate) fn inherited_hosts(&self, service: &Service) -> BTreeSet<String> {
         let hosts = BTreeSet::from_iter(service.specs().flat_map(|spec| &spec.routes).map(|route| &route.host));
         let wanted = &hosts - &hosts_declared_by_admin(service).collect();
 

@@ -1,35 +1,32 @@
 //! The replicated state: the desired state, plus the status reported by agents. It uses persistent maps, so cloning is
 //! cheap and each reader works on a private snapshot.
 //!
-//! The leader changes the state with [`apply`]. [`codec`] turns the result into a log entry, which all managers apply.
+//! This module has the data, its indexes, the lookups that several modules share, and [`Command`]. The rules that
+//! change an object belong in the module of that object. They work on a `Draft`, and [`codec`] turns the result into a
+//! log entry, which all managers apply.
 
-mod alert_view;
 mod anonymous_volumes;
-mod anti_affinity;
-pub(crate) mod apply;
-mod audit;
+pub(crate) mod audit;
 pub mod backups;
 pub mod certificates;
 pub mod codec;
 mod command;
 mod dedup;
-mod draft;
+pub(crate) mod draft;
+pub(crate) mod error;
 mod grants;
 mod ids;
 mod index;
 pub mod invariants;
 mod nodes;
-mod projects;
 mod pull_credentials;
 pub mod rebuild;
-mod releases;
+pub(crate) mod releases;
 mod restore;
 mod ring;
-mod routes;
 pub(crate) mod running;
 pub mod size;
 mod standbys;
-pub(crate) mod succession;
 mod tasks;
 mod users;
 mod view;
@@ -43,8 +40,6 @@ use model::{
     Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task, TaskId, VolumeMove,
 };
 
-pub(crate) use apply::changed_yields;
-pub use apply::{ApplyError, DecryptError, NewCluster, StackChanges, apply, changed_services, next_state, rebuild};
 pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{
@@ -53,6 +48,7 @@ pub use command::{
 };
 pub use dedup::AppliedRequests;
 pub(crate) use draft::{Draft, MAX_CLOCK_SKEW, check_owner, check_version};
+pub use error::{ApplyError, DecryptError};
 pub use ids::IdSource;
 use index::{Index, NameKey, remove_name};
 pub use index::{Load, uses_routing_mesh};
@@ -106,9 +102,9 @@ pub struct State {
     pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,
-    index: Index,
+    pub(crate) index: Index,
     /// For the result of [`State::view`], the state that it was taken from.
-    whole: Option<Arc<State>>,
+    pub(crate) whole: Option<Arc<State>>,
 }
 
 /// Identifies an object that a log entry has changed.
@@ -172,7 +168,7 @@ impl State {
     }
 
     /// Returns the creation time of a service's newest task.
-    fn last_task_creation(&self, service: ServiceId) -> Option<model::Timestamp> {
+    pub(crate) fn last_task_creation(&self, service: ServiceId) -> Option<model::Timestamp> {
         let ((owner, at), _) = self.index.creation_times.get_prev(&(service, model::Timestamp(i64::MAX)))?;
         (*owner == service).then_some(*at)
     }
@@ -220,7 +216,7 @@ impl State {
         self.networks.values().flat_map(|network| &network.claims).filter(|claim| claim.is_active())
     }
 
-    fn task(&self, id: TaskId) -> Option<&Task> {
+    pub(crate) fn task(&self, id: TaskId) -> Option<&Task> {
         self.tasks.get(&id).map(Arc::as_ref)
     }
 
@@ -268,7 +264,7 @@ impl State {
     }
 
     /// Returns whether `node` has a task that needs `network`.
-    fn has_task_on(&self, network: &Network, node: NodeId) -> bool {
+    pub(crate) fn has_task_on(&self, network: &Network, node: NodeId) -> bool {
         self.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network, network))
     }
 
@@ -426,7 +422,7 @@ impl State {
         service.spec.is_swarm() && !service.is_scheduled() && self.has_completion_dependents(service)
     }
 
-    fn put_node(&mut self, node: Node) {
+    pub(crate) fn put_node(&mut self, node: Node) {
         self.nodes.insert(node.id, node);
     }
 
@@ -440,7 +436,7 @@ impl State {
         self.services.insert(service.id, service);
     }
 
-    fn drop_service(&mut self, id: ServiceId) {
+    pub(crate) fn drop_service(&mut self, id: ServiceId) {
         if let Some(service) = self.services.remove(&id) {
             self.index.remove_service(&service);
         }
@@ -475,24 +471,24 @@ impl State {
         }
     }
 
-    fn drop_task(&mut self, id: TaskId) {
+    pub(crate) fn drop_task(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.remove(&id) {
             self.index.remove_task(id, &index::TaskKeys::from_task(&task));
         }
     }
 
-    fn put_network(&mut self, network: Network) {
+    pub(crate) fn put_network(&mut self, network: Network) {
         self.index.networks_by_name.insert(network.spec.name.clone(), network.id);
         self.networks.insert(network.id, network);
     }
 
-    fn drop_network(&mut self, id: NetworkId) {
+    pub(crate) fn drop_network(&mut self, id: NetworkId) {
         if let Some(network) = self.networks.remove(&id) {
             remove_name(&mut self.index.networks_by_name, &network.spec.name, &id);
         }
     }
 
-    fn put_secret(&mut self, secret: impl Into<Arc<Secret>>) {
+    pub(crate) fn put_secret(&mut self, secret: impl Into<Arc<Secret>>) {
         let secret: Arc<Secret> = secret.into();
         let name = NameKey::new(&secret.spec.name);
         if !secret.superseded {
@@ -503,13 +499,13 @@ impl State {
         self.secrets.insert(secret.id, secret);
     }
 
-    fn drop_secret(&mut self, id: SecretId) {
+    pub(crate) fn drop_secret(&mut self, id: SecretId) {
         if let Some(secret) = self.secrets.remove(&id) {
             remove_name(&mut self.index.secrets_by_name, &NameKey::new(&secret.spec.name), &id);
         }
     }
 
-    fn put_config(&mut self, config: impl Into<Arc<Config>>) {
+    pub(crate) fn put_config(&mut self, config: impl Into<Arc<Config>>) {
         let config: Arc<Config> = config.into();
         let name = NameKey::new(&config.spec.name);
         if !config.superseded {
@@ -520,7 +516,7 @@ impl State {
         self.configs.insert(config.id, config);
     }
 
-    fn drop_config(&mut self, id: ConfigId) {
+    pub(crate) fn drop_config(&mut self, id: ConfigId) {
         if let Some(config) = self.configs.remove(&id) {
             remove_name(&mut self.index.configs_by_name, &NameKey::new(&config.spec.name), &id);
         }

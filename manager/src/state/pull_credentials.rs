@@ -22,7 +22,7 @@ pub struct PullCredentials {
 
 impl PullCredentials {
     /// Returns whether `image` is in the registry of these credentials.
-    pub(super) fn is_for(&self, image: &str) -> bool {
+    pub(crate) fn is_for(&self, image: &str) -> bool {
         image.parse::<Reference>().is_ok_and(|name| name.domain() == self.registry)
     }
 }

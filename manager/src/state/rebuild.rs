@@ -55,7 +55,7 @@ impl Rebuild {
     }
 
     /// Adds a note with a node's `warning` about the files that a restore has left out.
-    pub(super) fn note_omission(&mut self, warning: &str) {
+    pub(crate) fn note_omission(&mut self, warning: &str) {
         let note = if self.notes.len() < NOTES_MAX {
             format!("A restore is incomplete: {warning}.")
         } else {
@@ -68,7 +68,7 @@ impl Rebuild {
     }
 
     /// Returns the time of the backup that is chosen for a lost copy, or [`Timestamp::NEVER`] if there is none.
-    pub(super) fn backup_time(&self, saved: &State, copy: &ClusterVolume) -> Timestamp {
+    pub(crate) fn backup_time(&self, saved: &State, copy: &ClusterVolume) -> Timestamp {
         let chosen = self.volumes.get(&(copy.name.clone(), copy.node)).copied().flatten();
         let backup = chosen.and_then(|(repository, id)| {
             saved.backups.repositories.get(&repository)?.backups.iter().find(|backup| backup.id == id)
@@ -76,7 +76,7 @@ impl Rebuild {
         backup.map_or(Timestamp::NEVER, |backup| backup.at)
     }
 
-    pub(super) fn has_successor(&self, node: NodeId) -> bool {
+    pub(crate) fn has_successor(&self, node: NodeId) -> bool {
         self.places.iter().any(|place| place.successor == Some(node))
     }
 }
@@ -100,7 +100,7 @@ pub(crate) fn is_backup_of(repository: &BackupRepository, copy: &ClusterVolume) 
 }
 
 /// Returns the volumes that a global service or a project mounts on `node`. No slot is bound to them.
-pub(super) fn pinned_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+pub(crate) fn pinned_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
     if service.spec.belongs_to_node() {
         return data_volumes(&service.spec).map(str::to_owned).collect();
     }
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Returns whether nodes may still take the places of lost ones.
-    pub(super) fn has_open_rebuild(&self) -> bool {
+    pub(crate) fn has_open_rebuild(&self) -> bool {
         self.is_unconfirmed() || self.lost_volumes().next().is_some()
     }
 
@@ -143,7 +143,7 @@ impl State {
 
     /// Returns the last backup of `copy` from before its replacement and the newest one until `until`, if only a person
     /// can choose between them.
-    pub(super) fn doubt_about(&self, copy: &ClusterVolume, until: Timestamp) -> Option<(&Backup, &Backup)> {
+    pub(crate) fn doubt_about(&self, copy: &ClusterVolume, until: Timestamp) -> Option<(&Backup, &Backup)> {
         let own = self.backups.all().filter(|it| is_backup_of(it, copy) && !self.backups.is_adopted(it));
         let doubts = own.filter_map(|it| match it.choose(until)? {
             BackupChoice::InDoubt { earlier, newest } => Some((earlier, newest)),

@@ -31,7 +31,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    pub(super) fn note(&mut self, difference: String) {
+    pub(crate) fn note(&mut self, difference: String) {
         let is_full = self.differences.len() >= DIFFERENCES_MAX;
         self.differences.insert(if is_full { "there are more differences".into() } else { difference });
     }
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Returns the nodes that have data of the service's replicas, and that the constraints of `spec` exclude.
-    pub(super) fn excluded_data_nodes(&self, service: &Service, spec: &ServiceSpec) -> impl Iterator<Item = &Node> {
+    pub(crate) fn excluded_data_nodes(&self, service: &Service, spec: &ServiceSpec) -> impl Iterator<Item = &Node> {
         let slots = service.slots.numbers(service.spec.max_slots().unwrap_or(0));
         let copies = slots.flat_map(|slot| SlotVolume::of_slot(service, slot)).filter_map(|it| self.volumes.bound(&it));
         copies.filter_map(|copy| self.nodes.get(&copy.node)).filter(|node| spec.placement.unmet(node).is_some())

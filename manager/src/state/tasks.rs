@@ -67,12 +67,12 @@ impl Tasks {
     }
 
     /// Inserts a task. Returns the previous task with the same ID, if any.
-    pub(super) fn insert(&mut self, task: impl Into<Arc<Task>>) -> Option<Arc<Task>> {
+    pub(crate) fn insert(&mut self, task: impl Into<Arc<Task>>) -> Option<Arc<Task>> {
         let task: Arc<Task> = task.into();
         self.0.insert(key(&task.id), task)
     }
 
-    pub(super) fn remove(&mut self, id: &TaskId) -> Option<Arc<Task>> {
+    pub(crate) fn remove(&mut self, id: &TaskId) -> Option<Arc<Task>> {
         self.0.remove(&key(id))
     }
 }

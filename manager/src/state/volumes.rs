@@ -86,11 +86,11 @@ impl Volumes {
             .collect()
     }
 
-    pub(super) fn insert_abandoned(&mut self, volume: ClusterVolume) {
+    pub(crate) fn insert_abandoned(&mut self, volume: ClusterVolume) {
         self.abandoned.insert((volume.name.clone(), volume.node), volume);
     }
 
-    pub(super) fn remove_abandoned(&mut self, volume: &ClusterVolume) {
+    pub(crate) fn remove_abandoned(&mut self, volume: &ClusterVolume) {
         self.abandoned.remove(&(volume.name.clone(), volume.node));
     }
 
@@ -121,7 +121,7 @@ impl Volumes {
         self.records.insert((name, node), volume);
     }
 
-    pub(super) fn remove(&mut self, name: &str, node: NodeId) {
+    pub(crate) fn remove(&mut self, name: &str, node: NodeId) {
         let Some(volume) = self.records.remove(&(name.to_owned(), node)) else { return };
         self.by_node.remove(&(node, volume.name));
         for user in volume.users {

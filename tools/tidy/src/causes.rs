@@ -13,7 +13,7 @@ const PRODUCERS: &[&str] = &[
     "agent/src/volumes",
     "crates/backup/src",
     "manager/src/backups",
-    "manager/src/node_proxy",
+    "manager/src/leader/node_proxy",
 ];
 
 const PRODUCING_FILES: &[&str] = &["agent/src/error.rs", "crates/volume/src/shadow_copies.rs"];

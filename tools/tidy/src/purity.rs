@@ -14,14 +14,15 @@ const PURE: &[&str] = &[
     "crates/kube/src",
     "crates/explain/src/why",
     "manager/src/state",
-    "manager/src/orchestrator",
-    "manager/src/autoscaler",
-    "manager/src/scheduler",
-    "manager/src/allocator",
-    "manager/src/assignment",
-    "manager/src/deployer",
-    "manager/src/dry_run",
-    "manager/src/worker_input",
+    "manager/src/routes",
+    "manager/src/scheduling",
+    "manager/src/services",
+    "manager/src/volumes",
+    "manager/src/users",
+    "manager/src/nodes",
+    "manager/src/stacks",
+    "manager/src/rules",
+    "manager/src/backups/rebuild",
     "agent/src/worker",
     "agent/src/task",
     "agent/src/record",
@@ -37,7 +38,7 @@ const PURE: &[&str] = &[
 ];
 
 /// Paths inside pure directories that may perform I/O, such as binaries that parse arguments and print.
-const IO_ALLOWED: &[&str] = &["chaos-tests/src/bin"];
+const IO_ALLOWED: &[&str] = &["chaos-tests/src/bin", "manager/src/nodes/ca"];
 
 /// Modules of `std` that perform I/O. `std::net` and `std::time` are partly pure, so their impure types are listed
 /// individually below.

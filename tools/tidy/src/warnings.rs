@@ -7,11 +7,13 @@ use super::source::{code, files, location, root, without_tests};
 /// One warning per line: its file, a part of the call that creates it, and the reason.
 const LIST: &str = include_str!("../warnings.tsv");
 
-/// The directories with the warnings of deployments, each with the calls that create one.
+/// The files and directories with the warnings of deployments, each with the calls that create one.
 const SOURCES: &[(&str, &[&str])] = &[
     ("compose-spec/src", &["Warning::new(", ".ignore(", ".no_effect(", " ignore("]),
     ("crates/kube/src", &[".warn(", ".no_effect("]),
-    ("manager/src/warnings", &["format!("]),
+    ("manager/src/routes/warnings.rs", &["format!("]),
+    ("manager/src/services/warnings.rs", &["format!("]),
+    ("manager/src/volumes/warnings.rs", &["format!("]),
 ];
 
 /// A call that creates a warning.
@@ -48,8 +50,11 @@ pub fn violations() -> Vec<String> {
 
 fn calls() -> Vec<Call> {
     let mut found = Vec::new();
-    for (directory, names) in SOURCES {
-        for path in files(&root().join(directory), ".rs") {
+    for (source, names) in SOURCES {
+        let source = root().join(source);
+        let paths = if source.is_dir() { files(&source, ".rs") } else { vec![source] };
+
+        for path in paths {
             let file = path.strip_prefix(root()).unwrap().display().to_string();
             if file.contains("tests") {
                 continue;

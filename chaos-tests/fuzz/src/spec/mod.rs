@@ -10,12 +10,12 @@ use std::time::Duration;
 use docker_types::{convert, parse, round_trip};
 use explain::ClusterState;
 use explain::why::Explainer;
-use manager::admit::admit;
-use manager::assignment::assignments;
-use manager::control::validate_service;
-use manager::deployer::Scope;
-use manager::dry_run::dry_run;
+use manager::nodes::assignment::assignments;
+use manager::rules::admit::admit;
+use manager::rules::dry_run::dry_run;
+use manager::server::control::validate_service;
 use manager::state::{Command, IdSource, codec, invariants};
+use manager::users::deployer::Scope;
 use model::{ContainerId, ContainerPhase, ContainerStatus, Health, ServiceSpec, Stack, Task, TaskState, Timestamp};
 use serde_json::Value;
 

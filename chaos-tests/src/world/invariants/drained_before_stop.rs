@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager::assignment::assignments;
+use manager::nodes::assignment::assignments;
 use model::{ContainerPhase, NodeState, PublishMode, ServiceEndpoint, TaskState};
 
 use super::{Invariant, Observation};

@@ -3,7 +3,7 @@
 //! This property holds eventually, so a scenario waits for it. The scenario must keep one node active, and its services
 //! must once have had a working release, which fits on any node that has its volumes.
 
-use manager::scheduler::schedule;
+use manager::scheduling::scheduler::schedule;
 use model::{Availability, ContainerSpec, Service, SlotKey, Task};
 
 use crate::stacks::{Behaviour, named_volumes};

@@ -1,7 +1,8 @@
 //! A start-first update never waits for a node that only the old task of the same slot occupies, unless the
 //! availability budget is spent.
 
-use manager::state::{Command, Entry, apply};
+use manager::rules::apply::apply;
+use manager::state::{Command, Entry};
 use model::{Task, TaskState};
 
 use super::{Invariant, Observation, budget, placement};

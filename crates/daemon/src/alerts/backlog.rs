@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use manager::worker_input::sanitize_line;
+use manager::nodes::worker_input::sanitize_line;
 use model::backoff::exponential;
 use model::{AlertRecord, Timestamp};
 

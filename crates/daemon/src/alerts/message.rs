@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager::worker_input::sanitize_multiline;
+use manager::nodes::worker_input::sanitize_multiline;
 use model::{Alert, AlertRecord, Timestamp};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Finds the problems in the state of a local manager.
 
 use explain::Snapshot;
-use manager::control::ClusterReader;
+use manager::server::control::ClusterReader;
 use model::access::{Principal, Role};
 use model::{Alert, NodeConditions};
 use tonic::Status;
@@ -34,7 +34,7 @@ impl Observer {
 
     fn catch_up(&mut self) -> Result<(), Status> {
         let viewer = Principal::new("alerts", Role::Viewer);
-        self.snapshot.now = manager::store::now();
+        self.snapshot.now = manager::raft::store::now();
 
         loop {
             let mut update = self.reader.read();

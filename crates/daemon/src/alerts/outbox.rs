@@ -3,8 +3,8 @@
 use api::client::NOT_A_MANAGER;
 use api::types::NamedAlertTarget;
 use http_client::Proxies;
-use manager::store::{Store, now};
-use manager::worker_input::alerts::bound;
+use manager::nodes::worker_input::alerts::bound;
+use manager::raft::store::{Store, now};
 use model::{Alert, AlertKind, AlertLog, AlertRecord, AlertTarget, Timestamp};
 use tokio::task::JoinSet;
 use tonic::Status;

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use manager::worker_input::alerts::bound;
+use manager::nodes::worker_input::alerts::bound;
 use model::{
     Alert, AlertFilter, AlertKind, AlertRecord, AlertSilence, AlertTarget, AlertTargetKind, Alerts, Timestamp,
 };

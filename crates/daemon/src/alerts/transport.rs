@@ -16,7 +16,7 @@ use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
-use manager::worker_input::sanitize_line;
+use manager::nodes::worker_input::sanitize_line;
 use model::{AlertTarget, AlertTargetKind};
 use serde_json::Value;
 use tokio::task::spawn_blocking;

@@ -451,7 +451,7 @@ fn subnets(settings: &Settings, facts: &Facts) -> Vec<Check> {
     if !settings.is_in_cluster && settings.rootless.is_none() {
         let remedy =
             "if this host will be in a cluster, choose a range with `orca swarm init --default-addr-pool SUBNET`";
-        let found = manager::allocator::default_pools().into_iter().filter_map(|pool| overlap(pool.base));
+        let found = manager::scheduling::allocator::default_pools().into_iter().filter_map(|pool| overlap(pool.base));
         all.extend(found.map(|message| Topic("subnets", "cluster pool").problem(Level::Warning, message, remedy)));
     }
     all

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_client::{Proxies, WebClient};
-use manager::certificates::{Connect, Transport};
+use manager::leader::certificates::{Connect, Transport};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

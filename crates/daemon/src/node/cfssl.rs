@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_client::tls::{ClientIdentity, Trust};
 use http_client::{Proxies, WebClient, WebError};
-use manager::ca::external::{Signer, SignerError, SigningRequest};
+use manager::nodes::ca::external::{Signer, SignerError, SigningRequest};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use agent::paths::DATABASE;
 use image::store::{CATALOG_FILE, CATALOG_MARKER, DIR as IMAGE_DIR};
-use manager::projects::DIR as PROJECTS_DIR;
+use manager::raft::projects::DIR as PROJECTS_DIR;
+use manager::raft::store::RAFT_DIR;
 use manager::raft::{KEY_FILE, LOG_FILE, LOG_MARKER, SNAPSHOT_FILE};
-use manager::store::RAFT_DIR;
 use serde::Deserialize;
 use tonic::Status;
 
@@ -135,7 +135,7 @@ pub(super) fn unlock_status(data_dir: &Path, error: &manager::Error) -> Status {
     let damaged = |path: PathBuf| with_recovery(data_dir, &path, error.to_string(), error.is_full_disk());
     match of_another_manager(data_dir, error).or_else(|| faulty_manager_file(data_dir, error).map(damaged)) {
         Some(explained) => Status::failed_precondition(explained.to_string()),
-        None => manager::control::to_status(error),
+        None => manager::server::control::to_status(error),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Follows the switch of this node's logs from format 1, after which the previous release cannot return (ADR 137).
 
 use manager::Manager;
-use manager::migration::FORMAT_1;
+use manager::raft::migration::FORMAT_1;
 use tokio::sync::watch;
 
 use super::ClusterNode;

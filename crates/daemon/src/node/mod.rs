@@ -59,9 +59,9 @@ use agent::volumes::mover::VolumeMover;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::tls::{ClientAuth, Identity, ServerConfig};
-use manager::ca::external::OptionalSigner;
-use manager::middleware::AuthProxyLayer;
+use manager::nodes::ca::external::OptionalSigner;
 use manager::raft::PeerConfig;
+use manager::server::middleware::AuthProxyLayer;
 use manager::{Manager, ManagerConfig};
 use model::{NodeId, NodeRole, UnlockKey};
 use tokio::net::TcpListener;
@@ -218,7 +218,8 @@ impl ClusterNode {
 
         // Finish or discard a restore that was interrupted.
         let restored = membership.as_ref().map(|membership| membership.cluster);
-        manager::recovery::finish_restore(&data_dir, restored).map_err(failed("finish an interrupted restore"))?;
+        manager::backups::recovery::finish_restore(&data_dir, restored)
+            .map_err(failed("finish an interrupted restore"))?;
         let cluster = Arc::new(Self {
             local_id,
             data_dir,
@@ -509,7 +510,7 @@ impl ClusterNode {
     }
 
     /// Returns a reader of the project manager's state, if that manager is running.
-    pub async fn project_reader(&self) -> Option<manager::control::ClusterReader> {
+    pub async fn project_reader(&self) -> Option<manager::server::control::ClusterReader> {
         self.running.lock().await.projects.as_ref().map(Manager::cluster_reader)
     }
 

@@ -160,7 +160,7 @@ mod tests {
     use api::swarm::RaftMessage;
     use api::swarm::raft_client::RaftClient;
     use api::tls::{ClientAuth, Identity};
-    use manager::ca;
+    use manager::nodes::ca;
     use model::{ClusterId, NodeId};
 
     use super::*;
@@ -169,7 +169,7 @@ mod tests {
     async fn only_raft_connections_of_managers_bypass_the_daemons_runtime() {
         let cluster = ClusterId::from_random(1);
         let node = NodeId::from_random(1);
-        let now = manager::store::now();
+        let now = manager::raft::store::now();
         let root = ca::new_identity(cluster, now).unwrap();
         let key = NodeKey::generate().unwrap();
         let identity = |role| {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager::store::Store;
+use manager::raft::store::Store;
 use model::{NodeDescription, ProjectBackup};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

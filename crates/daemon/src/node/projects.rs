@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::ProjectLog;
-use manager::raft::{KEY_FILE, PeerConfig};
-use manager::store::{PausedRequests, RAFT_DIR};
-use manager::{Manager, ManagerConfig, projects};
+use manager::raft::store::{PausedRequests, RAFT_DIR};
+use manager::raft::{KEY_FILE, PeerConfig, projects};
+use manager::{Manager, ManagerConfig};
 use model::AttachmentSpec;
 use model::compose_label::PROJECT;
 use tokio::sync::watch;

@@ -11,10 +11,10 @@ use api::control::BackupRequest;
 use api::control::control_client::ControlClient;
 use api::identity::NodeKey;
 use api::swarm::{InitRequest, InitResponse, RestoreHeader, RestoreRequest, RestoreResponse, restore_request};
-use manager::backup::{self, Backup};
-use manager::control::{self, to_status};
+use manager::backups::cluster::format::{self, Backup};
+use manager::backups::recovery::{self, SeedManager};
 use manager::raft::Leadership;
-use manager::recovery::{self, SeedManager};
+use manager::server::control::{self, to_status};
 use manager::state::State;
 use model::{NodeRole, UnlockKey};
 use tonic::{Status, Streaming};
@@ -55,7 +55,7 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
 
     let key: [u8; model::UNLOCK_KEY_LEN] =
         header.key.clone().try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
-    let decrypted = tokio::task::spawn_blocking(move || backup::open(bytes.as_slice(), &UnlockKey::new(key))).await;
+    let decrypted = tokio::task::spawn_blocking(move || format::open(bytes.as_slice(), &UnlockKey::new(key))).await;
     let decrypted = decrypted.map_err(internal)?;
     let backup = decrypted.map_err(|error| Status::invalid_argument(format!("invalid backup: {error}")))?;
     Ok((header, backup))
@@ -182,7 +182,7 @@ impl ClusterNode {
     ) -> Result<Option<MembershipState>, Status> {
         let state = manager.store().snapshot();
         let key = self.key().map_err(internal)?;
-        let own = manager::ca::public_key_info(&key.public).map_err(|error| to_status(&error))?;
+        let own = manager::nodes::ca::public_key_info(&key.public).map_err(|error| to_status(&error))?;
         if state.nodes.get(&self.node_id()).is_none_or(|node| node.key != own || node.spec.role != NodeRole::Manager) {
             return Ok(None);
         }
@@ -245,7 +245,7 @@ impl ClusterNode {
     async fn can_commit(&self, leader: &str) -> bool {
         let (Ok(address), Some(tls)) = (leader.parse(), self.tls.borrow().clone()) else { return false };
         let Ok(channel) = api::remote::connect_manager(address, tls, CONNECT_TIMEOUT).await else { return false };
-        let Ok(key) = backup::new_key() else { return false };
+        let Ok(key) = format::new_key() else { return false };
         ControlClient::new(channel).backup(BackupRequest { key: key.reveal().to_vec() }).await.is_ok()
     }
 

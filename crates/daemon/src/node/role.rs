@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use agent::managers::SessionStatus;
 use api::swarm::{InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest};
+use manager::Manager;
 use manager::raft::Leadership;
+use manager::server::control;
 use manager::state::InitSwarm;
-use manager::{Manager, control};
 use model::proxy::ProxyPorts;
 use model::{AddressPool, Availability, ClusterSpec, JoinToken, NodeRole, ProjectBackup, RaftMember, UnlockKey};
 use tonic::{Code, Status};

@@ -97,7 +97,7 @@ impl ClusterNode {
     }
 
     /// Returns what the running managers of this node have applied: that of the cluster, and that of its projects.
-    pub async fn logs(&self) -> Vec<manager::store::Published> {
+    pub async fn logs(&self) -> Vec<manager::raft::store::Published> {
         let running = self.running.lock().await;
         running.manager.as_deref().into_iter().chain(&running.projects).map(|it| it.store().published()).collect()
     }

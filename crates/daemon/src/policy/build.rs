@@ -61,7 +61,7 @@ fn check(start: &BuildStart) -> Result<(), String> {
 /// Allows only the settings that the flags of a build can express, within the rules for a deployer's containers.
 fn check_container(spec: &ContainerSpec) -> Result<(), String> {
     // The stack matters only for labels and mounts, which a build cannot set.
-    manager::deployer::check_container(spec, "").map_err(|setting| setting.to_string())?;
+    manager::users::deployer::check_container(spec, "").map_err(|setting| setting.to_string())?;
 
     let allowed = ContainerSpec {
         extra_hosts: spec.extra_hosts.clone(),

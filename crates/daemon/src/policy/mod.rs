@@ -2,7 +2,7 @@
 //!
 //! [`table`] has a rule for every RPC and Engine API route, and anything else is denied. The Engine API's handlers call
 //! RPCs with their client's role, so [`redact`] and [`restrict`] cover both protocols. The leader decides which changes
-//! a deployer may make: see [`manager::deployer`]. [`reads`] limits a user to the objects of its stacks.
+//! a deployer may make: see [`manager::users::deployer`]. [`reads`] limits a user to the objects of its stacks.
 
 mod build;
 mod messages;
@@ -18,15 +18,16 @@ pub mod tenant;
 mod tests;
 
 use http::{Request, Response};
-use manager::deployer::Scope;
+use manager::users::deployer::Scope;
 use model::access::{Principal, Role};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-pub use self::redact::Redact;
 use self::rule::Rule;
 use self::size::Limit;
 use crate::audit::Recorder;
+
+pub use self::redact::Redact;
 
 /// The extension of a request whose response this daemon decodes, because it has made the request itself.
 #[derive(Clone, Copy)]

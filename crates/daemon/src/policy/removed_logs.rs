@@ -5,7 +5,7 @@
 use api::node::{LogsRequest, RemovedTasks};
 use bytes::Bytes;
 use http::Request;
-use manager::middleware::AuthProxyLayer;
+use manager::server::middleware::AuthProxyLayer;
 use model::ServiceId;
 use model::access::{Principal, ReadScope};
 use prost::Message;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use agent::server::{StoredCredentials, TenantSource};
 use http::Request;
-use manager::middleware::AuthProxyLayer;
+use manager::server::middleware::AuthProxyLayer;
 use model::access::{Principal, ReadScope, Role};
 use tokio::sync::watch;
 use tonic::Status;

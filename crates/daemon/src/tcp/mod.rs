@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use api::listener::{Admission, Client, Handshakes, Socket, Stage};
 use api::tls::Identity;
-use manager::middleware::AuthProxyLayer;
+use manager::server::middleware::AuthProxyLayer;
 use manager::state::UserRejection;
 use model::ApiUser;
 use model::access::{Principal, Role};

@@ -61,7 +61,7 @@ impl ListenerTls {
                 let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
                 let names = [hostname, "localhost".into(), local.to_canonical().to_string()];
                 let names = names.into_iter().filter(|name| is_server_name(name)).collect();
-                manager::ca::users::issue_server(ca, &names, now).map_err(failed(ACTION))?
+                manager::nodes::ca::users::issue_server(ca, &names, now).map_err(failed(ACTION))?
             }
             (None, None) => return Err(failed(ACTION)("no user exists yet, or this node is not an unlocked manager")),
         };
@@ -84,7 +84,7 @@ impl ListenerTls {
 mod tests {
     use api::identity::{NodeKey, certificate};
     use api::tls::is_client_of;
-    use manager::ca::{self, EXPIRY_MIN, users};
+    use manager::nodes::ca::{self, EXPIRY_MIN, users};
     use model::{ClusterId, NodeId, NodeRole};
 
     use super::*;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use manager::store::Published;
+use manager::raft::store::Published;
 use tokio::process::Command;
 
 use crate::node::formats::current as current_formats;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use model::{ClusterVolume, Node, Service, SlotKey, Task, TaskState, Timestamp, VolumeUser};
 
-use crate::orchestrator::Plan;
-use crate::orchestrator::task::new_task;
+use crate::services::reconcile::Plan;
+use crate::services::reconcile::task::new_task;
 use crate::state::{IdSource, State};
 
 /// A copy of the state in which tasks are already on the nodes of their volumes.

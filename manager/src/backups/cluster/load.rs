@@ -17,16 +17,17 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::choice::{self, Found};
+use super::format::{Backup, BackupMetadata};
 use super::{CONTENTS_FILE, DIRECTORY, Reader, STATE_FILE, former_passwords, report, state_key};
-use crate::backup::{Backup, BackupMetadata};
 use crate::backups::connection;
-use crate::ca;
+use crate::backups::rebuild::first_state::{self, NewCluster};
 use crate::error::BackupError;
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
+use crate::nodes::ca;
+use crate::raft::store::{id_source, now};
+use crate::state::State;
 use crate::state::backups::StoredTarget;
 use crate::state::rebuild::Rebuild;
-use crate::state::{self, NewCluster, State};
-use crate::store::{id_source, now};
 
 /// A backup of a cluster, from which one node is about to rebuild it.
 pub struct SavedCluster {
@@ -217,7 +218,7 @@ impl SavedCluster {
         let id = ClusterId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
         let identity = is_swarm.then(|| ca::new_identity(id, now())).transpose().map_err(|error| to_status(&error))?;
         let new = NewCluster { id, identity, node, surviving: self.surviving.clone(), until: until(request), plan };
-        let state = state::rebuild(&saved, new, now());
+        let state = first_state::rebuild(&saved, new, now());
         Ok(Backup {
             metadata: BackupMetadata { cluster: id, ..self.metadata.clone() },
             state: state.map_err(|error| to_status(&error.into()))?,
@@ -231,7 +232,7 @@ async fn open_state(store: &SharedStore, sealed: Bytes, password: &Password) -> 
     let open = |password: &Password| {
         let key = state_key(password);
         let sealed = sealed.clone();
-        tokio::task::spawn_blocking(move || crate::backup::open(&sealed[..], &key))
+        tokio::task::spawn_blocking(move || super::format::open(&sealed[..], &key))
     };
 
     let mut opened = open(password).await.map_err(damaged)?;

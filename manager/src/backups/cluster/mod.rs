@@ -12,6 +12,7 @@
 pub(super) mod adopt;
 pub(super) mod choice;
 mod forecast;
+pub mod format;
 pub(super) mod former_passwords;
 mod images;
 mod load;
@@ -33,15 +34,15 @@ use tonic::Status;
 
 use super::claims::Claimant;
 use super::session::Session;
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
+use crate::raft::store::id_source;
 use crate::state::codec;
-use crate::store::id_source;
 
 pub use images::blobs_of;
 pub use load::SavedCluster;
 pub(super) use load::list_snapshots;
 pub use report::status;
-pub(super) use save::back_up;
+pub(crate) use save::back_up;
 
 /// The directory of a target that has the repositories of clusters. A rebuild lists it, so it has nothing else.
 const DIRECTORY: &str = "clusters";
@@ -87,7 +88,7 @@ impl Reader {
 }
 
 /// Records the cluster's repository in each target that lacks one, unless the planner is faster.
-pub(super) async fn create_repositories(session: &Session) -> Result<(), Status> {
+pub(crate) async fn create_repositories(session: &Session) -> Result<(), Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let missing = plan::missing_repositories(&session.state(), session.runner.store.node(), &mut ids);
     session.commit(missing).await.map(drop)

@@ -13,8 +13,8 @@ use super::forecast::Forecast;
 use crate::backups::plan::{Activity, FIRST_RESTORE_RETRY, FIRST_RETRY, HOUR, retry_at};
 use crate::backups::records::{self, DAY};
 use crate::backups::restore::Restore;
-use crate::scheduler::anti_affinity;
-use crate::scheduler::volume_move::check_room;
+use crate::scheduling::scheduler::anti_affinity;
+use crate::scheduling::scheduler::volume_move::check_room;
 use crate::state::backups::BackupChange;
 use crate::state::{IdSource, State};
 

@@ -6,7 +6,7 @@ use api::backup::{ClusterContents, LostVolumeStatus, PlaceStatus, RebuildStatus,
 use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, NodeState, Task};
 
 use super::plan::destinations;
-use crate::backups::dumps::unloaded;
+use crate::backups::unloaded_dumps;
 use crate::state::State;
 use crate::state::rebuild::{Place, Rebuild};
 
@@ -31,7 +31,7 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
         members.iter_mut().for_each(|it| it.is_restoring = advances && it.saved_at.is_some());
         volumes.extend(members);
     }
-    volumes.extend(unloaded::of_rebuild(state));
+    volumes.extend(unloaded_dumps::of_rebuild(state));
 
     let mut notes = rebuild.notes.clone();
     notes.extend(state.nodes.down().map(|node| format!("The {}.", describe_down(node))));

@@ -26,9 +26,9 @@ use crate::backups::guard::Guard;
 use crate::backups::records::{self, DAY};
 use crate::backups::session::Session;
 use crate::backups::{Runner, connection, nodes, old_versions, repository};
-use crate::grpc_status::to_status;
+use crate::error::status::to_status;
+use crate::raft::store::{id_source, now};
 use crate::state::State;
-use crate::store::{id_source, now};
 
 /// Reaches back as far as the backups of volumes do by default.
 const RETENTION: Retention = Retention { last: 10, ..Retention::DEFAULT };
@@ -103,7 +103,7 @@ async fn try_back_up(session: &Session, id: RepositoryId, kind: BackupKind) -> R
 /// Encodes and encrypts the state in memory.
 async fn seal(state: Arc<State>, password: &Password, at: Timestamp) -> Result<Bytes, Status> {
     let key = state_key(password);
-    let work = move || crate::backup::create(&state, None, &key, at)?.collect::<Result<Vec<_>, _>>();
+    let work = move || super::format::create(&state, None, &key, at)?.collect::<Result<Vec<_>, _>>();
     let chunks = tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?;
     Ok(chunks.map_err(|error| to_status(&error))?.concat().into())
 }

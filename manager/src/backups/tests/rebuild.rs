@@ -6,9 +6,10 @@ use model::{
 use super::*;
 use crate::backups::cluster::choice;
 use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
+use crate::backups::rebuild::first_state::{self, NewCluster};
 use crate::backups::sources::Source;
 use crate::state::rebuild::Rebuild;
-use crate::state::{self, NewCluster, NodeVolumes, ScaleService};
+use crate::state::{self, NodeVolumes, ScaleService};
 use crate::test_fixture::{dependency, description};
 
 /// Returns the first plan for the cluster that changes no record.
@@ -51,7 +52,7 @@ fn rebuild_with(world: &mut TestCluster, awaited_nodes: u32, surviving: Survivin
     let id = ClusterId::from_random(2);
     let new = NewCluster { id, identity: None, node: node(11), surviving, until: Timestamp(i64::MAX), plan };
 
-    let rebuilt = state::rebuild(&world.state, new, world.now).unwrap();
+    let rebuilt = first_state::rebuild(&world.state, new, world.now).unwrap();
     world.state = codec::decode_state(&codec::encode_state(&rebuilt)).unwrap();
     assert_eq!(world.state.backups, rebuilt.backups);
 }

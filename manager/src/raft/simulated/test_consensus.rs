@@ -8,9 +8,10 @@ use openraft::async_runtime::AsyncRuntime;
 use super::runtime::Runtime;
 use super::{OpenRaft, Reply, proposal};
 use crate::error::Error;
-use crate::store::batch::Outdated;
-use crate::store::proposer::Consensus;
-pub use crate::store::proposer::Proposer;
+use crate::raft::store::batch::Outdated;
+use crate::raft::store::proposer::Consensus;
+
+pub use crate::raft::store::proposer::Proposer;
 
 impl Consensus for OpenRaft {
     async fn catch_up(&self) -> Result<(), Error> {

@@ -25,11 +25,11 @@ use super::writer::ACK_BEFORE_FSYNC;
 use super::{COMMIT_SIBLINGS, OpenRaft, Replica, Reply, membership, proposal};
 use crate::error::Error;
 use crate::raft::node;
+use crate::raft::store::proposer::Proposer;
+use crate::raft::store::replica::{PublishedState, StateReplica};
+use crate::raft::store::{batch, rules};
 use crate::state::codec::CodecError;
 use crate::state::{Command, Entry, IdSource, State, codec};
-use crate::store::proposer::Proposer;
-use crate::store::replica::{PublishedState, StateReplica};
-use crate::store::{batch, rules};
 
 /// Duration of the fault injection phase.
 const FAULT_DURATION: Duration = Duration::from_secs(12);

@@ -2,10 +2,7 @@
 //!
 //! The keys are not secret objects, so no API lists them and no service can mount them.
 
-mod backends;
 mod dns;
-mod lookup;
-mod x509;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +12,7 @@ use imbl::OrdMap;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
-pub(crate) use backends::{cas_of_revisions, cas_of_task};
 pub use dns::{DnsProvider, DnsRecord, DnsZone};
-pub use x509::{CertificateError, check_successor, inspect};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Limits the rate of orders if a CA issues certificates that are about to expire.

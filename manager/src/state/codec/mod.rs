@@ -1,4 +1,4 @@
-//! Protobuf encoding of log entries and states, in the current format. [`crate::migration`] reads earlier ones.
+//! Protobuf encoding of log entries and states, in the current format. [`crate::raft::migration`] reads earlier ones.
 
 mod backups;
 mod certificates;

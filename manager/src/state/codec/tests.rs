@@ -154,7 +154,7 @@ fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
     let without_tasks = copies(&encode_state(&world.state));
 
     let declared = world.state.clone();
-    let plan = crate::reconcile::reconcile(&declared, world.now, &mut world.ids);
+    let plan = crate::rules::reconcile::reconcile(&declared, world.now, &mut world.ids);
     world.apply(plan.commands);
     assert_eq!(world.state.tasks.len(), 20);
     assert_eq!(copies(&entry_between(&declared, &world.state).encode_to_vec()), 1);
@@ -170,7 +170,7 @@ fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
     assert_eq!(copies(&encode_state(&world.state)), without_tasks + 1);
     assert_eq!(digest(&decode_state(&encode_state(&world.state)).unwrap()), digest(&world.state));
 
-    let upserts = crate::assignment::assignments(&world.state, node(1));
+    let upserts = crate::nodes::assignment::assignments(&world.state, node(1));
     let diff = model::AssignmentsDiff { upserts, ..Default::default() };
     let mut wire = api::types::AssignmentsDiff::from(diff.clone());
     assert_eq!(copies(&wire.encode_to_vec()), 1);

@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::{samples, with_history_of};
-use crate::migration;
+use crate::raft::migration;
 use crate::state::codec::{FORMAT, apply_entry, encode_state, entry_between};
 use crate::state::{State, invariants};
 

@@ -1,0 +1,5 @@
+//! Computes the first state of a cluster that is rebuilt from a backup (ADR 122). Pure.
+
+pub mod first_state;
+mod lost_migrations;
+mod survivors;

@@ -1,0 +1,3 @@
+//! Tests of random sequences of commands.
+
+mod random;

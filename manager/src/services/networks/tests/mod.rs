@@ -1,0 +1,4 @@
+//! Tests of the commands on networks and addresses.
+
+mod addresses;
+pub(crate) mod networks;

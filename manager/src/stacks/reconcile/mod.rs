@@ -1,0 +1,4 @@
+//! Judges the releases of stacks.
+
+pub(crate) mod releases;
+mod storage_check;
