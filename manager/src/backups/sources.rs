@@ -99,7 +99,8 @@ impl Source {
 
     /// Returns whether this is a project's volume that a rebuild has yet to restore.
     fn awaits_restore(&self, state: &State) -> bool {
-        let is_own = |copy: &ClusterVolume| copy.name == self.volume && state.successor_of(copy) == Some(self.node);
+        let is_own =
+            |copy: &ClusterVolume| copy.name == self.volume && state.replacement_node_of(copy) == Some(self.node);
         state.lost_volumes().any(is_own)
             && state.nodes.get(&self.node).is_some_and(|node| !node.description.volumes.contains(&self.volume))
     }

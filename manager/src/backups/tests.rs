@@ -299,9 +299,9 @@ fn restore_on_another_node_rebinds_only_a_lost_copy_and_only_if_confirmed() {
     let binding = |number| crate::nodes::assignment::assignments(&world.state, node(number)).volumes["data"].clone();
     assert_eq!(binding(3).replaces, lost);
     assert_eq!(binding(1).abandoned, lost);
-    let set_aside = world.state.move_of("data", node(1)).unwrap();
-    assert_eq!(set_aside.phase, model::MovePhase::Cleaning);
-    assert!(set_aside.promotion.is_some());
+    let rename_outdated_copy = world.state.move_of("data", node(1)).unwrap();
+    assert_eq!(rename_outdated_copy.phase, model::MovePhase::Cleaning);
+    assert!(rename_outdated_copy.promotion.is_some());
 
     world.finish();
     after(&mut world, Duration::ZERO);

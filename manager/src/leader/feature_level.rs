@@ -22,9 +22,9 @@ pub async fn yield_to_earlier_release(store: &Store) {
         let raft = store.raft();
         let writes_format1 =
             |id: &u64| raft.feature_level_of(*id).is_some_and(|level| (1..FIRST_LEVEL).contains(&level));
-        let successors = Vec::from_iter(raft.members().iter().map(|member| member.raft_id).filter(writes_format1));
+        let candidates = Vec::from_iter(raft.members().iter().map(|member| member.raft_id).filter(writes_format1));
         if store.published().format() == FORMAT_1 {
-            raft.transfer_leadership(&successors).await;
+            raft.transfer_leadership(&candidates).await;
         }
     }
 }

@@ -55,12 +55,12 @@ fn pending_changes(state: &State, members: &[Member], own: u64) -> Vec<Membershi
     // Remove unreachable members first, which is always safe and may allow further removals. The leader is removed
     // last, after it has transferred leadership.
     leaving.sort_by_key(|member| (member.raft_id == own, member.is_reachable));
-    let successors: Vec<u64> =
+    let candidates: Vec<u64> =
         members.iter().filter(|member| member.is_voter && wanted(member)).map(|it| it.raft_id).collect();
     let leaving = leaving.into_iter().filter_map(|member| match member.raft_id == own {
         false => Some(MembershipChange::Remove(member.raft_id)),
         // The last voter is never removed, regardless of the state.
-        true => (!successors.is_empty()).then(|| MembershipChange::TransferLeadership(successors.clone())),
+        true => (!candidates.is_empty()).then(|| MembershipChange::TransferLeadership(candidates.clone())),
     });
     joining.chain(departed.map(|(node, _)| MembershipChange::ClearManager(node.id))).chain(leaving).collect()
 }

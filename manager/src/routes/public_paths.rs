@@ -74,7 +74,7 @@ fn check(before: &State, after: &State, services: &[&Service]) -> Result<(), App
 /// has either route.
 fn check_wildcards(services: &[&Service], serving: &Table<'_>, declared: &Table<'_>) -> Result<(), ApplyError> {
     let protected_wildcards = declared.values().filter(|(_, it)| it.host.starts_with("*.") && it.is_protected());
-    for (holder, wildcard) in protected_wildcards {
+    for (owner, wildcard) in protected_wildcards {
         let overriding = declared.values().filter(|(_, route)| takes_from_wildcard(declared, route, wildcard));
         for (taker, open) in overriding {
             let was_protected = serving.get(&wildcard.name()).is_some_and(|(_, old)| old.is_protected());
@@ -85,8 +85,8 @@ fn check_wildcards(services: &[&Service], serving: &Table<'_>, declared: &Table<
             }
 
             // A deployer must not learn the routes of other stacks.
-            let is_one_stack = holder.owning_stack() == taker.owning_stack();
-            let mut involved = services.iter().filter(|it| it.spec.name == holder.name || it.spec.name == taker.name);
+            let is_one_stack = owner.owning_stack() == taker.owning_stack();
+            let mut involved = services.iter().filter(|it| it.spec.name == owner.name || it.spec.name == taker.name);
             if involved.any(|it| is_one_stack || it.confined_to().is_none()) {
                 return Err(route_refusal(taker, open, wildcard));
             }
@@ -121,8 +121,8 @@ fn check_routes(
 
     for open in spec.routes.iter().filter(|route| is_open(route)) {
         let served = find_route(serving, &open.name());
-        let is_of_stack = |holder: &ServiceSpec| holder.owning_stack() == spec.owning_stack();
-        if let Some((_, old)) = served.filter(|(holder, it)| it.is_protected() && is_of_stack(holder)) {
+        let is_of_stack = |owner: &ServiceSpec| owner.owning_stack() == spec.owning_stack();
+        if let Some((_, old)) = served.filter(|(owner, it)| it.is_protected() && is_of_stack(owner)) {
             return Err(route_refusal(spec, open, old));
         }
 

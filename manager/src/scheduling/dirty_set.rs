@@ -223,7 +223,7 @@ impl DirtySet {
         }
 
         if has_left {
-            let waiting = after.services.values().filter(|service| super::renames::may_be_successor(service));
+            let waiting = after.services.values().filter(|service| super::renames::may_replace(service));
             self.services.extend(waiting.map(|service| service.id));
         }
     }

@@ -1,4 +1,4 @@
-//! Finds the service whose place a new one takes, as after a rename. The two must never run together (ADR 80).
+//! Finds the service that a new one replaces, as after a rename. The two must never run together (ADR 80).
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use crate::state::State;
 
 impl State {
     /// Returns whether the newest revision of `new` has yet to start, and claims something that `old` is giving up.
-    pub fn is_successor(&self, new: &Service, old: &Service) -> bool {
+    pub fn replaces(&self, new: &Service, old: &Service) -> bool {
         let is_same_stack = old.spec.owning_stack() == new.spec.owning_stack();
         let is_leaving = old.removing || old.retiring && is_same_stack;
-        if !is_leaving || !may_be_successor(new) || self.is_one_off(new) {
+        if !is_leaving || !may_replace(new) || self.is_one_off(new) {
             return false;
         }
 
@@ -28,19 +28,19 @@ impl State {
 
     /// Returns a service that must be gone before `service` starts.
     pub fn predecessor_of(&self, service: &Service) -> Option<&Service> {
-        if !may_be_successor(service) || claims(&service.spec).is_empty() {
+        if !may_replace(service) || claims(&service.spec).is_empty() {
             return None;
         }
-        self.services.values().find(|old| self.is_successor(service, old))
+        self.services.values().find(|old| self.replaces(service, old))
     }
 }
 
 /// Returns whether the service could be waiting for a predecessor.
-pub fn may_be_successor(service: &Service) -> bool {
+pub fn may_replace(service: &Service) -> bool {
     service.spec.is_swarm() && !service.has_started() && !service.removing && !service.retiring
 }
 
-/// Something that a service must not have together with its successor.
+/// Something that a service must not have together with its replacement.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim<'a> {
     /// A writable volume or host path.

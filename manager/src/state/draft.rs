@@ -101,7 +101,7 @@ impl Draft {
 
     /// Stores a changed node, and updates the standbys that it serves or stores.
     pub(crate) fn put_node(&mut self, node: Node) {
-        standbys::observe_holder(self, &node);
+        standbys::observe_standby_node(self, &node);
         standbys::observe_source(self, &node);
         self.events.insert(Event::Node(node.id));
         let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));

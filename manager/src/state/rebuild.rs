@@ -76,7 +76,7 @@ impl Rebuild {
         backup.map_or(Timestamp::NEVER, |backup| backup.at)
     }
 
-    pub(crate) fn has_successor(&self, node: NodeId) -> bool {
+    pub(crate) fn is_replacement(&self, node: NodeId) -> bool {
         self.places.iter().any(|place| place.successor == Some(node))
     }
 }
@@ -130,7 +130,7 @@ impl State {
     }
 
     /// Returns the node that has taken the place of a lost copy's node.
-    pub fn successor_of(&self, copy: &ClusterVolume) -> Option<NodeId> {
+    pub fn replacement_node_of(&self, copy: &ClusterVolume) -> Option<NodeId> {
         self.place_of(copy)?.successor
     }
 
@@ -179,7 +179,7 @@ impl State {
         let is_needed = |copy: &&ClusterVolume| match task.pinned_node.or(service.spec.placement.node) {
             Some(node) => self.place_of(copy).is_some_and(|place| {
                 // A node without a place may yet take this one, so it must not create an empty volume.
-                let may_take = !rebuild.has_successor(node) && self.backup_of_lost(copy).is_some();
+                let may_take = !rebuild.is_replacement(node) && self.backup_of_lost(copy).is_some();
                 (may_take || place.successor == Some(node)) && pinned_volumes(service, &place.node).contains(&copy.name)
             }),
             None => SlotVolume::of_task(service, task).any(|it| copy.users.contains(&it.user()) && it.matches(copy)),
@@ -190,7 +190,7 @@ impl State {
     /// Says what a lost copy waits for. Viewers read this, so it quotes no error.
     pub fn describe_lost(&self, copy: &ClusterVolume) -> String {
         let ClusterVolume { name, hostname, .. } = copy;
-        let successor = self.successor_of(copy).and_then(|id| self.nodes.get(&id));
+        let successor = self.replacement_node_of(copy).and_then(|id| self.nodes.get(&id));
         let holder = successor.filter(|node| node.description.volumes.contains(name));
         let holder =
             holder.or_else(|| self.nodes.values().find(|node| self.volumes.is_spare(name, node))).map(Node::name);

@@ -3,7 +3,7 @@
 use imbl::ordmap::DiffItem;
 use model::{Availability, Mount, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby};
 
-use crate::scheduling::scheduler::standby::check_holder;
+use crate::scheduling::scheduler::standby::check_standby_node;
 use crate::state::State;
 
 /// Returns the warnings for the standbys that a change of nodes has weakened (ADR 119).
@@ -13,7 +13,9 @@ pub fn of_nodes(before: &State, after: &State) -> Vec<String> {
     }
 
     let wanted = after.standbys.values().filter(|it| it.is_wanted());
-    wanted.filter_map(|it| cancelled_failover(before, after, it).or_else(|| lost_holder(before, after, it))).collect()
+    wanted
+        .filter_map(|it| cancelled_failover(before, after, it).or_else(|| lost_standby_node(before, after, it)))
+        .collect()
 }
 
 /// Warns if the source has left or was removed before its automatic failover began.
@@ -34,15 +36,15 @@ fn cancelled_failover(before: &State, after: &State, standby: &Standby) -> Optio
 }
 
 /// Warns if the last node that could hold a standby copy no longer can.
-fn lost_holder(before: &State, after: &State, standby: &Standby) -> Option<String> {
-    let has_holder = |state: &State| {
+fn lost_standby_node(before: &State, after: &State, standby: &Standby) -> Option<String> {
+    let has_standby_node = |state: &State| {
         // The volumes of a drained source take one of the suitable nodes.
         let is_drained = state.nodes.get(&standby.source).is_some_and(|it| it.spec.availability == Availability::Drain);
         let others = state.nodes.values().filter(|node| node.id != standby.source);
-        others.filter(|node| check_holder(state, standby, node).is_ok()).nth(usize::from(is_drained)).is_some()
+        others.filter(|node| check_standby_node(state, standby, node).is_ok()).nth(usize::from(is_drained)).is_some()
     };
 
-    (!has_holder(after) && has_holder(before)).then(|| {
+    (!has_standby_node(after) && has_standby_node(before)).then(|| {
         format!(
             "no node is left for the standby copy of volume {}, so it cannot fail over: add a node on which its \
              services can run, or make one active",

@@ -139,8 +139,8 @@ impl Iterator for BackupChunks {
         self.next += 1;
         let start = usize::try_from(index).unwrap_or(usize::MAX).saturating_mul(CHUNK_SIZE);
         let chunk = &self.state[start..self.state.len().min(start + CHUNK_SIZE)];
-        let place = RecordAad::BackupChunk { snapshot: self.nonce, index, last: self.next == count };
-        Some(self.cipher.encrypt(place, chunk).map(|encrypted| framed(&encrypted)).map_err(failed))
+        let aad = RecordAad::BackupChunk { snapshot: self.nonce, index, last: self.next == count };
+        Some(self.cipher.encrypt(aad, chunk).map(|encrypted| framed(&encrypted)).map_err(failed))
     }
 }
 
@@ -191,8 +191,8 @@ fn read_chunks(input: &mut impl Read, cipher: &ClusterCipher, snapshot: Snapshot
     let mut index = 0;
     while let Some(encrypted) = next {
         next = read_record(input)?;
-        let place = RecordAad::BackupChunk { snapshot, index, last: next.is_none() };
-        let opened = cipher.decrypt(place, &encrypted).map_err(|_| match next {
+        let aad = RecordAad::BackupChunk { snapshot, index, last: next.is_none() };
+        let opened = cipher.decrypt(aad, &encrypted).map_err(|_| match next {
             // A corrupt last chunk is indistinguishable from missing chunks after it.
             None => BackupError::Truncated,
             Some(_) => BackupError::Damaged(index),

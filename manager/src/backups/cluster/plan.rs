@@ -200,7 +200,7 @@ pub fn destinations<'a>(
     // Lower slots come first, because scaling down keeps them.
     all.sort_by_cached_key(|(group, node)| {
         let slot = group.iter().flat_map(|copy| &copy.users).map(|user| user.slot).min();
-        (node.is_none(), slot, group.iter().all(|copy| state.successor_of(copy).is_none()))
+        (node.is_none(), slot, group.iter().all(|copy| state.replacement_node_of(copy).is_none()))
     });
 
     let mut forecast = Forecast::new(state);
@@ -220,7 +220,7 @@ fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<Node
     let tasks = forecast.tasks(group);
     let state = &forecast.state;
 
-    let successor = state.successor_of(group.first()?);
+    let successor = state.replacement_node_of(group.first()?);
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
     let suitable = ready.filter(|node| group.iter().all(|copy| suits(state, copy, node)));
     let with_room = suitable.filter(|node| check_room(state, tasks.iter(), node).is_ok());
@@ -251,7 +251,7 @@ fn suits(state: &State, copy: &ClusterVolume, node: &Node) -> bool {
         return false;
     }
 
-    let belongs_here = |it: &ClusterVolume| state.successor_of(it) == Some(node.id);
+    let belongs_here = |it: &ClusterVolume| state.replacement_node_of(it) == Some(node.id);
     if copy.users.is_empty() {
         return belongs_here(copy);
     }

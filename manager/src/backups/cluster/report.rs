@@ -86,7 +86,7 @@ fn keeps_failing(state: &State, copy: &ClusterVolume) -> bool {
 }
 
 fn volume_status(state: &State, copy: &ClusterVolume, has_destination: bool) -> LostVolumeStatus {
-    let successor = state.successor_of(copy).and_then(|id| state.nodes.get(&id));
+    let successor = state.replacement_node_of(copy).and_then(|id| state.nodes.get(&id));
     let down = successor.filter(|node| !has_destination && node.state == NodeState::Down);
 
     let chosen = state.backup_of_lost(copy);

@@ -162,7 +162,7 @@ fn record_lost_copies(saved: &State, state: &mut State, plan: &mut Rebuild, unti
         }
 
         // The copies of an unfinished rebuild that no slot is bound to follow their place.
-        copy.node = saved.successor_of(&copy).filter(|_| copy.users.is_empty()).unwrap_or(copy.node);
+        copy.node = saved.replacement_node_of(&copy).filter(|_| copy.users.is_empty()).unwrap_or(copy.node);
         plan.volumes.insert((copy.name.clone(), copy.node), backup);
         state.volumes.insert(ClusterVolume { id: None, released_id: None, may_have_data: true, ..copy });
     }
@@ -197,7 +197,7 @@ fn unbound_volumes(saved: &State, node: &Node) -> BTreeSet<String> {
     names.extend(projects.flat_map(|service| pinned_volumes(service, node)));
     names.extend(node.description.project_backups.iter().map(|it| it.volume.clone()));
 
-    for copy in saved.lost_volumes().filter(|copy| saved.successor_of(copy) == Some(node.id)) {
+    for copy in saved.lost_volumes().filter(|copy| saved.replacement_node_of(copy) == Some(node.id)) {
         names.remove(&copy.name);
     }
     names.retain(|name| saved.volumes.get(name, node.id).or(saved.volumes.abandoned(name, node.id)).is_none());

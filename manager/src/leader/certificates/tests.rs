@@ -5,7 +5,7 @@ use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
 use super::advice::Answer;
 use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failed_removal, after_failure, after_success};
 use super::*;
-use crate::routes::certificates::x509::{CertificateError, check_successor, inspect};
+use crate::routes::certificates::x509::{CertificateError, check_replacement, inspect};
 use crate::rules::admit::admit;
 use crate::state::certificates::{AcmeAccount, AcmeOrder, AcmeSettings, DnsProvider, DnsRecord, DnsZone, Issued};
 use crate::state::{ApplyError, codec};
@@ -187,7 +187,7 @@ fn own_certificate_does_not_outlive_its_https_route() {
 fn expired_or_future_certificate_replaces_no_valid_one() {
     let day = |number| Timestamp(1).plus(DAY * number);
     let [expired, valid, future] = [10, 200, 400].map(|number| issue(HOST, day(number)).pair);
-    let check = |serving, next| check_successor(serving, next, HOST, day(201));
+    let check = |serving, next| check_replacement(serving, next, HOST, day(201));
 
     assert_eq!(check(Some(&valid), &expired), Err(CertificateError::NotCurrent));
     assert_eq!(check(Some(&valid), &future), Err(CertificateError::NotCurrent));

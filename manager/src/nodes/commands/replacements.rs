@@ -50,7 +50,7 @@ pub(crate) fn settle_places(draft: &mut Draft) {
 fn spare_nodes(state: &State) -> Vec<NodeId> {
     let Some(rebuild) = &state.backups.rebuild else { return Vec::new() };
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
-    let mut spare = Vec::from_iter(ready.filter(|node| !rebuild.has_successor(node.id)));
+    let mut spare = Vec::from_iter(ready.filter(|node| !rebuild.is_replacement(node.id)));
     spare.sort_by_key(|node| (node.spec.role != NodeRole::Manager, node.meta.created_at));
     spare.into_iter().map(|node| node.id).collect()
 }
@@ -59,7 +59,7 @@ fn spare_nodes(state: &State) -> Vec<NodeId> {
 fn replace_successor(draft: &mut Draft, mut down: Node) {
     let id = down.id;
     let Some(rebuild) = draft.state.backups.rebuild.clone() else { return };
-    if rebuild.awaited_nodes > 0 || !rebuild.has_successor(id) || !is_replaceable(draft, &down) {
+    if rebuild.awaited_nodes > 0 || !rebuild.is_replacement(id) || !is_replaceable(draft, &down) {
         return;
     }
 
@@ -88,7 +88,7 @@ fn is_replaceable(draft: &Draft, node: &Node) -> bool {
         // A restore moves the repository before the node reports the volume.
         || state.backups.all().any(|it| it.node == node.id && it.upkeep.is_inherited);
 
-    let blocks_restore = state.lost_volumes().any(|copy| state.successor_of(copy) == Some(node.id));
+    let blocks_restore = state.lost_volumes().any(|copy| state.replacement_node_of(copy) == Some(node.id));
     !has_data && (blocks_restore || state.tasks_on(node.id).next().is_none())
 }
 
@@ -168,7 +168,7 @@ fn share_vacant_places(draft: &mut Draft) {
 fn drop_second_copies(draft: &mut Draft, old: &Node, node: &Node) {
     let state = draft.state.clone();
     let mut own: BTreeMap<String, Vec<&ClusterVolume>> = BTreeMap::new();
-    for copy in state.lost_volumes().filter(|copy| state.successor_of(copy) == Some(node.id)) {
+    for copy in state.lost_volumes().filter(|copy| state.replacement_node_of(copy) == Some(node.id)) {
         own.entry(state.name_after_rebuild(copy, node)).or_default().push(copy);
     }
 
@@ -197,7 +197,7 @@ fn drop_second_copies(draft: &mut Draft, old: &Node, node: &Node) {
 
 fn take_place(draft: &mut Draft, old: &Node, mut node: Node) {
     // A server that has survived has newer data than any backup.
-    let is_first_place = !draft.state.backups.rebuild.iter().any(|it| it.has_successor(node.id));
+    let is_first_place = !draft.state.backups.rebuild.iter().any(|it| it.is_replacement(node.id));
     let is_present = |copy: &&ClusterVolume| {
         // A copy that is bound to another slot has only the name in common.
         let is_free = draft.state.volumes.get(&copy.name, node.id).is_none();
@@ -291,7 +291,7 @@ pub(super) fn replace_lost_copy(
     let is_replaced = |copy: &&ClusterVolume| {
         (is_backup_of(repository, copy) || state.backup_of_lost(copy).is_some_and(|it| it.id == repository.id))
             && state.name_after_rebuild(copy, node) == name
-            && (!copy.users.is_empty() || state.successor_of(copy).is_none_or(|it| it == node.id))
+            && (!copy.users.is_empty() || state.replacement_node_of(copy).is_none_or(|it| it == node.id))
     };
     let Some(lost) = state.lost_volumes().find(is_replaced) else { return Ok(()) };
 

@@ -127,7 +127,7 @@ pub(crate) fn rebuild_tasks(draft: &mut Draft, node: NodeId, held: &[HeldTask]) 
         let Some(service) = before.services.get(&task.service) else { continue };
         let same = by_id.get(&task.id).filter(|it| it.desired <= TaskState::Running || is_one_off(&before, service));
 
-        match same.copied().or_else(|| take_successor(task, &mut unknown)) {
+        match same.copied().or_else(|| take_replacement(task, &mut unknown)) {
             Some(held) => adopt_held_task(draft, task, held),
             None => settle_missing_task(draft, &before, task, &host, held),
         }
@@ -284,7 +284,7 @@ fn is_in_slot_of(state: &State, held: &HeldTask, task: &Task) -> bool {
 /// Removes and returns the task that replaced `task` on its node with the same spec. Claiming one gives a worker
 /// nothing that the backup does not. Volumes, fencing tokens, runs and the node's address blocks may have changed, so
 /// tasks that depend on them have none.
-fn take_successor<'a>(task: &Task, unknown: &mut BTreeMap<TaskId, &'a HeldTask>) -> Option<&'a HeldTask> {
+fn take_replacement<'a>(task: &Task, unknown: &mut BTreeMap<TaskId, &'a HeldTask>) -> Option<&'a HeldTask> {
     let uses_blocks = task.spec.network.attachments().iter().any(|on| !on.local && on.network != BRIDGE);
     if uses_blocks || !task.volumes.is_empty() || task.fencing_token.is_some() || task.run.is_some() {
         return None;

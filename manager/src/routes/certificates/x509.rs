@@ -67,7 +67,7 @@ pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp
 ///
 /// # Errors
 /// Fails like [`inspect`], or if only `serving` is within its validity period.
-pub fn check_successor(
+pub fn check_replacement(
     serving: Option<&KeyedCertificate>,
     next: &KeyedCertificate,
     host: &str,

@@ -43,7 +43,7 @@ pub fn settings(state: &State, volumes: &VolumeClaims, node: NodeId) -> Option<S
 /// Returns the group of the volume `name` on `node`, if it needs a standby.
 pub fn group(state: &State, name: &str, node: &Node) -> Option<Group> {
     let mut volumes = volume_move::group(state, name, node);
-    // A template can put a worker's hostname into a name, which becomes a path on the holder.
+    // A template can put a worker's hostname into a name, which becomes a path on the standby node.
     volumes.retain(|name, _| model::check_object_name("volume", name).is_ok());
     // The data of a stack that was removed and deployed again has only its released identity until a task starts.
     volumes.retain(|name, id| {
@@ -78,7 +78,7 @@ pub fn tasks<'a>(state: &'a State, standby: &Standby) -> Vec<&'a Task> {
     volume_move::tasks(state, &standby.volumes, &source(state, standby)).collect()
 }
 
-/// Returns what the holders prepare and check, so that the tasks could start there.
+/// Returns what the standby nodes prepare and check, so that the tasks could start there.
 pub fn needs(state: &State, standby: &Standby) -> TaskNeeds {
     let services = services(state, standby);
     let tasks = tasks(state, standby);
@@ -96,7 +96,7 @@ pub fn needs(state: &State, standby: &Standby) -> TaskNeeds {
 ///
 /// # Errors
 /// Returns the reason why they could not.
-pub fn check_holder(state: &State, standby: &Standby, holder: &Node) -> Result<(), String> {
+pub fn check_standby_node(state: &State, standby: &Standby, holder: &Node) -> Result<(), String> {
     check_target(state, &standby.volumes, &source(state, standby), holder)?;
 
     // A service may have no task at the moment, and its data must still stay on the nodes that it allows.
@@ -108,7 +108,7 @@ pub fn check_holder(state: &State, standby: &Standby, holder: &Node) -> Result<(
 ///
 /// # Errors
 /// Returns the reason why no node suits.
-pub fn choose_holder(state: &State, standby: &Standby) -> Result<NodeId, String> {
+pub fn choose_standby_node(state: &State, standby: &Standby) -> Result<NodeId, String> {
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for copy in state.standbys.values().flat_map(|it| &it.copies) {
         *counts.entry(copy.holder).or_default() += 1;
@@ -127,7 +127,7 @@ pub fn choose_holder(state: &State, standby: &Standby) -> Result<NodeId, String>
 
     let mut reasons = BTreeMap::new();
     for node in candidates {
-        let reason = match check_holder(state, standby, node) {
+        let reason = match check_standby_node(state, standby, node) {
             Ok(()) if count(node.id) < StandbyCopy::MAX_PER_NODE => return Ok(node.id),
             Ok(()) => format!("holds {} standby copies, which is the limit", StandbyCopy::MAX_PER_NODE),
             Err(reason) => reason,
@@ -166,7 +166,7 @@ pub fn promotable<'a>(state: &State, standby: &'a Standby) -> Result<&'a Standby
         }
 
         let missing = standby.volumes.keys().find(|name| !copy.report.volumes.contains(*name));
-        reasons.push(match (missing, check_holder(&without, standby, holder)) {
+        reasons.push(match (missing, check_standby_node(&without, standby, holder)) {
             (None, Ok(())) => return Ok(copy),
             (None, Err(reason)) => format!("the standby node {} is not suitable: {reason}", holder.name()),
             (Some(name), _) => format!("the standby copy on {} lacks the new volume {name}", holder.name()),

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::leader::certificates::plan::is_renewing;
 use crate::raft::store::now;
-use crate::routes::certificates::x509::check_successor;
+use crate::routes::certificates::x509::check_replacement;
 use crate::rules::apply::next_state;
 use crate::state::certificates::{CertificateChange, DnsZone};
 use crate::state::{Command, Entry, State};
@@ -93,7 +93,7 @@ pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<()
             }
 
             let serving = state.host_credentials(&route.host).certificate;
-            let check = |next| check_successor(serving.as_ref(), &next, &route.host, now());
+            let check = |next| check_replacement(serving.as_ref(), &next, &route.host, now());
             if let Err(error) = after.new_user_certificate(certificate, key).and_then(check) {
                 let advice =
                     if is_declared { "" } else { "; the route still serves, so give the new secrets other names" };

@@ -18,7 +18,7 @@ use crate::raft::store;
 use crate::scheduling::timing::{Timing, fencing_delay, longest_lease};
 use crate::state::State;
 
-/// How long the holder has to respond, in addition to the time that it may need to reconnect in a large cluster.
+/// How long the owner has to respond, in addition to the time that it may need to reconnect in a large cluster.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A machine's request for a node's session.
@@ -36,29 +36,29 @@ pub struct Applicant<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Admit,
-    /// The holder may still respond.
+    /// The owner may still respond.
     Wait,
     Reject,
 }
 
 /// The machine that holds a node.
-struct Holder {
+struct Owner {
     boot_id: u64,
     /// The queue of the machine's latest session, unless that session has yet to start.
     session: Option<mpsc::WeakSender<Result<ManagerMessage, Status>>>,
     responded_at: Option<Instant>,
     /// The latest time at which the node may have been given a lease.
     leased_at: Instant,
-    /// How long after `leased_at` the singletons of an earlier holder may keep running.
+    /// How long after `leased_at` the singletons of an earlier owner may keep running.
     lease_delay: Duration,
 }
 
-impl Holder {
+impl Owner {
     fn new(boot_id: u64, now: Instant) -> Self {
         Self { boot_id, session: None, responded_at: None, leased_at: now, lease_delay: Duration::ZERO }
     }
 
-    /// Decides about an applicant. `is_gone` says that the holder has disconnected, or has had enough time to respond.
+    /// Decides about an applicant. `is_gone` says that the owner has disconnected, or has had enough time to respond.
     fn judge(&self, applicant: &Applicant<'_>, is_gone: bool) -> Verdict {
         if applicant.is_local || applicant.description.boot_id == self.boot_id {
             Verdict::Admit
@@ -72,36 +72,36 @@ impl Holder {
     }
 }
 
-/// The holders of the nodes that have connected, and the Raft term for which they are valid.
+/// The owners of the nodes that have connected, and the Raft term for which they are valid.
 #[derive(Default)]
-pub struct Machines(Mutex<(u64, BTreeMap<NodeId, Holder>)>);
+pub struct Machines(Mutex<(u64, BTreeMap<NodeId, Owner>)>);
 
 impl Machines {
-    /// Makes the applicant the holder of its node, or challenges the current holder.
+    /// Makes the applicant the owner of its node, or challenges the current owner.
     pub fn admit(&self, state: &State, term: u64, applicant: &Applicant<'_>, now: Instant) -> Verdict {
-        let (known_term, holders) = &mut *self.0.lock();
+        let (known_term, owners) = &mut *self.0.lock();
         if term > *known_term {
             *known_term = term;
-            holders.clear();
+            owners.clear();
         }
 
         let boot_id = applicant.description.boot_id;
         let stored = state.nodes.get(&applicant.node);
         let stored_id = stored.map_or(boot_id, |node| node.description.boot_id);
-        let holder = holders.entry(applicant.node).or_insert_with(|| Holder::new(stored_id, now));
+        let owner = owners.entry(applicant.node).or_insert_with(|| Owner::new(stored_id, now));
 
-        let session = holder.session.as_ref().and_then(mpsc::WeakSender::upgrade);
-        let has_disconnected = holder.session.is_some() && session.is_none();
-        let is_down = holder.boot_id == stored_id && stored.is_none_or(|node| node.state != NodeState::Ready);
+        let session = owner.session.as_ref().and_then(mpsc::WeakSender::upgrade);
+        let has_disconnected = owner.session.is_some() && session.is_none();
+        let is_down = owner.boot_id == stored_id && stored.is_none_or(|node| node.state != NodeState::Ready);
         let is_late = now >= applicant.arrived_at + RESPONSE_TIMEOUT + Timing::of(state).reconnect_window;
-        let verdict = holder.judge(applicant, has_disconnected || is_down || is_late);
+        let verdict = owner.judge(applicant, has_disconnected || is_down || is_late);
 
         if verdict == Verdict::Admit {
-            if holder.boot_id != boot_id && !applicant.is_local {
-                holder.lease_delay = lease_delay(state, applicant.node);
+            if owner.boot_id != boot_id && !applicant.is_local {
+                owner.lease_delay = lease_delay(state, applicant.node);
             }
-            holder.boot_id = boot_id;
-            holder.session = None;
+            owner.boot_id = boot_id;
+            owner.session = None;
         } else if let Some(session) = session {
             // If the queue is full, the next call tries again.
             let _ = session.try_send(Ok(challenge(applicant.description)));
@@ -111,30 +111,30 @@ impl Machines {
 
     /// Records the session on which to challenge a machine. Returns `false` if it no longer holds the node.
     pub fn attach(&self, node: NodeId, boot_id: u64, session: &mpsc::Sender<Result<ManagerMessage, Status>>) -> bool {
-        self.with_holder(node, boot_id, |holder| holder.session = Some(session.downgrade())).is_some()
+        self.with_owner(node, boot_id, |owner| owner.session = Some(session.downgrade())).is_some()
     }
 
     /// Records that a machine has responded to a challenge.
     pub fn record_response(&self, node: NodeId, boot_id: u64, now: Instant) {
-        self.with_holder(node, boot_id, |holder| holder.responded_at = Some(now));
+        self.with_owner(node, boot_id, |owner| owner.responded_at = Some(now));
     }
 
     /// Records a lease for a machine. Returns `false` instead if another machine may be running the node's singletons.
     pub fn try_lease(&self, node: NodeId, boot_id: u64, now: Instant) -> bool {
-        let lease = |holder: &mut Holder| {
-            let is_safe = now.duration_since(holder.leased_at) >= holder.lease_delay;
+        let lease = |owner: &mut Owner| {
+            let is_safe = now.duration_since(owner.leased_at) >= owner.lease_delay;
             if is_safe {
-                holder.leased_at = now;
-                holder.lease_delay = Duration::ZERO;
+                owner.leased_at = now;
+                owner.lease_delay = Duration::ZERO;
             }
             is_safe
         };
-        self.with_holder(node, boot_id, lease).unwrap_or(false)
+        self.with_owner(node, boot_id, lease).unwrap_or(false)
     }
 
-    fn with_holder<T>(&self, node: NodeId, boot_id: u64, change: impl FnOnce(&mut Holder) -> T) -> Option<T> {
-        let (_, holders) = &mut *self.0.lock();
-        holders.get_mut(&node).filter(|holder| holder.boot_id == boot_id).map(change)
+    fn with_owner<T>(&self, node: NodeId, boot_id: u64, change: impl FnOnce(&mut Owner) -> T) -> Option<T> {
+        let (_, owners) = &mut *self.0.lock();
+        owners.get_mut(&node).filter(|owner| owner.boot_id == boot_id).map(change)
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct LeaderChannel {
 }
 
 /// Waits until a manager other than `leader` leads, and returns the error for the streams to the former one.
-async fn wait_for_successor(mut leadership: watch::Receiver<Leadership>, leader: String) -> Status {
+async fn wait_for_next_leader(mut leadership: watch::Receiver<Leadership>, leader: String) -> Status {
     let is_replaced = |now: &Leadership| match now {
         Leadership::Follower { leader: now } => now.as_ref().is_some_and(|now| *now != leader),
         Leadership::Leader { .. } | Leadership::Stopped { .. } => true,
@@ -42,7 +42,7 @@ impl AuthProxyLayer {
         leader: String,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
-        let mut replaced = Box::pin(wait_for_successor(self.shared.store.leadership(), leader.clone()));
+        let mut replaced = Box::pin(wait_for_next_leader(self.shared.store.leadership(), leader.clone()));
         let reply = tokio::select! {
             reply = self.forward(&leader, request) => reply.map_err(LeaderUnavailable::into_status)?,
             status = &mut replaced => return Err(status),
@@ -93,7 +93,7 @@ mod tests {
             (Leadership::Leader { term: 2 }, true),
         ] {
             let leadership = watch::Sender::new(now);
-            assert_eq!(wait_for_successor(leadership.subscribe(), "old".into()).now_or_never().is_some(), ends);
+            assert_eq!(wait_for_next_leader(leadership.subscribe(), "old".into()).now_or_never().is_some(), ends);
         }
     }
 }

@@ -61,7 +61,7 @@ fn claims_after(draft: &Draft, network: &Network, node: NodeId, reported: &[&Add
         if is_inside && own.len() < NODE_CLAIMS_MAX && claims.len() < NETWORK_CLAIMS_MAX && own.insert(report.address) {
             let is_member = |id: &NodeId| draft.state.nodes.get(id).is_some_and(|it| !draft.state.has_left(it));
             let lessee = network.block_owner(report.address).filter(is_member);
-            let status = match (address_holder(&draft.state, network, report.address, node), lessee) {
+            let status = match (address_owner(&draft.state, network, report.address, node), lessee) {
                 (Some(holder), _) => ReservationStatus::Taken(holder),
                 // The node that owns the address block allocates from it locally, so only that node knows
                 // whether the address is free.
@@ -76,7 +76,7 @@ fn claims_after(draft: &Draft, network: &Network, node: NodeId, reported: &[&Add
 
 /// Describes the service, task or container that uses `address`, as far as the managers know. Claims by `requester`
 /// are ignored.
-fn address_holder(state: &State, network: &Network, address: IpAddr, requester: NodeId) -> Option<String> {
+fn address_owner(state: &State, network: &Network, address: IpAddr, requester: NodeId) -> Option<String> {
     if network.spec.ipam.reserved().any(|reserved| reserved == address) {
         return Some("the network itself".into());
     }

@@ -9,13 +9,15 @@ use super::{Plan, dependencies, reaper, slots, update};
 use crate::scheduling::scheduler;
 use crate::state::{Command, State};
 
-/// Removes a retiring service once the stack no longer needs it, or once its successor needs its place.
+/// Removes a retiring service once the stack no longer needs it, or once its replacement is ready to start.
 pub fn reconcile(state: &State, service: &Service, plan: &mut Plan) {
     let Some(member) = service.spec.stack.as_ref().filter(|_| service.retiring) else { return };
 
-    let mut successors = state.services_of_stack(&member.stack).filter(|other| state.is_successor(other, service));
+    let mut replacements = state.services_of_stack(&member.stack).filter(|other| state.replaces(other, service));
     let wastes_room = || !state.has_serving_task(service) && takes_needed_room(state, service);
-    if is_replaced(state, service, &member.stack) || successors.any(|other| is_prepared(state, other)) || wastes_room()
+    if is_replaced(state, service, &member.stack)
+        || replacements.any(|other| is_prepared(state, other))
+        || wastes_room()
     {
         plan.commands.push(Command::WithdrawService { service: service.id, expected_version: service.meta.version });
     }

@@ -34,8 +34,8 @@ pub(super) fn observe_source(draft: &mut Draft, node: &Node) {
     }
 }
 
-/// Notes that a holder has come back, if it has. `node` must not be stored yet.
-pub(super) fn observe_holder(draft: &mut Draft, node: &Node) {
+/// Notes that a standby node has come back, if it has. `node` must not be stored yet.
+pub(super) fn observe_standby_node(draft: &mut Draft, node: &Node) {
     let Some(before) = draft.state.nodes.get(&node.id) else { return };
     let has_rebooted = before.description.boot_id != node.description.boot_id;
     let has_reconnected = before.state == NodeState::Down && node.state == NodeState::Ready;

@@ -111,14 +111,14 @@ pub(crate) fn follow_handovers(draft: &mut Draft, node: NodeId) -> Result<(), Ap
             put_move(draft, &restored.failed(format!("volume {} has already moved", volume.name)))?;
         }
         rebind(draft, &volume.name, volume.node, target, Some(id));
-        set_aside(draft, volume, target, Some(id))?;
+        rename_outdated_copy(draft, volume, target, Some(id))?;
     }
     Ok(())
 }
 
 /// Makes the node of `old` rename its files, which would keep a standby or a move from using that node. The data is
 /// on `target` now, in the generation of `id`.
-pub(super) fn set_aside(
+pub(super) fn rename_outdated_copy(
     draft: &mut Draft,
     old: &ClusterVolume,
     target: NodeId,

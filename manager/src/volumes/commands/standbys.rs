@@ -1,4 +1,4 @@
-//! Records standbys, the reports of their holders, and their part in moves (ADR 119).
+//! Records standbys, the reports of their standby nodes, and their part in moves (ADR 119).
 
 use std::time::Duration;
 
@@ -158,7 +158,7 @@ fn undo_promotion(draft: &mut Draft, mut standby: Standby, failed: &VolumeMove) 
 
     for copy in standby.copies.iter_mut().filter(|copy| copy.holder == failed.target) {
         if failed.promotion.is_some_and(|it| it.is_automatic) {
-            // The holder may have a damaged copy, which an operator can still promote.
+            // The standby node may have a damaged copy, which an operator can still promote.
             copy.report.obstacle = format!("the automatic failover was refused: {}", failed.error);
         } else {
             copy.report = StandbyReport { error: failed.error.clone(), ..StandbyReport::new(copy.report.id) };

@@ -10,7 +10,7 @@ use crate::state::State;
 
 /// How long a source may take to return after a power cut, or after the cluster had no quorum.
 const OUTAGE_GRACE: Duration = Duration::from_secs(600);
-/// How long a source may take to return after a holder that was cut off at the same time.
+/// How long a source may take to return after a standby node that was cut off at the same time.
 const RECONNECT_GRACE: Duration = Duration::from_secs(15);
 
 /// Returns the holder whose copy is to be promoted now. Returns `None` while leases expire, or no task needs the data.

@@ -16,11 +16,11 @@ use crate::scheduling::scheduler::volume_move::prepare;
 use crate::services::reconcile::Plan;
 use crate::state::{Command, IdSource, State};
 
-/// How long a holder may be unsuitable, as in a reboot, before another node starts a copy.
+/// How long a standby node may be unsuitable, as in a reboot, before another node starts a copy.
 const UNSUITABLE_GRACE: Duration = Duration::from_secs(60);
-/// How long a holder may report errors before another node starts a copy.
+/// How long a standby node may report errors before another node starts a copy.
 const ERROR_GRACE: Duration = Duration::from_secs(600);
-/// The most holders that try at a time. If all of them fail, the cause is probably on the source.
+/// The most standby nodes that try at a time. If all of them fail, the cause is probably on the source.
 const MAX_COPIES: usize = 3;
 /// How long a drain waits after a failed move. Each further failure doubles it, because a move may restart the tasks.
 const MOVE_RETRY: Duration = Duration::from_secs(10);
@@ -92,7 +92,7 @@ impl Round<'_> {
         placement::group(&self.state, name, source).filter(|group| group.volumes.keys().all(|name| is_free(name)))
     }
 
-    /// Creates the record for a volume's group. The next round chooses a holder.
+    /// Creates the record for a volume's group. The next round chooses a standby node.
     fn create(&mut self, volume: &ClusterVolume) -> Option<Standby> {
         let Group { volumes, services, settings } = self.uncovered_group(&volume.name, volume.node)?;
         let id = StandbyId::from_random(self.ids.next_id());
@@ -102,7 +102,7 @@ impl Round<'_> {
     /// Brings a record up to date, and returns the move that should start, if any.
     fn update(&mut self, standby: &mut Standby) -> Option<VolumeMove> {
         let state = &self.state;
-        // The last copy stays on record after its holder has left, so that `node rm` can refuse that node.
+        // The last copy stays on record after its standby node has left, so that `node rm` can refuse that node.
         let is_kept = |node: &Node| !state.has_left(node) || state.has_last_copy(standby, node.id);
         let kept = standby.copies.iter().filter(|copy| state.nodes.get(&copy.holder).is_some_and(is_kept));
         standby.copies = kept.cloned().collect();
@@ -173,7 +173,7 @@ impl Round<'_> {
             standby.problem = format!("the tasks stay on their drained node until the volumes can move: {reason}");
             None
         });
-        leaving.or_else(|| self.set_aside(standby))
+        leaving.or_else(|| self.rename_outdated_copy(standby))
     }
 
     /// Adds a holder if none works, and retires the others once one does. Returns what is wrong, if anything.
@@ -181,14 +181,14 @@ impl Round<'_> {
         let before = standby.clone();
         let latest = before.live_copies().map(|copy| copy.report.as_of).max().filter(|at| at.is_set());
         let mut problems = Vec::new();
-        let mut needs_holder = true;
+        let mut needs_node = true;
 
         for copy in standby.copies.iter_mut().filter(|copy| !copy.is_retired) {
             let Some(holder) = self.state.nodes.get(&copy.holder) else { continue };
-            let unsuitable = holder_problem(&self.state, &before, holder);
+            let unsuitable = standby_node_problem(&self.state, &before, holder);
             let is_overdue = is_overdue(copy, holder, unsuitable.is_some(), self.now, &mut self.timers);
 
-            needs_holder &= is_overdue;
+            needs_node &= is_overdue;
             copy.is_retired = is_overdue && unsuitable.is_some() && Some(copy.report.as_of) != latest;
             problems.extend(
                 unsuitable.map(|reason| format!("the standby node {} is not suitable: {reason}", holder.name())),
@@ -197,10 +197,10 @@ impl Round<'_> {
 
         if let Some(working) = standby.newest().filter(|copy| !copy.failing_since.is_set()).map(|copy| copy.holder) {
             standby.copies.iter_mut().for_each(|copy| copy.is_retired |= copy.holder != working);
-        } else if needs_holder && standby.live_copies().count() < MAX_COPIES {
-            match placement::choose_holder(&self.state, standby) {
+        } else if needs_node && standby.live_copies().count() < MAX_COPIES {
+            match placement::choose_standby_node(&self.state, standby) {
                 Ok(holder) => standby.copies.push(StandbyCopy::new(StandbyId::from_random(self.ids.next_id()), holder)),
-                // The holder's own error says more.
+                // The standby node's own error says more.
                 Err(_) if problems.is_empty() && standby.holder().is_some() => {}
                 Err(reason) => problems.push(format!("cannot place a standby copy: {reason}")),
             }
@@ -235,7 +235,7 @@ impl Round<'_> {
     }
 
     /// Makes a former source that has joined again as another node set its outdated copies aside.
-    fn set_aside(&mut self, standby: &Standby) -> Option<VolumeMove> {
+    fn rename_outdated_copy(&mut self, standby: &Standby) -> Option<VolumeMove> {
         let state = &self.state;
         standby.last_failover.as_ref()?;
         let members = state.nodes.values().filter(|node| !state.has_left(node));
@@ -249,9 +249,9 @@ impl Round<'_> {
 }
 
 /// Returns why `holder` is unsuitable. A move's target does not refresh its copy, so the move must make progress.
-fn holder_problem(state: &State, standby: &Standby, holder: &Node) -> Option<String> {
+fn standby_node_problem(state: &State, standby: &Standby, holder: &Node) -> Option<String> {
     let Some(moving) = state.move_of_standby(standby).filter(|it| it.target == holder.id) else {
-        return placement::check_holder(state, standby, holder).err();
+        return placement::check_standby_node(state, standby, holder).err();
     };
     let is_retrying = moving.report_of(holder).is_some_and(|it| it.outcome == MoveOutcome::Retrying);
     is_retrying.then(|| "the move to it was interrupted".into())
@@ -285,7 +285,7 @@ fn follow_data(state: &State, standby: &mut Standby) {
     match source {
         Some(source) => standby.source = source,
         None => {
-            // A holder sets a copy aside that is no longer assigned to it.
+            // A standby node sets a copy aside that is no longer assigned to it.
             standby.copies.retain(|copy| copy.is_retired);
             standby.services.clear();
         }
