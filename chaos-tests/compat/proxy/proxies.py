@@ -40,7 +40,7 @@ def traefik():
 
 
 def orca(binary):
-    """Configures `orca proxy` as the daemon does: see crates/model/src/proxy/control.rs."""
+    """Configures `orca proxy` as the daemon does: see crates/model/src/protocol/proxy/control.rs."""
     process = subprocess.Popen([binary, "proxy", os.getcwd(), os.getcwd()], stdout=subprocess.PIPE)
     greeting = process.stdout.readline()
     assert greeting == b"ready\n", greeting

@@ -10,7 +10,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("crates/docker-types/src/convert/human.rs", "constants of the callers"),
     ("crates/format1/src/model/duration.rs", "the digits of an integer"),
     ("crates/format1/src/template/printf.rs", "FLOAT_DIGITS_MAX"),
-    ("crates/model/src/duration.rs", "the digits of an integer"),
+    ("crates/model/src/syntax/duration.rs", "the digits of an integer"),
     ("crates/template/src/printf.rs", "FLOAT_DIGITS_MAX"),
     ("manager/src/state/nodes.rs", "OBJECT_ID_LEN"),
     ("tools/tidy/src/widths.rs", "examples that are not formatted"),

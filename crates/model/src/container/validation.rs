@@ -310,7 +310,7 @@ fn mounts(spec: &ContainerSpec) -> Result<()> {
             _ => Setting::MountTarget,
         };
         mount_target(setting, &mount.target, Some(&mount.source))?;
-        crate::scratch::validate(&mount.source)?;
+        super::scratch::validate(&mount.source)?;
     }
 
     spec.secrets.iter().filter_map(crate::SecretFile::variable).try_for_each(crate::variables::validate_name)?;

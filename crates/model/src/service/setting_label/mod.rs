@@ -9,10 +9,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
-use crate::volume_policy::POLICIES_MAX;
 use crate::{
-    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec,
-    StandbyPolicy, VolumeSettings,
+    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, POLICIES_MAX, RouteSpec, SHARED_VOLUME_LABEL, Schedule,
+    ServiceSpec, StandbyPolicy, VolumeSettings,
 };
 
 /// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.

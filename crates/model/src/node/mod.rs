@@ -1,5 +1,8 @@
 //! Objects of the replicated state. Each combines a spec with fields that Orca manages.
 
+mod condition;
+mod rootless;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,6 +14,8 @@ use crate::{
     NetworkSpec, NodeId, NodeSpec, PortSpec, RaftMember, Revision, RootCa, SecretId, SecretSpec, ServiceId,
     ServiceMode, ServiceSpec, SlotKey, StandaloneEndpoint, StorageStart, Timestamp, UpdateStatus, WireGuardEndpoint,
 };
+pub use condition::*;
+pub use rootless::Rootless;
 
 /// Metadata common to all objects in the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

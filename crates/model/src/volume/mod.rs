@@ -1,11 +1,27 @@
 //! The cluster's record of which node holds the data of each service slot (ADR 60).
 
+mod access;
+mod backup;
+mod coverage;
+mod driver;
+mod moves;
+mod policy;
+mod standby;
+mod standby_assignment;
+mod surviving_volume;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::volume_access::is_per_task;
-use crate::{
-    Mount, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
-};
+use crate::{Mount, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId};
+pub use access::*;
+pub use backup::*;
+pub use coverage::*;
+pub use driver::{LOCAL_DRIVER, PLUGIN_ADVICE, parse_volume_driver};
+pub use moves::*;
+pub use policy::*;
+pub use standby::*;
+pub use standby_assignment::*;
+pub use surviving_volume::*;
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
 /// affect placement, so a task may find it empty.

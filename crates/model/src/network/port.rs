@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::network::{PortRange, Protocol};
+use crate::{PortRange, Protocol};
 
 /// One container port and the place where it is published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

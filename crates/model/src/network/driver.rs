@@ -5,8 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint_options::is_valid_interface_name;
-use crate::logging::parse_go_bool;
+use crate::{is_valid_interface_name, parse_go_bool};
 
 const MTU: &str = "com.docker.network.driver.mtu";
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";

@@ -168,7 +168,7 @@ impl ServiceEndpoint {
 
     /// Returns the TCP ports of the service's containers to which the HTTP proxies connect.
     pub fn route_targets(&self) -> BTreeSet<u16> {
-        crate::route::targets(&self.routes)
+        crate::targets(&self.routes)
     }
 
     /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.

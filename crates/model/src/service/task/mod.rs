@@ -1,5 +1,8 @@
 //! Tasks. A task assigns one version of a service's spec to one slot on one node.
 
+mod counts;
+mod group;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,6 +12,8 @@ use crate::{
     Attachment, ContainerId, ContainerSpec, EndpointMode, ErrorText, Health, Meta, NetworkMode, NodeId, PortSpec,
     ServiceId, ServiceSpec, TaskId, Timestamp, VolumeClaims, VolumeId,
 };
+pub use counts::*;
+pub use group::{GROUP_MEMBER_LABEL, GroupMember, MemberRole, MemberStatuses, TaskGroup};
 
 /// The lifecycle state of a task. It only moves forward. The numbers are those of SwarmKit's `TaskState` and leave gaps
 /// for new states.

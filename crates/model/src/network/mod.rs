@@ -1,11 +1,29 @@
 //! Networks, attachments and published ports.
 
+mod address;
+mod address_reservation;
+mod dns;
+mod driver;
+mod endpoint_options;
+mod firewall;
+pub mod ipam;
+pub mod link_alias;
+mod mesh;
+pub mod port;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{IpSubnet, MacAddress, NetworkId, Timestamp};
+use crate::{NetworkId, Timestamp};
+pub use address::*;
+pub use address_reservation::*;
+pub use dns::*;
+pub use driver::*;
+pub use endpoint_options::*;
+pub use firewall::*;
+pub use mesh::*;
 
 /// The user-specified configuration of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,12 +1,40 @@
 //! The specs of services, secrets, configs and stacks.
 
+mod autoscale;
+mod diff;
+pub mod job_label;
+mod job_run;
+mod named_endpoint;
+pub mod one_off;
+mod placement;
+mod quarantine;
+mod revision;
+mod route;
+pub mod setting_label;
+mod slots;
+mod stack_label;
+mod task;
+mod traffic;
+mod update;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    ContainerSpec, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode, SecretData, UpdateConfig,
-};
+use crate::{ContainerSpec, MountSource, NetworkMode, NetworkSpec, PortSpec, PublishMode, SecretData};
+pub use autoscale::*;
+pub use diff::*;
+pub use job_run::*;
+pub use named_endpoint::{ENDPOINTS_ATTRIBUTE, EndpointPort, NamedEndpoint};
+pub use placement::*;
+pub use quarantine::Quarantine;
+pub use revision::*;
+pub use route::*;
+pub use slots::*;
+pub use stack_label::*;
+pub use task::*;
+pub use traffic::*;
+pub use update::*;
 
 /// Whether a service follows the rules of Compose or those of Swarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

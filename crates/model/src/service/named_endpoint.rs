@@ -170,7 +170,7 @@ fn check_name(name: &str, max_len: usize) -> Result<(), String> {
     if name.len() > max_len {
         return Err(format!("the name that starts with {name:.20} is longer than {max_len} characters"));
     }
-    if !crate::route::is_dns_name(&name.replace('_', "x")) || name != name.to_ascii_lowercase() {
+    if !crate::is_dns_name(&name.replace('_', "x")) || name != name.to_ascii_lowercase() {
         return Err(format!("{name:?} is not a DNS name in lower case"));
     }
     Ok(())

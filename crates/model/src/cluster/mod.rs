@@ -1,12 +1,24 @@
 //! Cluster membership and settings: node roles, availability, the cluster spec and the root CA.
 
+pub mod access;
+mod alert;
+mod api_user;
+mod audit;
+mod join_token;
+mod unlock_key;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::SecretData;
 use crate::proxy::ProxyPorts;
-use crate::{SecretData, UnlockKey};
+pub use alert::*;
+pub use api_user::*;
+pub use audit::*;
+pub use join_token::*;
+pub use unlock_key::*;
 
 /// The default TCP port on which nodes connect to each other, as in Docker Swarm.
 pub const CLUSTER_PORT: u16 = 2377;

@@ -340,7 +340,7 @@ impl SecurityOptions {
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "") => self.no_new_privileges = true,
             ("no-new-privileges", value) => {
-                self.no_new_privileges = crate::logging::parse_go_bool(value).ok_or(SecurityOptionError::Unknown)?;
+                self.no_new_privileges = crate::parse_go_bool(value).ok_or(SecurityOptionError::Unknown)?;
             }
             ("seccomp", "unconfined") => self.seccomp = SeccompProfile::Unconfined,
             ("seccomp", "builtin" | "default") => self.seccomp = SeccompProfile::Default,

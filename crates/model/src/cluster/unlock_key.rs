@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::join_token::{base36, from_base36};
+use crate::{base36, from_base36};
 
 /// The length of an unlock or backup key in bytes.
 pub const UNLOCK_KEY_LEN: usize = 32;

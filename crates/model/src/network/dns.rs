@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::endpoint_options::is_valid_interface_name;
+use crate::is_valid_interface_name;
 
 /// Overrides of the host's resolv.conf(5). An empty list keeps the host's setting.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::POLICIES_MAX;
-use crate::volume_access::{data_volumes, is_per_task};
-use crate::{MountSource, ServiceSpec, VolumeSpec};
+use crate::{MountSource, ServiceSpec, VolumeSpec, data_volumes, is_per_task};
 
 impl ServiceSpec {
     /// Validates the policies, and checks that they suit their volumes.

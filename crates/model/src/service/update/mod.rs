@@ -1,11 +1,15 @@
 //! The configuration and status of rolling updates.
 
+mod availability;
+mod canary;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::string_enum;
 use crate::{ErrorText, Timestamp};
+pub use canary::*;
 
 /// The settings of a rolling update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

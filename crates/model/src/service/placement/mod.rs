@@ -1,11 +1,14 @@
 //! Placement constraints and preferences.
 
+mod anti_affinity;
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Availability, Node, NodeId};
+pub use anti_affinity::*;
 
 /// The rules that determine on which nodes a service's tasks may run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

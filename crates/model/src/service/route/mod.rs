@@ -1,6 +1,7 @@
 //! The HTTP routes of a service (`x-orca-routes`).
 
 mod backend_ca;
+mod certificate;
 mod edge;
 mod options;
 mod parse;
@@ -20,6 +21,7 @@ use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
 pub use backend_ca::BackendCa;
+pub use certificate::*;
 pub use edge::EdgeSettings;
 pub use options::{AuthCheck, ForwardAuth, RequestRate, RouteOptions};
 pub use state::{Maintenance, RouteState, TlsChecks, TlsTarget};

@@ -1,5 +1,25 @@
 //! Container specs: the part of a service spec that an agent executes.
 
+pub mod api_socket;
+pub mod capability;
+pub mod cgroup;
+pub mod compose_label;
+pub mod confinement;
+mod device;
+mod health;
+mod logging;
+mod mount;
+mod probe;
+mod resources;
+mod scratch;
+mod security;
+mod setting;
+pub mod start_failure;
+mod templating;
+pub mod user;
+mod validation;
+pub mod variables;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,10 +27,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::changed_keys::{ComposeKey, changed_keys, compose_keys};
-use crate::{
-    CgroupnsMode, ConfigId, Device, DeviceRequest, DnsConfig, Healthcheck, IpcMode, LogConfig, Mount, NameServer,
-    NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode, UsernsMode,
-};
+use crate::{ConfigId, DnsConfig, NameServer, SecretId};
+pub use device::*;
+pub use health::*;
+pub use logging::*;
+pub use mount::*;
+pub use probe::*;
+pub use resources::*;
+pub use security::*;
+pub use setting::*;
+pub use templating::*;
+pub use validation::{ULIMITS, mount_target_violation};
 
 /// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
