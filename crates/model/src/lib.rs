@@ -1,22 +1,16 @@
 //! Orca's data model: ids, specs, objects, states and validation rules. Pure: no I/O, no clock, no randomness.
 //!
-//! - specs that users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
-//! - objects in the store: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
-//! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
-//! - [`api_socket`]: the mounts that give a container access to the API
-//! - [`cgroup`]: the cgroup hierarchies of a host
-//! - [`event`]: events and their filters
-//! - [`file_tree`]: the bind-mounted files and directories that a stack stores as secrets
-//! - [`grants`]: what the deployers of a stack may use
-//! - [`ipam`]: requests to create a network, and the choice of its subnets
-//! - [`proxy`]: the protocol between the agent and the HTTP proxy
-//! - [`setting_label`]: the labels that set routes, schedules, canaries and volume policies
-//! - [`shim`]: the protocol between the agent and a shim
-//! - [`start_failure`]: the exit codes of a container that failed to start
-//! - [`user`]: resolution of user and group names to ids
-//! - [`variables`]: environment variables from secrets, and `$(NAME)` references
-//! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
-//!   [`filter`], [`signal`], [`path`], [`port`], [`capability`], [`dockerignore`]
+//! The root exports everything. The source is grouped by noun, and each group uses only those before it:
+//!
+//! - `syntax`: text formats that several crates parse, such as [`duration`], [`size`], [`glob`] and [`filter`]
+//! - `network`: [`NetworkSpec`], [`Network`], addresses, [`port`]s, DNS settings and [`ipam`]
+//! - `container`: [`ContainerSpec`] and its validation, mounts, probes, logging and [`variables`]
+//! - `volume`: [`ClusterVolume`], backups, standby copies and moves
+//! - `node`: [`Node`] and its conditions
+//! - `service`: [`ServiceSpec`], [`Service`], [`Task`], routes, updates, placement and [`setting_label`]s
+//! - `stack`: [`Stack`], its releases, its [`file_tree`] and its [`grants`]
+//! - `cluster`: [`Cluster`], users and their [`access`], tokens and alerts
+//! - `protocol`: [`Assignments`] for agents, the protocols of the [`shim`] and the [`proxy`], and [`event`]s
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -26,6 +20,7 @@ mod cluster;
 mod container;
 mod error_text;
 mod id;
+mod meta;
 mod network;
 mod node;
 mod protocol;
@@ -40,6 +35,7 @@ pub use cluster::*;
 pub use container::*;
 pub use error_text::*;
 pub use id::*;
+pub use meta::*;
 pub use network::*;
 pub use node::*;
 pub use protocol::*;

@@ -1,4 +1,4 @@
-//! Cluster membership and settings: node roles, availability, the cluster spec and the root CA.
+//! The cluster: its settings, its root CA, its users and its alerts.
 
 pub mod access;
 mod alert;
@@ -10,10 +10,7 @@ mod unlock_key;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::SecretData;
-use crate::proxy::ProxyPorts;
+use crate::{AddressPool, ClusterId, Firewall, MESH_PORT, Meta, NodeId, NodeRole, ProxyPorts, SecretData, Timestamp};
 pub use alert::*;
 pub use api_user::*;
 pub use audit::*;
@@ -22,92 +19,6 @@ pub use unlock_key::*;
 
 /// The default TCP port on which nodes connect to each other, as in Docker Swarm.
 pub const CLUSTER_PORT: u16 = 2377;
-
-/// The role of a node in its cluster.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeRole {
-    /// The node runs tasks.
-    #[default]
-    Worker,
-    /// The node runs tasks and also stores the cluster's desired state.
-    Manager,
-}
-
-/// The scheduling availability of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Availability {
-    /// The node accepts new tasks.
-    #[default]
-    Active,
-    /// The node keeps its existing tasks but accepts no new ones.
-    Pause,
-    /// The node's tasks are rescheduled to other nodes.
-    Drain,
-}
-
-/// The error returned for a string that matches no variant of an enum.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value {text:?}: expected {expected}")]
-pub struct ParseEnumError {
-    pub(crate) text: String,
-    pub(crate) expected: &'static str,
-}
-
-macro_rules! string_enum {
-    ($name:ident, $expected:literal, $($variant:ident = $word:literal),+) => {
-        impl $name {
-            /// Returns the name used in flags and output.
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $word,)+
-                }
-            }
-        }
-
-        impl std::fmt::Display for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.pad(self.as_str())
-            }
-        }
-
-        impl std::str::FromStr for $name {
-            type Err = $crate::ParseEnumError;
-
-            fn from_str(text: &str) -> Result<Self, $crate::ParseEnumError> {
-                match text {
-                    $($word => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseEnumError { text: text.chars().take(40).collect(), expected: $expected }),
-                }
-            }
-        }
-    };
-}
-
-pub(crate) use string_enum;
-
-string_enum!(NodeRole, "worker or manager", Worker = "worker", Manager = "manager");
-string_enum!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
-
-/// The user-configurable settings of a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeSpec {
-    /// A name that Engine API clients set and read back. Orca identifies a node by its ID or hostname.
-    pub name: String,
-    pub role: NodeRole,
-    pub availability: Availability,
-    pub labels: BTreeMap<String, String>,
-}
-
-/// A manager's identity in the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftMember {
-    /// The manager's Raft id.
-    pub raft: u64,
-    /// The manager's listen address, as `HOST:PORT`.
-    pub address: String,
-}
 
 /// The user-configurable settings of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,5 +113,64 @@ impl RootCa {
             NodeRole::Worker => &self.worker_secret,
             NodeRole::Manager => &self.manager_secret,
         }
+    }
+}
+
+/// The cluster-wide settings and state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cluster {
+    pub id: ClusterId,
+    pub meta: Meta,
+    /// The pools from which subnets are allocated.
+    pub address_pools: Vec<AddressPool>,
+    /// The user-configurable settings.
+    pub spec: ClusterSpec,
+    /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
+    pub identity: Option<RootCa>,
+    /// The nodes that were removed from the cluster, each with the time by which all its certificates will have
+    /// expired. Entries for lost managers are kept forever.
+    pub removed: BTreeMap<NodeId, Timestamp>,
+    /// The UDP port on which nodes listen for mesh traffic.
+    pub data_path_port: u16,
+    /// The feature level: the version of the Raft log format that all managers support. It never decreases.
+    pub level: u32,
+    /// The firewall rules for published ports.
+    pub firewall: Firewall,
+    /// The durations of leases that were granted before the heartbeat period was shortened. Each key is the time until
+    /// which a node may still hold a lease of that duration.
+    pub outstanding_leases: BTreeMap<Timestamp, Duration>,
+    /// The time by which all certificates that were issued before the validity period was shortened will have expired.
+    pub certificates_expire_by: Timestamp,
+}
+
+impl Cluster {
+    /// Creates a single-node cluster that other nodes cannot join yet.
+    pub fn new(id: ClusterId, meta: Meta, address_pools: Vec<AddressPool>) -> Self {
+        let (spec, removed, outstanding_leases, certificates_expire_by) = Default::default();
+        let identity = None;
+        let data_path_port = MESH_PORT;
+        let level = 0;
+        let firewall = Firewall::default();
+
+        Self {
+            id,
+            meta,
+            address_pools,
+            spec,
+            identity,
+            removed,
+            data_path_port,
+            level,
+            firewall,
+            outstanding_leases,
+            certificates_expire_by,
+        }
+    }
+
+    /// Returns the longest lease that a node may still hold at `now`.
+    pub fn longest_lease(&self, now: Timestamp) -> Duration {
+        let outstanding_leases =
+            self.outstanding_leases.iter().filter(|(until, _)| **until > now).map(|(_, lease)| *lease);
+        outstanding_leases.fold(self.spec.heartbeat, Duration::max)
     }
 }

@@ -248,12 +248,6 @@ pub struct AttachConfig {
 }
 
 impl AttachConfig {
-    /// Returns the initial size of the terminal, if the client gave a valid one.
-    pub fn terminal_size(&self) -> Option<crate::shim::TerminalSize> {
-        let cells = |count: u32| u16::try_from(count).ok().filter(|count| *count > 0);
-        Some(crate::shim::TerminalSize { rows: cells(self.rows)?, cols: cells(self.columns)? })
-    }
-
     /// Returns whether the container's stdin is closed when an attached client disconnects (Docker's `StdinOnce`). With
     /// a TTY it stays open, so that the user can reattach.
     pub fn stdin_once(&self, spec: &ContainerSpec) -> bool {

@@ -8,7 +8,7 @@ use serde_json::json;
 use template::{Budget, FunctionMode, MissingField, Template, Value};
 
 use crate::confinement::CONFINED_LABEL;
-use crate::{ContainerSpec, MountSource, ServiceEndpoint, Task};
+use crate::{ContainerSpec, MountSource};
 
 /// The maximum total size in bytes of the labels that are inserted into one spec. Further placeholders stay unchanged.
 const INSERTED_LABELS_MAX: usize = 1 << 20;
@@ -76,24 +76,6 @@ pub struct TemplateContext {
 impl TemplateContext {
     /// The maximum total size in bytes of a container's rendered secrets, and of its rendered configs.
     pub const RENDERED_MAX: usize = 4 << 20;
-
-    /// Creates the context for a task of `service` on the node with this hostname and CPU architecture.
-    pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str, architecture: &str) -> Self {
-        Self {
-            node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
-            node_hostname: hostname.to_owned(),
-            node_architecture: architecture.to_owned(),
-            service_id: task.service.to_string(),
-            service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
-            service_labels: service.map(|service| service.labels_for(task.spec_version).clone()).unwrap_or_default(),
-            task_id: task.id.to_string(),
-            task_name: task.name.clone(),
-            task_slot: task
-                .pinned_node
-                .filter(|_| task.slot == 0)
-                .map_or_else(|| task.slot.to_string(), |node| node.to_string()),
-        }
-    }
 
     /// Returns the labels with which Docker identifies the container of a swarm task.
     pub fn swarm_labels(&self) -> [(String, String); 6] {

@@ -212,6 +212,14 @@ impl<'de> Deserialize<'de> for MacAddress {
     }
 }
 
+/// An address range that is divided into subnets of equal size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressPool {
+    pub base: IpSubnet,
+    /// The prefix length of each subnet.
+    pub prefix: u8,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

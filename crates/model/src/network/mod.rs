@@ -16,7 +16,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NetworkId, Timestamp};
+use crate::{Meta, NetworkId, NodeId, Timestamp};
 pub use address::*;
 pub use address_reservation::*;
 pub use dns::*;
@@ -378,5 +378,26 @@ impl std::fmt::Display for Protocol {
             Self::Udp => "udp",
             Self::Sctp => "sctp",
         })
+    }
+}
+
+/// A cluster network in the store: its spec and its allocated addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Network {
+    pub id: NetworkId,
+    pub meta: Meta,
+    pub spec: NetworkSpec,
+    /// The allocated subnets. They do not overlap those of any other network.
+    pub subnets: Vec<IpSubnet>,
+    /// The address blocks from which each node may allocate container addresses.
+    pub leases: BTreeMap<NodeId, Vec<IpSubnet>>,
+    /// Claims for single addresses outside the claiming node's blocks, in request order.
+    pub claims: Vec<AddressClaim>,
+}
+
+impl Network {
+    /// Returns the node whose address blocks contain `address`.
+    pub fn block_owner(&self, address: std::net::IpAddr) -> Option<NodeId> {
+        self.leases.iter().find(|(_, blocks)| blocks.iter().any(|block| block.contains(address))).map(|(node, _)| *node)
     }
 }

@@ -1,229 +1,16 @@
-//! Objects of the replicated state. Each combines a spec with fields that Orca manages.
+//! Nodes: their roles and settings, and what they report to the managers.
 
 mod condition;
-mod rootless;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddressClaim, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet, MESH_PORT, Need, NetworkId,
-    NetworkSpec, NodeId, NodeSpec, PortSpec, RaftMember, Revision, RootCa, SecretId, SecretSpec, ServiceId,
-    ServiceMode, ServiceSpec, SlotKey, StandaloneEndpoint, StorageStart, Timestamp, UpdateStatus, WireGuardEndpoint,
+    AddressClaim, IpSubnet, Meta, MoveReport, NodeId, ServiceId, StandaloneEndpoint, VolumeMove, WireGuardEndpoint,
+    string_enum,
 };
 pub use condition::*;
-pub use rootless::Rootless;
-
-/// Metadata common to all objects in the store.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Meta {
-    /// The state version at which the object last changed.
-    pub version: u64,
-    pub created_at: Timestamp,
-    pub updated_at: Timestamp,
-}
-
-/// The cluster-wide settings and state.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cluster {
-    pub id: ClusterId,
-    pub meta: Meta,
-    /// The pools from which subnets are allocated.
-    pub address_pools: Vec<AddressPool>,
-    /// The user-configurable settings.
-    pub spec: ClusterSpec,
-    /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
-    pub identity: Option<RootCa>,
-    /// The nodes that were removed from the cluster, each with the time by which all its certificates will have
-    /// expired. Entries for lost managers are kept forever.
-    pub removed: BTreeMap<NodeId, Timestamp>,
-    /// The UDP port on which nodes listen for mesh traffic.
-    pub data_path_port: u16,
-    /// The feature level: the version of the Raft log format that all managers support. It never decreases.
-    pub level: u32,
-    /// The firewall rules for published ports.
-    pub firewall: Firewall,
-    /// The durations of leases that were granted before the heartbeat period was shortened. Each key is the time until
-    /// which a node may still hold a lease of that duration.
-    pub outstanding_leases: BTreeMap<Timestamp, Duration>,
-    /// The time by which all certificates that were issued before the validity period was shortened will have expired.
-    pub certificates_expire_by: Timestamp,
-}
-
-/// An address range that is divided into subnets of equal size.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AddressPool {
-    pub base: IpSubnet,
-    /// The prefix length of each subnet.
-    pub prefix: u8,
-}
-
-/// A service in the store: its spec and the state that Orca manages.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Service {
-    pub id: ServiceId,
-    pub meta: Meta,
-    /// The target: the newest revision, with the settings that belong to the service.
-    pub spec: ServiceSpec,
-    /// The number of the target. A change that replaces no container amends the target, and keeps its number.
-    pub spec_version: u64,
-    /// The number of the stable revision, while the target has yet to succeed.
-    pub stable: Option<u64>,
-    /// The other revisions, for as long as `stable`, `started_on` or a task refers to them.
-    pub revisions: Vec<Revision>,
-    /// What the target waits for before it starts.
-    pub needs: BTreeMap<ServiceId, Need>,
-    /// The slots on whose exclusive storage a revision other than the stable one may have started.
-    pub started_on: BTreeMap<SlotKey, StorageStart>,
-    /// Whether no revision of this swarm service has succeeded yet.
-    pub is_new: bool,
-    /// When `spec_version` last changed. It grows even in a rollback, so only a restore can take it back.
-    pub revised_at: crate::Timestamp,
-    /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
-    pub volumes_since: u64,
-    /// The oldest revision whose replicas have reported an anonymous volume, until one without any has succeeded. Only
-    /// the nodes know which volumes an image declares. Not recorded in a Compose project.
-    pub anonymous_volume_since: Option<u64>,
-    /// The runs of a scheduled job.
-    pub runs: crate::JobRuns,
-    /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
-    /// the service itself.
-    pub removing: bool,
-    /// Whether the service has left its stack, and runs only until the stack's release has succeeded.
-    pub retiring: bool,
-    /// The routes and ports of its revisions that another service of the stack has now.
-    pub yielded: crate::Traffic,
-    /// Set while the service's routes show the maintenance page. It is not in the spec, so that deployments keep it.
-    pub maintenance: Option<crate::Maintenance>,
-    /// The hosts that the stack has had ever since an admin declared them, unless `spec` is that declaration. They
-    /// need no grant. See [`crate::RouteState::ungranted_hosts`].
-    pub inherited_hosts: BTreeSet<String>,
-    /// Whether new tasks are only prepared, and wait for a user to start them.
-    pub create_only: bool,
-    /// The VIPs and ports allocated to the service.
-    pub endpoint: Endpoint,
-    /// The spec before the last change that succeeded. See [`Self::previous_spec`].
-    pub previous: Option<Box<ServiceSpec>>,
-    /// The spec before the latest update, if a rollback would not restore it. See [`Self::former_spec`].
-    pub former: Option<Box<ServiceSpec>>,
-    /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
-    pub started_version: u64,
-    /// The status of the current or most recent rolling update.
-    pub update: Option<UpdateStatus>,
-    /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
-    /// improves the balance.
-    pub rebalances: bool,
-    /// For a confined service, a copy of its stack's [node grant](crate::grants::Grants::nodes).
-    pub granted_nodes: Vec<crate::Constraint>,
-    /// Set if the leader has crashed repeatedly on this spec.
-    pub quarantine: Option<crate::Quarantine>,
-    pub slots: crate::SlotHistory,
-    pub scaling: crate::Scaling,
-}
-
-impl Service {
-    /// Creates a service at spec version 1.
-    pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, create_only: bool) -> Self {
-        Self {
-            id,
-            meta,
-            is_new: spec.is_swarm() && !spec.mode.is_job() && !spec.is_derived(),
-            spec,
-            spec_version: 1,
-            stable: None,
-            revisions: Vec::new(),
-            needs: BTreeMap::new(),
-            started_on: BTreeMap::new(),
-            revised_at: meta.created_at,
-            volumes_since: 0,
-            anonymous_volume_since: None,
-            runs: crate::JobRuns::default(),
-            removing: false,
-            retiring: false,
-            yielded: crate::Traffic::default(),
-            maintenance: None,
-            inherited_hosts: BTreeSet::new(),
-            create_only,
-            endpoint: Endpoint::default(),
-            previous: None,
-            former: None,
-            started_version: 0,
-            update: None,
-            rebalances: false,
-            granted_nodes: Vec::new(),
-            quarantine: None,
-            slots: crate::SlotHistory::default(),
-            scaling: crate::Scaling::default(),
-        }
-    }
-
-    /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.
-    pub fn has_slot(&self, slot: u32) -> bool {
-        self.spec.mode.slots().is_none_or(|replicas| self.slots.contains(replicas, slot))
-    }
-
-    /// Returns whether the service should have containers: it is neither scaled to zero nor being removed.
-    pub fn wants_containers(&self) -> bool {
-        self.spec.mode != ServiceMode::Replicated { replicas: 0 } && !self.removing
-    }
-}
-
-/// The VIPs and ports that the allocator assigned to a service.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Endpoint {
-    /// One VIP per network and address family, for the service and for each named endpoint that needs one.
-    pub vips: Vec<Vip>,
-    /// The ports from the spec, each with its published port assigned.
-    pub ports: Vec<PortSpec>,
-}
-
-/// A service's virtual IP (VIP) on a network.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Vip {
-    pub network: NetworkId,
-    /// An address in the network's subnet.
-    pub address: IpAddr,
-    /// The [key](crate::NamedEndpoint::vip_key) of a named endpoint, or `None` for the service's own VIP.
-    pub key: Option<String>,
-}
-
-impl Vip {
-    /// Returns whether two services cannot have these VIPs. Only endpoints with the same key share an address.
-    pub fn conflicts_with(&self, other: &Self) -> bool {
-        self.address == other.address && (self.key.is_none() || self.key != other.key)
-    }
-}
-
-impl Endpoint {
-    /// Returns the VIPs to which the service's own name resolves.
-    pub fn own_vips(&self) -> impl Iterator<Item = &Vip> {
-        self.vips.iter().filter(|vip| vip.key.is_none())
-    }
-}
-
-/// A cluster network in the store: its spec and its allocated addresses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Network {
-    pub id: NetworkId,
-    pub meta: Meta,
-    pub spec: NetworkSpec,
-    /// The allocated subnets. They do not overlap those of any other network.
-    pub subnets: Vec<IpSubnet>,
-    /// The address blocks from which each node may allocate container addresses.
-    pub leases: BTreeMap<NodeId, Vec<IpSubnet>>,
-    /// Claims for single addresses outside the claiming node's blocks, in request order.
-    pub claims: Vec<AddressClaim>,
-}
-
-impl Network {
-    /// Returns the node whose address blocks contain `address`.
-    pub fn block_owner(&self, address: std::net::IpAddr) -> Option<NodeId> {
-        self.leases.iter().find(|(_, blocks)| blocks.iter().any(|block| block.contains(address))).map(|(node, _)| *node)
-    }
-}
 
 /// A cluster node in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -318,7 +105,7 @@ pub struct NodeDescription {
     pub project_mounts: Vec<crate::ProjectMount>,
     /// The services that cannot publish a port on the node, each with the reason.
     pub port_conflicts: BTreeMap<crate::ServiceId, String>,
-    pub proxy: crate::proxy::ProxyStatus,
+    pub proxy: ProxyStatus,
     /// The node's progress in the volume moves that it works on.
     pub move_reports: Vec<crate::MoveReport>,
     /// The state of the standby copies that the node holds. The managers store it with the standbys, not with the node.
@@ -369,28 +156,6 @@ pub enum NodeState {
     Down,
 }
 
-/// A secret in the store.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Secret {
-    pub id: SecretId,
-    pub meta: Meta,
-    pub spec: SecretSpec,
-    /// Whether a newer secret has taken over the name. A superseded secret is kept for the containers that were created
-    /// with it.
-    pub superseded: bool,
-}
-
-/// A config in the store.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
-    pub id: ConfigId,
-    pub meta: Meta,
-    pub spec: ConfigSpec,
-    /// Whether a newer config has taken over the name. A superseded config is kept for the containers that were created
-    /// with it.
-    pub superseded: bool,
-}
-
 impl Node {
     /// The node label that makes a worker terminate TLS if its value is `true`.
     pub const TERMINATE_TLS_LABEL: &str = "io.orca.terminate-tls";
@@ -437,34 +202,82 @@ impl Node {
     }
 }
 
-impl Cluster {
-    /// Creates a single-node cluster that other nodes cannot join yet.
-    pub fn new(id: ClusterId, meta: Meta, address_pools: Vec<AddressPool>) -> Self {
-        let (spec, removed, outstanding_leases, certificates_expire_by) = Default::default();
-        let identity = None;
-        let data_path_port = MESH_PORT;
-        let level = 0;
-        let firewall = Firewall::default();
+/// The role of a node in its cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeRole {
+    /// The node runs tasks.
+    #[default]
+    Worker,
+    /// The node runs tasks and also stores the cluster's desired state.
+    Manager,
+}
 
-        Self {
-            id,
-            meta,
-            address_pools,
-            spec,
-            identity,
-            removed,
-            data_path_port,
-            level,
-            firewall,
-            outstanding_leases,
-            certificates_expire_by,
-        }
+/// The scheduling availability of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Availability {
+    /// The node accepts new tasks.
+    #[default]
+    Active,
+    /// The node keeps its existing tasks but accepts no new ones.
+    Pause,
+    /// The node's tasks are rescheduled to other nodes.
+    Drain,
+}
+
+string_enum!(NodeRole, "worker or manager", Worker = "worker", Manager = "manager");
+string_enum!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
+
+/// The user-configurable settings of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeSpec {
+    /// A name that Engine API clients set and read back. Orca identifies a node by its ID or hostname.
+    pub name: String,
+    pub role: NodeRole,
+    pub availability: Availability,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A manager's identity in the Raft group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RaftMember {
+    /// The manager's Raft id.
+    pub raft: u64,
+    /// The manager's listen address, as `HOST:PORT`.
+    pub address: String,
+}
+
+/// The host's IDs of the user who runs a rootless daemon. In the daemon's user namespace, both are 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rootless {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// The state of a node's proxy. The default value means that the proxy works or is not needed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProxyStatus {
+    /// Why the proxy is not running or not listening on one of its ports, or empty.
+    pub error: String,
+    /// For each service that gets protected paths from a project or the swarm, a phrase that follows the node's name.
+    pub warnings: std::collections::BTreeMap<crate::ServiceId, String>,
+    /// The hosts of the routes of the node's projects. A deployer needs a grant to take one.
+    pub project_hosts: std::collections::BTreeSet<String>,
+}
+
+impl Node {
+    /// Returns the volume plugins that are in use and do not respond, if the node is ready.
+    pub fn missing_volume_plugins(&self) -> impl Iterator<Item = &str> {
+        let is_ready = self.state == NodeState::Ready;
+        self.description.missing_volume_plugins.iter().filter(move |_| is_ready).map(String::as_str)
     }
+}
 
-    /// Returns the longest lease that a node may still hold at `now`.
-    pub fn longest_lease(&self, now: Timestamp) -> Duration {
-        let outstanding_leases =
-            self.outstanding_leases.iter().filter(|(until, _)| **until > now).map(|(_, lease)| *lease);
-        outstanding_leases.fold(self.spec.heartbeat, Duration::max)
+impl VolumeMove {
+    /// Returns what `node` has reported about the current step, if it is the [`actor`](Self::actor).
+    pub fn report_of<'a>(&self, node: &'a Node) -> Option<&'a MoveReport> {
+        let mut reports = node.description.move_reports.iter().filter(|_| self.actor() == Some(node.id));
+        reports.find(|report| (report.id, report.step) == (self.id, self.step))
     }
 }

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::proxy::{HostCredentials, ProxyPorts};
 use crate::{
-    AddressClaim, Attachment, ConfigId, ContainerPhase, EdgeSettings, EndpointMode, Firewall, IpSubnet,
-    LoadBalancingPolicy, NetworkId, NodeId, PortSpec, RouteSpec, SecretData, SecretId, ServiceId, StackMember,
-    StandaloneEndpoint, Task, TaskId, TaskState, VolumeBinding, VolumeMove, WireGuardEndpoint,
+    AddressClaim, Attachment, ConfigId, ContainerPhase, EdgeSettings, EndpointMode, EndpointPort, Firewall, IpSubnet,
+    LoadBalancingPolicy, NetworkId, NodeId, PortSpec, RevisionTraffic, RouteSpec, SecretData, SecretId, ServiceId,
+    StackMember, StandaloneEndpoint, Task, TaskId, TaskState, TemplateContext, VolumeBinding, VolumeMove,
+    WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -514,6 +515,51 @@ fn apply_shared_changes<K: Ord + Clone, V: Clone>(
 ) {
     if !upserts.is_empty() || !removed.is_empty() {
         apply_changes(Arc::make_mut(map), Arc::unwrap_or_clone(upserts), removed);
+    }
+}
+
+impl ServiceEndpoint {
+    /// Returns the container port to which `port` leads on `backend`, or `None` if its revision does not publish it.
+    pub fn published_target(&self, backend: &Backend, port: &PortSpec) -> Option<u16> {
+        let Some(revision) = self.revision_of(backend) else { return Some(port.target) };
+        let is_same = |own: &&PortSpec| {
+            own.protocol == port.protocol
+                && own.host_ip == port.host_ip
+                && if own.published.is_some() { own.published == port.published } else { own.target == port.target }
+        };
+        revision.ports.iter().find(is_same).map(|own| own.target)
+    }
+
+    /// Returns the container port to which `port` of the endpoint `name` leads on `backend`. The tasks of a revision
+    /// may need a name that it adds before any of them serves, so the other revisions answer it too.
+    pub fn named_target(&self, backend: &Backend, name: &str, port: &EndpointPort) -> u16 {
+        let named = self.revision_of(backend).and_then(|it| it.named.iter().find(|own| own.name() == name));
+        named.and_then(|own| own.counterpart(port)).map_or(port.target, |own| own.target)
+    }
+
+    /// A revision that is not listed has the traffic of the stable one.
+    fn revision_of(&self, backend: &Backend) -> Option<&RevisionTraffic> {
+        self.revisions.iter().find(|it| it.spec_version == backend.spec_version).or(self.revisions.first())
+    }
+}
+
+impl TemplateContext {
+    /// Creates the context for a task of `service` on the node with this hostname and CPU architecture.
+    pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str, architecture: &str) -> Self {
+        Self {
+            node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
+            node_hostname: hostname.to_owned(),
+            node_architecture: architecture.to_owned(),
+            service_id: task.service.to_string(),
+            service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
+            service_labels: service.map(|service| service.labels_for(task.spec_version).clone()).unwrap_or_default(),
+            task_id: task.id.to_string(),
+            task_name: task.name.clone(),
+            task_slot: task
+                .pinned_node
+                .filter(|_| task.slot == 0)
+                .map_or_else(|| task.slot.to_string(), |node| node.to_string()),
+        }
     }
 }
 

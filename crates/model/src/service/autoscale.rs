@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{MemberRole, Resources, Service, ServiceMode, ServiceSpec, Timestamp};
 
+/// The service label that holds the settings.
+pub(crate) const AUTOSCALE_LABEL: &str = "io.orca.autoscale";
+
 const ONE_CPU: u64 = 1_000_000_000;
 const IDLE_MIN: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -199,7 +202,7 @@ impl ServiceSpec {
     /// Returns the spec as a user scales it to `mode`, which ends autoscaling.
     pub fn manually_scaled(&self, mode: ServiceMode) -> Self {
         let mut spec = Self { mode, autoscale: None, ..self.clone() };
-        spec.labels.remove(crate::setting_label::AUTOSCALE);
+        spec.labels.remove(AUTOSCALE_LABEL);
         spec
     }
 
@@ -338,7 +341,7 @@ mod tests {
     #[test]
     fn removing_the_label_of_an_idle_service_leaves_a_replica() {
         let mut before = ServiceSpec { mode: ServiceMode::Replicated { replicas: 0 }, ..ServiceSpec::default() };
-        before.labels.insert(crate::setting_label::AUTOSCALE.into(), "min=0,max=2".into());
+        before.labels.insert(AUTOSCALE_LABEL.into(), "min=0,max=2".into());
         before.apply_labels().unwrap();
 
         let mut after = before.clone();

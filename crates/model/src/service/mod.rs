@@ -1,7 +1,8 @@
-//! The specs of services, secrets, configs and stacks.
+//! Services: their specs, and the state that Orca keeps for them. The submodules add one feature each to both.
 
 mod autoscale;
 mod diff;
+mod endpoint;
 pub mod job_label;
 mod job_run;
 mod named_endpoint;
@@ -10,31 +11,36 @@ mod placement;
 mod quarantine;
 mod revision;
 mod route;
+mod secrets;
 pub mod setting_label;
 mod slots;
 mod stack_label;
 mod task;
 mod traffic;
 mod update;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ContainerSpec, MountSource, NetworkMode, NetworkSpec, PortSpec, PublishMode, SecretData};
+use crate::{ContainerSpec, Meta, MountSource, NetworkMode, PortSpec, PublishMode, ServiceId};
 pub use autoscale::*;
 pub use diff::*;
+pub use endpoint::*;
 pub use job_run::*;
 pub use named_endpoint::{ENDPOINTS_ATTRIBUTE, EndpointPort, NamedEndpoint};
 pub use placement::*;
 pub use quarantine::Quarantine;
 pub use revision::*;
 pub use route::*;
+pub use secrets::*;
 pub use slots::*;
 pub use stack_label::*;
 pub use task::*;
 pub use traffic::*;
 pub use update::*;
+pub use volumes::*;
 
 /// Whether a service follows the rules of Compose or those of Swarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -410,67 +416,112 @@ pub enum DependencyCondition {
     ServiceCompletedSuccessfully,
 }
 
-/// The user-specified name, labels and payload of a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SecretSpec {
-    /// The name, unique in the cluster.
-    pub name: String,
-    pub labels: BTreeMap<String, String>,
-    /// The stack that the secret belongs to.
-    pub stack: Option<String>,
-    pub data: SecretData,
-    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
-    #[serde(default)]
-    pub template: bool,
+/// A service in the store: its spec and the state that Orca manages.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Service {
+    pub id: ServiceId,
+    pub meta: Meta,
+    /// The target: the newest revision, with the settings that belong to the service.
+    pub spec: ServiceSpec,
+    /// The number of the target. A change that replaces no container amends the target, and keeps its number.
+    pub spec_version: u64,
+    /// The number of the stable revision, while the target has yet to succeed.
+    pub stable: Option<u64>,
+    /// The other revisions, for as long as `stable`, `started_on` or a task refers to them.
+    pub revisions: Vec<Revision>,
+    /// What the target waits for before it starts.
+    pub needs: BTreeMap<ServiceId, Need>,
+    /// The slots on whose exclusive storage a revision other than the stable one may have started.
+    pub started_on: BTreeMap<SlotKey, StorageStart>,
+    /// Whether no revision of this swarm service has succeeded yet.
+    pub is_new: bool,
+    /// When `spec_version` last changed. It grows even in a rollback, so only a restore can take it back.
+    pub revised_at: crate::Timestamp,
+    /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
+    pub volumes_since: u64,
+    /// The oldest revision whose replicas have reported an anonymous volume, until one without any has succeeded. Only
+    /// the nodes know which volumes an image declares. Not recorded in a Compose project.
+    pub anonymous_volume_since: Option<u64>,
+    /// The runs of a scheduled job.
+    pub runs: crate::JobRuns,
+    /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
+    /// the service itself.
+    pub removing: bool,
+    /// Whether the service has left its stack, and runs only until the stack's release has succeeded.
+    pub retiring: bool,
+    /// The routes and ports of its revisions that another service of the stack has now.
+    pub yielded: crate::Traffic,
+    /// Set while the service's routes show the maintenance page. It is not in the spec, so that deployments keep it.
+    pub maintenance: Option<crate::Maintenance>,
+    /// The hosts that the stack has had ever since an admin declared them, unless `spec` is that declaration. They
+    /// need no grant. See [`crate::RouteState::ungranted_hosts`].
+    pub inherited_hosts: BTreeSet<String>,
+    /// Whether new tasks are only prepared, and wait for a user to start them.
+    pub create_only: bool,
+    /// The VIPs and ports allocated to the service.
+    pub endpoint: Endpoint,
+    /// The spec before the last change that succeeded. See [`Self::previous_spec`].
+    pub previous: Option<Box<ServiceSpec>>,
+    /// The spec before the latest update, if a rollback would not restore it. See [`Self::former_spec`].
+    pub former: Option<Box<ServiceSpec>>,
+    /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
+    pub started_version: u64,
+    /// The status of the current or most recent rolling update.
+    pub update: Option<UpdateStatus>,
+    /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
+    /// improves the balance.
+    pub rebalances: bool,
+    /// For a confined service, a copy of its stack's [node grant](crate::grants::Grants::nodes).
+    pub granted_nodes: Vec<crate::Constraint>,
+    /// Set if the leader has crashed repeatedly on this spec.
+    pub quarantine: Option<crate::Quarantine>,
+    pub slots: crate::SlotHistory,
+    pub scaling: crate::Scaling,
 }
 
-/// The user-specified name, labels and payload of a config.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConfigSpec {
-    /// The name, unique in the cluster.
-    pub name: String,
-    pub labels: BTreeMap<String, String>,
-    /// The stack that the config belongs to.
-    pub stack: Option<String>,
-    pub data: Vec<u8>,
-    /// Whether the payload is a template that is expanded for each task (`template_driver: golang`).
-    #[serde(default)]
-    pub template: bool,
-}
-
-impl SecretSpec {
-    /// The maximum payload size in bytes, as in Docker.
-    pub const MAX_SIZE: usize = 500 * 1024;
-
-    /// Returns the payload size in bytes.
-    pub fn size(&self) -> usize {
-        self.data.reveal().len()
+impl Service {
+    /// Creates a service at spec version 1.
+    pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, create_only: bool) -> Self {
+        Self {
+            id,
+            meta,
+            is_new: spec.is_swarm() && !spec.mode.is_job() && !spec.is_derived(),
+            spec,
+            spec_version: 1,
+            stable: None,
+            revisions: Vec::new(),
+            needs: BTreeMap::new(),
+            started_on: BTreeMap::new(),
+            revised_at: meta.created_at,
+            volumes_since: 0,
+            anonymous_volume_since: None,
+            runs: crate::JobRuns::default(),
+            removing: false,
+            retiring: false,
+            yielded: crate::Traffic::default(),
+            maintenance: None,
+            inherited_hosts: BTreeSet::new(),
+            create_only,
+            endpoint: Endpoint::default(),
+            previous: None,
+            former: None,
+            started_version: 0,
+            update: None,
+            rebalances: false,
+            granted_nodes: Vec::new(),
+            quarantine: None,
+            slots: crate::SlotHistory::default(),
+            scaling: crate::Scaling::default(),
+        }
     }
-}
 
-impl ConfigSpec {
-    /// The maximum payload size in bytes, as in Docker.
-    pub const MAX_SIZE: usize = 1000 * 1024;
-
-    /// Returns the payload size in bytes.
-    pub fn size(&self) -> usize {
-        self.data.len()
+    /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.
+    pub fn has_slot(&self, slot: u32) -> bool {
+        self.spec.mode.slots().is_none_or(|replicas| self.slots.contains(replicas, slot))
     }
-}
 
-/// The contents of a Compose file, translated to model types. Only enabled services are included.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stack {
-    /// The project's name.
-    pub name: String,
-    /// The services, sorted so that dependencies come first.
-    pub services: Vec<ServiceSpec>,
-    /// The networks that the services use, excluding external networks.
-    pub networks: Vec<NetworkSpec>,
-    /// The names of networks that must already exist.
-    pub external_networks: Vec<String>,
-    /// Secrets that the services use.
-    pub secrets: Vec<SecretSpec>,
-    /// Configs that the services use.
-    pub configs: Vec<ConfigSpec>,
+    /// Returns whether the service should have containers: it is neither scaled to zero nor being removed.
+    pub fn wants_containers(&self) -> bool {
+        self.spec.mode != ServiceMode::Replicated { replicas: 0 } && !self.removing
+    }
 }

@@ -52,6 +52,17 @@ impl SlotHistory {
     }
 }
 
+/// Canary tasks occupy the slots above this number, which is far above the largest replica count.
+pub const CANARY_SLOT_BASE: u32 = 1_000_000;
+
+/// Returns a slot number as it appears in task names, such as `3` or `canary1`.
+pub fn slot_name(slot: u32) -> String {
+    match slot.saturating_sub(CANARY_SLOT_BASE) {
+        0 => slot.to_string(),
+        number => format!("canary{number}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

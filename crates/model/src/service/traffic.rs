@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Backend, EndpointPort, NamedEndpoint, PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+use crate::{NamedEndpoint, PortSpec, RouteSpec, Service, ServiceSpec};
 
 /// The label that lists the container ports which may be published although a route to them has access rules.
 pub const PUBLIC_PORTS_LABEL: &str = "io.orca.public-ports";
@@ -101,36 +101,12 @@ impl Service {
     }
 }
 
-impl ServiceEndpoint {
-    /// Returns the container port to which `port` leads on `backend`, or `None` if its revision does not publish it.
-    pub fn published_target(&self, backend: &Backend, port: &PortSpec) -> Option<u16> {
-        let Some(revision) = self.revision_of(backend) else { return Some(port.target) };
-        let is_same = |own: &&PortSpec| {
-            own.protocol == port.protocol
-                && own.host_ip == port.host_ip
-                && if own.published.is_some() { own.published == port.published } else { own.target == port.target }
-        };
-        revision.ports.iter().find(is_same).map(|own| own.target)
-    }
-
-    /// Returns the container port to which `port` of the endpoint `name` leads on `backend`. The tasks of a revision
-    /// may need a name that it adds before any of them serves, so the other revisions answer it too.
-    pub fn named_target(&self, backend: &Backend, name: &str, port: &EndpointPort) -> u16 {
-        let named = self.revision_of(backend).and_then(|it| it.named.iter().find(|own| own.name() == name));
-        named.and_then(|own| own.counterpart(port)).map_or(port.target, |own| own.target)
-    }
-
-    /// A revision that is not listed has the traffic of the stable one.
-    fn revision_of(&self, backend: &Backend) -> Option<&RevisionTraffic> {
-        self.revisions.iter().find(|it| it.spec_version == backend.spec_version).or(self.revisions.first())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::{Backend, ServiceEndpoint};
     use crate::{Meta, NodeId, Revision, ServiceId, TaskId};
 
     fn routed(routes: &[&str]) -> ServiceSpec {

@@ -5,9 +5,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::cluster::string_enum;
 use crate::confinement::CONFINED_LABEL;
-use crate::{Constraint, IpSubnet, Node, PortRange, RouteSpec, RouteTls, Service, format_cpus, host_covers};
+use crate::{
+    Constraint, IpSubnet, Node, PortRange, RouteSpec, RouteTls, Service, format_cpus, host_covers, string_enum,
+};
 
 /// What an admin has granted to a stack. The grant for a network is its label `io.orca.shared-with`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

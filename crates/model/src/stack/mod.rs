@@ -5,4 +5,23 @@ pub mod grants;
 mod release;
 pub mod tenant;
 
+use crate::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
+
 pub use release::*;
+
+/// The contents of a Compose file, translated to model types. Only enabled services are included.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Stack {
+    /// The project's name.
+    pub name: String,
+    /// The services, sorted so that dependencies come first.
+    pub services: Vec<ServiceSpec>,
+    /// The networks that the services use, excluding external networks.
+    pub networks: Vec<NetworkSpec>,
+    /// The names of networks that must already exist.
+    pub external_networks: Vec<String>,
+    /// Secrets that the services use.
+    pub secrets: Vec<SecretSpec>,
+    /// Configs that the services use.
+    pub configs: Vec<ConfigSpec>,
+}

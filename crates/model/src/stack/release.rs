@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::string_enum;
-use crate::{ErrorText, NetworkSpec, SecretId, ServiceSpec, Timestamp};
+use crate::{ErrorText, NetworkSpec, SecretId, ServiceSpec, Timestamp, string_enum};
 
 /// One deployment of a stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -6,6 +6,7 @@ pub mod duration;
 pub mod filter;
 pub mod glob;
 mod htpasswd;
+mod keyword;
 mod name;
 pub mod path;
 pub mod rfc3339;
@@ -18,5 +19,6 @@ pub mod text;
 pub mod time_spec;
 
 pub use htpasswd::*;
+pub use keyword::*;
 pub use name::*;
 pub use schedule::*;

@@ -5,8 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::cluster::string_enum;
-use crate::{BackupId, BackupPolicy, NodeId, RepositoryId, Service, Timestamp, VolumeId, VolumeUser};
+use crate::{BackupId, BackupPolicy, NodeId, RepositoryId, Timestamp, VolumeId, VolumeUser, string_enum};
 
 /// A place that stores backups, without its credentials.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -400,27 +399,4 @@ pub struct ProjectBackup {
     /// The project, in whose containers the hooks run.
     pub project: Option<String>,
     pub policy: BackupPolicy,
-}
-
-impl Service {
-    /// Returns the backup policies in effect, by the volume's unexpanded name.
-    pub fn backup_policies(&self) -> impl Iterator<Item = (&String, &BackupPolicy)> {
-        self.volume_policies().filter_map(|(name, policy)| Some((name, policy.backup.as_ref()?)))
-    }
-
-    /// Returns the backup policy of the volume with this unexpanded name.
-    pub fn backup_policy(&self, volume: &str) -> Option<&BackupPolicy> {
-        self.backup_policies().find(|(name, _)| *name == volume).map(|(_, policy)| policy)
-    }
-
-    /// Returns the backup policies, if the service belongs to a Compose project.
-    pub fn project_backups(&self) -> impl Iterator<Item = ProjectBackup> {
-        let policies = self.backup_policies().filter(move |_| self.spec.belongs_to_node() && !self.removing);
-        policies.map(move |(volume, policy)| ProjectBackup {
-            volume: volume.clone(),
-            service: self.spec.name.clone(),
-            project: self.spec.container.project_or_stack().map(str::to_owned),
-            policy: policy.clone(),
-        })
-    }
 }

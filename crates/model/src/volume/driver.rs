@@ -1,6 +1,6 @@
 //! The names of volume drivers (ADR 121).
 
-use crate::{ContainerSpec, MountSource, Node, NodeState, VolumeSpec, check_object_name};
+use crate::{ContainerSpec, MountSource, VolumeSpec, check_object_name};
 
 /// The name of the built-in volume driver.
 pub const LOCAL_DRIVER: &str = "local";
@@ -36,14 +36,6 @@ impl VolumeSpec {
     /// Returns whether the volume is a directory that Orca manages: it has no plugin and no driver options.
     pub fn is_plain(&self) -> bool {
         self.driver.is_none() && self.driver_opts.is_empty()
-    }
-}
-
-impl Node {
-    /// Returns the volume plugins that are in use and do not respond, if the node is ready.
-    pub fn missing_volume_plugins(&self) -> impl Iterator<Item = &str> {
-        let is_ready = self.state == NodeState::Ready;
-        self.description.missing_volume_plugins.iter().filter(move |_| is_ready).map(String::as_str)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{MoveId, Node, NodeId, PortSpec, StandbyId, VolumeClaims};
+use crate::{MoveId, NodeId, PortSpec, StandbyId, VolumeClaims};
 
 /// A move of volumes from one node to another. Volumes that one task mounts move together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,12 +124,6 @@ impl VolumeMove {
     pub fn blocks(&self, name: &str, node: NodeId) -> bool {
         let is_live_copy = node == self.source && self.phase == MovePhase::Copying;
         self.involves(node) && !is_live_copy && self.volumes.contains_key(name)
-    }
-
-    /// Returns what `node` has reported about the current step, if it is the [`actor`](Self::actor).
-    pub fn report_of<'a>(&self, node: &'a Node) -> Option<&'a MoveReport> {
-        let mut reports = node.description.move_reports.iter().filter(|_| self.actor() == Some(node.id));
-        reports.find(|report| (report.id, report.step) == (self.id, self.step))
     }
 
     /// Returns the names of the volumes, separated by commas.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::parse_go_bool;
+
 mod fluentd;
 mod gelf;
 mod server;
@@ -316,15 +318,6 @@ impl LogOptions {
 
 fn split_names(list: &str) -> Vec<String> {
     list.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
-}
-
-/// Parses a boolean as Go's `strconv.ParseBool` does.
-pub fn parse_go_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 /// Parses a positive size into bytes. `-1` (unlimited) returns 0.

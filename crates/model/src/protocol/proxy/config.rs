@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{EdgeSettings, Firewall, RouteSpec, RouteState, SecretData, ServiceId, TaskId};
+use crate::{EdgeSettings, Firewall, ProxyPorts, RouteSpec, RouteState, SecretData, ServiceId, TaskId, TrafficSplit};
 
 /// The complete configuration of one node's proxy. It contains private keys and must not be written to disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,19 +67,6 @@ pub struct TlsTerminator {
     pub is_stale: bool,
 }
 
-/// The TCP ports on which the proxy listens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProxyPorts {
-    pub http: u16,
-    pub https: u16,
-}
-
-impl Default for ProxyPorts {
-    fn default() -> Self {
-        Self { http: 80, https: 443 }
-    }
-}
-
 /// A service with routes, and the tasks that may receive its requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutedService {
@@ -111,18 +98,6 @@ pub struct ProxyBackend {
     pub source: Option<Ipv4Addr>,
     /// Whether the task runs the version under evaluation.
     pub is_canary: bool,
-}
-
-/// The division of a service's requests between its stable tasks and its canary tasks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrafficSplit {
-    /// Identifies the canary release. The proxy restarts its counts when this value changes.
-    pub release: u64,
-    /// The percentage of requests that the canary tasks receive, from 0 to 100.
-    pub weight: u8,
-    /// The header value that selects the canary whatever the weight.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub preview: Option<crate::PreviewValue>,
 }
 
 /// The secret material that the proxy needs for one host.

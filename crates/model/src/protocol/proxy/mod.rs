@@ -4,6 +4,7 @@ mod config;
 pub mod control;
 mod stats;
 
+pub use crate::{LATENCY_BOUNDS_MICROS, ProxyPorts, ProxyStatus, RequestCounts, TrafficSplit};
 pub use config::*;
 pub use stats::*;
 

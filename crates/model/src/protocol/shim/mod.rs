@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FluentdDelivery, GelfDelivery, LogAddress, SyslogFormat};
+use crate::{AttachConfig, FluentdDelivery, GelfDelivery, LogAddress, SyslogFormat};
 
 pub use lease::{Lease, lease_text, parse_lease};
 pub use messages::*;
@@ -431,4 +431,12 @@ pub struct ExitRecord {
     /// Set if the shim did not observe the exit itself, for example to "shim died".
     #[serde(default)]
     pub reason: Option<String>,
+}
+
+impl AttachConfig {
+    /// Returns the initial size of the terminal, if the client gave a valid one.
+    pub fn terminal_size(&self) -> Option<TerminalSize> {
+        let cells = |count: u32| u16::try_from(count).ok().filter(|count| *count > 0);
+        Some(TerminalSize { rows: cells(self.rows)?, cols: cells(self.columns)? })
+    }
 }

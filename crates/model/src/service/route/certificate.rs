@@ -1,7 +1,6 @@
 //! The public facts about the TLS certificate of a route.
 
-use crate::cluster::string_enum;
-use crate::{RouteSpec, RouteTls, Timestamp};
+use crate::{RouteSpec, RouteTls, Timestamp, string_enum};
 
 /// Domains that no public CA certifies: those of RFC 6761, 6762 and 8375, and customary private ones.
 const LOCAL_DOMAINS: [&str; 11] =

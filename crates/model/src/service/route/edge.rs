@@ -1,4 +1,4 @@
-//! The cluster's settings for a proxy behind a CDN or load balancer (ADR 112).
+//! The cluster's settings for the proxy: its ports, and the CDN or load balancer in front of it (ADR 112).
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -93,6 +93,19 @@ impl EdgeSettings {
             default_host: choose(self.default_host, other.default_host),
             stop_delay: choose(self.stop_delay, other.stop_delay),
         }
+    }
+}
+
+/// The TCP ports on which the proxy listens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyPorts {
+    pub http: u16,
+    pub https: u16,
+}
+
+impl Default for ProxyPorts {
+    fn default() -> Self {
+        Self { http: 80, https: 443 }
     }
 }
 

@@ -5,6 +5,7 @@ mod certificate;
 mod edge;
 mod options;
 mod parse;
+mod requests;
 pub mod route_lookup;
 mod state;
 #[cfg(test)]
@@ -17,13 +18,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::string_enum;
-use crate::proxy::ProxyPorts;
-use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec};
+use crate::{EndpointMode, IpSubnet, ProbeKind, Protocol, ServiceSpec, string_enum};
 pub use backend_ca::BackendCa;
 pub use certificate::*;
-pub use edge::EdgeSettings;
+pub use edge::{EdgeSettings, ProxyPorts};
 pub use options::{AuthCheck, ForwardAuth, RequestRate, RouteOptions};
+pub use requests::*;
 pub use state::{Maintenance, RouteState, TlsChecks, TlsTarget};
 pub use validate::MAX_CLUSTER_ROUTES;
 pub(crate) use validate::is_dns_name;

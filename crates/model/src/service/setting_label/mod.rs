@@ -25,7 +25,7 @@ pub const SCHEDULE: &str = "io.orca.schedule";
 /// Holds a value of `--update-canary`.
 pub const CANARY: &str = "io.orca.canary";
 /// Holds a value of `--autoscale`.
-pub const AUTOSCALE: &str = "io.orca.autoscale";
+pub const AUTOSCALE: &str = crate::AUTOSCALE_LABEL;
 /// Holds values of `--anti-affinity`, separated by semicolons.
 pub const ANTI_AFFINITY: &str = "io.orca.anti-affinity";
 /// Holds a value of `--ordered`.

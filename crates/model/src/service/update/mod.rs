@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::string_enum;
-use crate::{ErrorText, Timestamp};
+use crate::{ErrorText, Timestamp, string_enum};
 pub use canary::*;
 
 /// The settings of a rolling update or rollback.

@@ -3,7 +3,6 @@
 //! A policy is part of each service that mounts the volume, outside its container, so a change replaces no task
 //! unless it adds or removes a lease.
 
-mod check;
 mod method;
 mod settings;
 #[cfg(test)]
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Schedule, Service};
+use crate::Schedule;
 pub use settings::VolumeSettings;
 
 /// The key of a top-level volume that holds a [`BackupPolicy`].
@@ -175,37 +174,5 @@ impl StandbyPolicy {
     /// Returns `max_loss`, which defaults to three intervals and at least five minutes.
     pub fn loss_limit(&self) -> Duration {
         self.max_loss.unwrap_or(self.interval.saturating_mul(3).max(Duration::from_secs(300)))
-    }
-}
-
-impl Service {
-    /// Returns the policies in effect, by the volume's name before its templates are expanded. The newest spec decides,
-    /// except for a volume that only the stable revision mounts.
-    pub fn volume_policies(&self) -> impl Iterator<Item = (&String, &VolumePolicy)> {
-        let serving = self.earlier_stable().into_iter().flat_map(|it| &it.spec.volume_policies);
-        self.spec.volume_policies.iter().chain(serving.filter(|(name, _)| !self.spec.mounts_volume(name)))
-    }
-}
-
-impl crate::ServiceSpec {
-    /// Removes the policies that are empty, or whose volume is no longer mounted.
-    pub fn drop_unused_volume_policies(&mut self) {
-        let mut policies = std::mem::take(&mut self.volume_policies);
-        policies.retain(|name, policy| *policy != VolumePolicy::default() && self.mounts_volume(name));
-        self.volume_policies = policies;
-    }
-
-    /// Returns whether the service's own policies put its long-running tasks under a lease. A job gets one with its
-    /// next run.
-    pub(crate) fn has_failover_lease(&self) -> bool {
-        let mut standbys = self.volume_policies.values().filter_map(|policy| policy.standby);
-        standbys.any(|it| it.failover == Failover::Auto)
-            && !self.mode.is_job()
-            && self.mounts().any(|mount| mount.writable_volume().is_some())
-    }
-
-    /// Returns whether the container mounts the volume with this unexpanded name.
-    pub fn mounts_volume(&self, name: &str) -> bool {
-        self.volume_mounts().any(|(own, _)| own == name)
     }
 }

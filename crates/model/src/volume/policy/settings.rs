@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{BackupHooks, BackupPolicy, Failover, Retention, StandbyPolicy, VolumePolicy};
 use crate::duration::format_duration;
-use crate::{Schedule, ServiceSpec, check_object_name};
+use crate::{Schedule, check_object_name};
 
 pub(super) const COMMAND_MAX_BYTES: usize = 4096;
 const PAUSES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(600);
@@ -183,11 +183,11 @@ pub struct VolumeSettings {
 }
 
 impl VolumeSettings {
-    /// Parses comma-separated pairs, or `true` for none. `volume` is optional if `service` mounts only one.
-    ///
-    /// # Errors
-    /// Fails if the text is malformed, or does not select one of the service's named volumes.
-    pub fn parse(text: &str, service: &ServiceSpec) -> Result<Self, String> {
+    /// Parses comma-separated pairs, or `true` for none. `select` resolves the value of `volume`, if there is one.
+    pub(crate) fn parse_with(
+        text: &str,
+        select: impl FnOnce(Option<&str>) -> Result<String, String>,
+    ) -> Result<Self, String> {
         let fields = if text == "true" { Ok(Vec::new()) } else { crate::csv::fields(text) };
         let mut volume = None;
         let mut settings = Vec::new();
@@ -201,7 +201,7 @@ impl VolumeSettings {
             }
         }
 
-        Ok(Self { volume: service.select_volume(volume.as_deref())?.to_owned(), settings })
+        Ok(Self { volume: select(volume.as_deref())?, settings })
     }
 
     /// Applies the settings to `current`. In a new policy, any count replaces the whole default retention.

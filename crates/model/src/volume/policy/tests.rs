@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Mount, MountSource, Revision, ServiceId, ServiceKind, ServiceMode, ServiceSpec, VolumeSpec};
+use crate::{Mount, MountSource, Revision, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, VolumeSpec};
 
 fn mounting(names: &[&str]) -> ServiceSpec {
     let mut service = ServiceSpec { kind: ServiceKind::Swarm(Default::default()), ..ServiceSpec::default() };

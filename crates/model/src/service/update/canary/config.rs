@@ -5,8 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{CanarySteps, PreviewValue};
-use crate::cluster::string_enum;
-use crate::{AttachmentSpec, Mount, MountSource, PublishMode, ServiceMode, ServiceSpec};
+use crate::{AttachmentSpec, Mount, MountSource, PublishMode, ServiceMode, ServiceSpec, string_enum};
 
 /// The largest explicit number of canary tasks.
 const MAX_REPLICAS: u32 = 1000;

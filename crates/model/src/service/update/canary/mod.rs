@@ -8,19 +8,9 @@ pub use config::*;
 pub use status::*;
 pub use values::*;
 
-use crate::proxy::TrafficSplit;
-use crate::{Service, Task, UpdateState};
+use serde::{Deserialize, Serialize};
 
-/// Canary tasks occupy the slots above this number, which is far above the largest replica count.
-pub const CANARY_SLOT_BASE: u32 = 1_000_000;
-
-/// Returns a slot number as it appears in task names, such as `3` or `canary1`.
-pub fn slot_name(slot: u32) -> String {
-    match slot.saturating_sub(CANARY_SLOT_BASE) {
-        0 => slot.to_string(),
-        number => format!("canary{number}"),
-    }
-}
+use crate::{CANARY_SLOT_BASE, Service, Task, UpdateState};
 
 impl Task {
     /// Returns whether a canary release started the task in addition to the service's replicas.
@@ -73,4 +63,16 @@ impl Service {
             None => TrafficSplit { release: 0, weight: 0, preview: None },
         })
     }
+}
+
+/// The division of a service's requests between its stable tasks and its canary tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficSplit {
+    /// Identifies the canary release. The proxy restarts its counts when this value changes.
+    pub release: u64,
+    /// The percentage of requests that the canary tasks receive, from 0 to 100.
+    pub weight: u8,
+    /// The header value that selects the canary whatever the weight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<crate::PreviewValue>,
 }

@@ -2,9 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::string_enum;
-use crate::proxy::{LATENCY_BOUNDS_MICROS, RequestCounts};
-use crate::{ErrorText, Timestamp, UpdateState, UpdateStatus};
+use crate::{ErrorText, LATENCY_BOUNDS_MICROS, RequestCounts, Timestamp, UpdateState, UpdateStatus, string_enum};
 
 /// The status of a canary release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

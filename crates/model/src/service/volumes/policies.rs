@@ -1,9 +1,11 @@
-//! Which volumes of a service can have backups and standby copies.
+//! The backup and standby policies of a service, and which of its volumes can have them.
 
 use std::collections::BTreeSet;
 
-use super::POLICIES_MAX;
-use crate::{MountSource, ServiceSpec, VolumeSpec, data_volumes, is_per_task};
+use crate::{
+    BackupPolicy, Failover, MountSource, POLICIES_MAX, ProjectBackup, Service, ServiceSpec, VolumePolicy,
+    VolumeSettings, VolumeSpec, data_volumes, is_per_task,
+};
 
 impl ServiceSpec {
     /// Validates the policies, and checks that they suit their volumes.
@@ -70,7 +72,7 @@ impl ServiceSpec {
     }
 
     /// Returns the mounted volume `wanted`, or the only named volume if `wanted` is `None`.
-    pub(super) fn select_volume(&self, wanted: Option<&str>) -> Result<&str, String> {
+    fn select_volume(&self, wanted: Option<&str>) -> Result<&str, String> {
         let names = Vec::from_iter(BTreeSet::from_iter(self.volume_mounts().map(|(name, _)| name)));
         match (wanted, names.as_slice()) {
             (_, []) => Err("the service mounts no named volume: add one to back it up or copy it".into()),
@@ -83,10 +85,71 @@ impl ServiceSpec {
         }
     }
 
-    pub(super) fn volume_mounts(&self) -> impl Iterator<Item = (&str, &VolumeSpec)> {
+    fn volume_mounts(&self) -> impl Iterator<Item = (&str, &VolumeSpec)> {
         self.mounts().filter_map(|mount| match &mount.source {
             MountSource::Volume { name: Some(name), spec, .. } => Some((name.as_str(), spec)),
             _ => None,
         })
+    }
+
+    /// Removes the policies that are empty, or whose volume is no longer mounted.
+    pub fn drop_unused_volume_policies(&mut self) {
+        let mut policies = std::mem::take(&mut self.volume_policies);
+        policies.retain(|name, policy| *policy != VolumePolicy::default() && self.mounts_volume(name));
+        self.volume_policies = policies;
+    }
+
+    /// Returns whether the service's own policies put its long-running tasks under a lease. A job gets one with its
+    /// next run.
+    pub(crate) fn has_failover_lease(&self) -> bool {
+        let mut standbys = self.volume_policies.values().filter_map(|policy| policy.standby);
+        standbys.any(|it| it.failover == Failover::Auto)
+            && !self.mode.is_job()
+            && self.mounts().any(|mount| mount.writable_volume().is_some())
+    }
+
+    /// Returns whether the container mounts the volume with this unexpanded name.
+    pub fn mounts_volume(&self, name: &str) -> bool {
+        self.volume_mounts().any(|(own, _)| own == name)
+    }
+}
+
+impl Service {
+    /// Returns the policies in effect, by the volume's name before its templates are expanded. The newest spec decides,
+    /// except for a volume that only the stable revision mounts.
+    pub fn volume_policies(&self) -> impl Iterator<Item = (&String, &VolumePolicy)> {
+        let serving = self.earlier_stable().into_iter().flat_map(|it| &it.spec.volume_policies);
+        self.spec.volume_policies.iter().chain(serving.filter(|(name, _)| !self.spec.mounts_volume(name)))
+    }
+
+    /// Returns the backup policies in effect, by the volume's unexpanded name.
+    pub fn backup_policies(&self) -> impl Iterator<Item = (&String, &BackupPolicy)> {
+        self.volume_policies().filter_map(|(name, policy)| Some((name, policy.backup.as_ref()?)))
+    }
+
+    /// Returns the backup policy of the volume with this unexpanded name.
+    pub fn backup_policy(&self, volume: &str) -> Option<&BackupPolicy> {
+        self.backup_policies().find(|(name, _)| *name == volume).map(|(_, policy)| policy)
+    }
+
+    /// Returns the backup policies, if the service belongs to a Compose project.
+    pub fn project_backups(&self) -> impl Iterator<Item = ProjectBackup> {
+        let policies = self.backup_policies().filter(move |_| self.spec.belongs_to_node() && !self.removing);
+        policies.map(move |(volume, policy)| ProjectBackup {
+            volume: volume.clone(),
+            service: self.spec.name.clone(),
+            project: self.spec.container.project_or_stack().map(str::to_owned),
+            policy: policy.clone(),
+        })
+    }
+}
+
+impl VolumeSettings {
+    /// Parses comma-separated pairs, or `true` for none. `volume` is optional if `service` mounts only one.
+    ///
+    /// # Errors
+    /// Fails if the text is malformed, or does not select one of the service's named volumes.
+    pub fn parse(text: &str, service: &ServiceSpec) -> Result<Self, String> {
+        Self::parse_with(text, |wanted| service.select_volume(wanted).map(str::to_owned))
     }
 }
