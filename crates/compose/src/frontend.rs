@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use compose_spec::Project;
 
 use crate::error::Result;
-use crate::reporter::Reporter;
+use crate::report::reporter::Reporter;
 
 /// A program that loads projects on behalf of a user.
 pub trait Frontend: Reporter + std::fmt::Debug {

@@ -3,96 +3,50 @@
 //! The caller selects the files and connects to a daemon. This crate prints nothing: a [`Session`] pairs the connection
 //! with a [`Reporter`], which receives progress and warnings.
 //!
-//! - [`project`], [`remote`], [`settings`]: load a project from local or remote files, on behalf of a [`Frontend`]
-//! - [`kubernetes`]: read and load Kubernetes manifests, and protect the generated passwords of charts
-//! - [`sops`]: decrypt env files and secrets
-//! - [`provider`]: run the programs that provide services
-//! - [`pull`], [`build`]: decide which images to pull and build
-//! - [`up`]: run providers and the containers that they depend on
-//! - [`create`]: submit a project to the managers
-//! - [`one_off`]: create the container of `run`
-//! - [`lifecycle`]: start, stop and restart services in dependency order
-//! - [`down`]: remove services and their resources
-//! - [`foreign`]: handle the containers that Docker Compose has created
-//! - [`networks`]: create and remove a project's local networks
-//! - [`routes`]: check HTTP routes and report their status
-//! - [`ServiceGraph`]: select services and order them by their dependencies
-//! - [`dry_run`]: plan changes without making them
-//! - [`exits`]: derive the exits of containers from snapshots
-//! - [`publish`], [`digests`]: assemble an OCI artifact, and pin images
-//! - [`watch`]: detect file changes and apply them to containers
-//! - [`stack`]: apply Swarm's defaults to a stack
-//! - [`stack_build`]: build the images of a stack on its cluster
-//! - [`withheld`]: keep the stored values of the secrets that a stack file omits
-//! - [`warnings`]: report each kind of problem once
-//! - [`teardown`]: plan and run `down`
-//! - [`rm`]: stop and select the containers that `rm` removes
+//! The root exports the public modules. The source is grouped as follows, and each group uses only those before it:
+//!
+//! - `report`: the [`Reporter`], the [`Plan`] of a dry run, and [`warnings`]
+//! - `containers`: the [`ServiceGraph`], the [`lifecycle`] of existing containers, their [`exits`], and [`one_off`]s
+//! - `loading`: a [`project`] from local or [`remote`] files or [`kubernetes`] manifests, on behalf of a [`Frontend`];
+//!   its [`provider`]s, the defaults of a [`stack`], and [`publish`]
+//! - `images`: which images to [`pull`] and [`build`], their [`digests`], and [`stack_build`] on a cluster
+//! - `resources`: [`networks`], volumes, [`routes`] and [`withheld`] secrets
+//! - `removal`: [`down`], [`teardown`], [`rm`], and the [`foreign`] containers that Docker Compose has created
+//! - `deployment`: [`up`] prepares a project, [`create`] submits it, and a [`Deployment`] follows it
+//! - [`watch`]: detects file changes and applies them to containers
+//!
+//! [`sops`] decrypts env files and secrets, and keeps their plain text out of messages.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod backup_targets;
-pub mod build;
-mod consent;
-mod converge;
-pub mod create;
-mod debounce;
+mod containers;
 mod deployment;
-pub mod digests;
-pub mod down;
-pub mod dry_run;
 mod error;
-pub mod exits;
-mod external;
-mod failure_logs;
-mod findings;
-pub mod foreign;
 mod frontend;
-mod graph;
 mod hooks;
-mod inherited_mounts;
-pub mod kubernetes;
-pub mod lifecycle;
-mod local_node;
-mod models;
-pub mod name_conflict;
-pub mod networks;
-pub mod one_off;
-mod orphans;
-mod pack;
-mod plan;
-mod progress;
-pub mod project;
-pub mod provider;
-pub mod publish;
-pub mod pull;
-pub mod remote;
-mod reporter;
-pub mod rm;
-pub mod routes;
-mod secret_scan;
-mod selection;
+mod images;
+mod loading;
+mod removal;
+mod report;
+mod resources;
 mod session;
-pub mod settings;
-mod shared;
 pub mod sops;
-pub mod stack;
-pub mod stack_build;
-mod stale_images;
-mod startup;
-pub mod teardown;
-pub mod up;
-mod volumes;
-pub mod warnings;
 pub mod watch;
-pub mod withheld;
 
+pub use containers::graph::ServiceGraph;
+pub use containers::progress::Progress;
+pub use containers::selection::Selection;
+pub use containers::{dry_run, exits, lifecycle, one_off};
 pub use deployment::Deployment;
+pub use deployment::{create, name_conflict, up};
 pub use error::{Error, Result};
 pub use frontend::{Frontend, RemoteAccess};
-pub use graph::ServiceGraph;
 pub use hooks::Hooks;
-pub use plan::{DryRunStep, Plan};
-pub use progress::Progress;
-pub use reporter::{Reporter, StepDisplay, StepStatus};
-pub use selection::Selection;
+pub use images::{build, digests, pull, stack_build};
+pub use loading::{kubernetes, project, provider, publish, remote, settings, stack};
+pub use removal::{down, foreign, rm, teardown};
+pub use report::plan::{DryRunStep, Plan};
+pub use report::reporter::{Reporter, StepDisplay, StepStatus};
+pub use report::warnings;
+pub use resources::{networks, routes, withheld};
 pub use session::Session;

@@ -12,8 +12,8 @@ use api::node::node_client::NodeClient;
 use client::projects::{ProjectState, StateWatch, removal};
 
 use crate::error::{Error, Result};
-use crate::plan::DryRunStep;
-use crate::reporter::{Reporter, Silent};
+use crate::report::plan::DryRunStep;
+use crate::report::reporter::{Reporter, Silent};
 
 /// A connection to a daemon, and the [`Reporter`] that receives progress and warnings.
 #[derive(Clone)]

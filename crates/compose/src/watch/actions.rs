@@ -13,18 +13,18 @@ use compose_spec::watch::Hook;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::debounce::Batch;
 use super::load_rules;
 use super::rules::{Plan, Rule, SyncMap, initial_plan, plan, topmost};
 use super::watcher::FileWatcher;
+use crate::containers::graph::ServiceGraph;
 use crate::create::CreateOptions;
-use crate::debounce::Batch;
 use crate::error::{Error, Result};
-use crate::graph::ServiceGraph;
 use crate::hooks::Hooks;
 use crate::lifecycle::Lifecycle;
-use crate::plan::DryRunStep;
 use crate::project::LoadedProject;
 use crate::pull::ImageOptions;
+use crate::report::plan::DryRunStep;
 use crate::session::Session;
 use crate::up;
 

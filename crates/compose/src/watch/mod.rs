@@ -1,6 +1,7 @@
 //! Detects local file changes, and maps them to the actions in `develop.watch`.
 
 mod actions;
+mod debounce;
 mod rules;
 #[cfg(test)]
 mod tests;

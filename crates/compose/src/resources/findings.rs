@@ -7,7 +7,7 @@ use compose_spec::{Project, ResourceKind};
 use model::Setting;
 
 use crate::error::{Error, Result};
-use crate::reporter::Reporter;
+use crate::report::reporter::Reporter;
 use crate::warnings;
 
 /// Warns about each setting that has no effect, and fails with the messages for the invalid ones. Text that several

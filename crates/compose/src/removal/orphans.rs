@@ -8,11 +8,11 @@ use client::containers::Holds;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::Progress;
 use crate::down;
 use crate::error::Result;
-use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
-use crate::progress::Progress;
 use crate::session::Session;
 
 /// How to handle the orphans of a project.

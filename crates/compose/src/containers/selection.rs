@@ -4,8 +4,8 @@ use api::node::Container;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 
+use super::graph::ServiceGraph;
 use crate::error::Result;
-use crate::graph::ServiceGraph;
 use crate::session::Session;
 
 /// Some or all of the services of a project.

@@ -10,13 +10,14 @@ use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
 use model::{ContainerPhase, IpcMode, NetworkMode, PidMode, Service, Task, TaskId, TaskState};
 
-use crate::converge::{Failure, WaitCondition, WaitStatus, start_error};
+use super::converge::{Failure, WaitCondition, WaitStatus, start_error};
+use super::failure_logs;
+use super::graph::ServiceGraph;
+use super::progress::Progress;
+use super::startup::{self, Startup};
+use crate::dry_run;
 use crate::error::{Error, Result};
-use crate::graph::ServiceGraph;
-use crate::progress::Progress;
 use crate::session::Session;
-use crate::startup::{self, Startup};
-use crate::{dry_run, failure_logs};
 
 /// How long to wait for the managers to hear that a container has exited.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -14,13 +14,13 @@ use futures::future::try_join_all;
 use model::compose_label::DEPENDS_ON;
 use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, Task, VolumeSpec};
 
-use crate::converge::WaitStatus;
+use crate::containers::converge::WaitStatus;
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::Progress;
 use crate::down;
 use crate::error::{Error, Result};
-use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
-use crate::plan::DryRunStep;
-use crate::progress::Progress;
+use crate::report::plan::DryRunStep;
 use crate::session::Session;
 
 /// How long `up` waits for the containers that take over anonymous volumes.

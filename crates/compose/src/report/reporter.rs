@@ -2,7 +2,7 @@
 
 use api::client::retry::ConnectionEvent;
 
-use crate::plan::DryRunStep;
+use super::plan::DryRunStep;
 
 /// Receives the progress and warnings of workflows.
 ///

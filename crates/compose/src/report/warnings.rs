@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use parking_lot::Mutex;
 use regex::Regex;
 
-use crate::reporter::Reporter;
+use super::reporter::Reporter;
 use crate::sops;
 
 /// Matches `FILE:LINE: ` or `FILE:LINE:COLUMN: ` at the start of a message.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::projects::ProjectState;
 use model::{ContainerPhase, Dependency, DependencyCondition, Service, Task, TaskId, TaskState, Timestamp};
 
-use crate::converge::{Failure, WaitCondition, WaitStatus, evaluate, start_error};
-use crate::graph::ServiceGraph;
-use crate::progress::Progress;
+use super::converge::{Failure, WaitCondition, WaitStatus, evaluate, start_error};
+use super::graph::ServiceGraph;
+use super::progress::Progress;
 
 /// The start or restart of a set of services.
 #[derive(Debug)]

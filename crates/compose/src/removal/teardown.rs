@@ -6,15 +6,15 @@ use api::node::{Container, ListImagesRequest};
 use client::projects::{ProjectState, containers, removal};
 use model::compose_label;
 
+use super::orphans::Orphans;
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::Progress;
+use crate::containers::selection::Selection;
 use crate::down::{self, Data};
 use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
-use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::networks;
-use crate::orphans::Orphans;
-use crate::progress::Progress;
-use crate::selection::Selection;
 use crate::session::Session;
 
 /// What to remove in addition to the selected services and the networks.

@@ -12,13 +12,13 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::Progress;
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
-use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
-use crate::plan::DryRunStep;
-use crate::progress::Progress;
-use crate::reporter::Reporter;
+use crate::report::plan::DryRunStep;
+use crate::report::reporter::Reporter;
 
 /// The maximum size of a message from a provider, in bytes.
 const MESSAGE_MAX: u64 = 1 << 20;
@@ -299,7 +299,7 @@ pub fn inject_env(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reporter::Silent;
+    use crate::report::reporter::Silent;
 
     fn provider() -> Provider {
         let options = vec![("type".into(), vec!["small".into()]), ("tag".into(), vec!["a".into(), "b".into()])];

@@ -4,11 +4,11 @@ use api::node::Container;
 use client::projects::containers;
 use docker_types::convert::summary;
 
+use crate::containers::progress::Progress;
+use crate::containers::selection::Selection;
 use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
 use crate::lifecycle::Lifecycle;
-use crate::progress::Progress;
-use crate::selection::Selection;
 use crate::session::Session;
 
 /// Stops the containers of the selected services, or only reports the steps in a dry run.

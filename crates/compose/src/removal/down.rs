@@ -11,12 +11,12 @@ use model::STACK_LABEL;
 use model::compose_label::PROJECT;
 use tonic::{Code, Status};
 
-use crate::converge::WaitStatus;
+use crate::containers::converge::WaitStatus;
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::{Baseline, Progress};
 use crate::error::{Error, Result};
-use crate::graph::ServiceGraph;
 use crate::lifecycle::{Lifecycle, has_stop_hook};
-use crate::plan::DryRunStep;
-use crate::progress::{Baseline, Progress};
+use crate::report::plan::DryRunStep;
 use crate::session::Session;
 use crate::{dry_run, networks};
 

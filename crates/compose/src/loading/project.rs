@@ -8,11 +8,14 @@ use compose_spec::dotenv::EnvFile;
 use compose_spec::{FileError, Files, LoadOptions, PackError, Packed, Project, TranslateOptions, UninterpolatedModel};
 use model::Stack;
 
+use super::consent;
+use super::models;
+use super::pack;
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
-use crate::plan::DryRunStep;
 use crate::provider::{self, SelectedProviders};
-use crate::{consent, models, pack, remote, sops, warnings};
+use crate::report::plan::DryRunStep;
+use crate::{remote, sops, warnings};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
 pub const FILE_MAX: u64 = 16 << 20;

@@ -5,7 +5,7 @@ use compose_spec::Project;
 use model::{NodeId, ServiceSpec, Stack};
 
 use crate::error::{Error, Result};
-use crate::findings;
+use crate::resources::findings;
 use crate::session::Session;
 use crate::warnings;
 

@@ -7,7 +7,7 @@ use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, PlanRequest};
 
 use crate::error::Result;
-use crate::plan::{DryRunStep, Plan};
+use crate::report::plan::{DryRunStep, Plan};
 use crate::session::Session;
 use crate::warnings;
 

@@ -8,8 +8,8 @@ use compose_spec::{Position, Project, ResourceKind};
 use model::{ROUTES_ATTRIBUTE, ServiceSpec};
 use tonic::Code;
 
+use super::findings::at_attribute;
 use crate::error::{Error, Result};
-use crate::findings::at_attribute;
 use crate::session::Session;
 use crate::warnings;
 

@@ -6,8 +6,8 @@ use client::projects::ProjectState;
 use compose_spec::{Project, ResourceKind};
 use model::Stack;
 
+use super::findings;
 use crate::error::{Error, Result};
-use crate::findings;
 use crate::session::Session;
 
 /// How long the swarm may take to respond. A project must also start without a quorum.

@@ -16,11 +16,11 @@ use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
 use tonic::Status;
 
+use super::findings::{at_attribute, at_resource};
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::Progress;
 use crate::error::{Error, Result};
-use crate::findings::{at_attribute, at_resource};
-use crate::graph::ServiceGraph;
 use crate::lifecycle::{Lifecycle, sharers_with_hooks};
-use crate::progress::Progress;
 use crate::session::Session;
 
 /// How long to wait for the list of the swarm's networks. Projects must also work without a leader.

@@ -12,27 +12,30 @@ use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
 use model::{NetworkSpec, ServiceSpec, Stack, Task};
 
+use super::inherited_mounts;
+use super::local_node;
+use super::shared;
 use crate::build::services_to_build;
+use crate::containers::graph::ServiceGraph;
+use crate::containers::progress::{Baseline, Progress};
+use crate::containers::startup::Startup;
 use crate::deployment::Deployment;
 use crate::error::{Error, Result};
 use crate::foreign::{Action, ForeignReplicas};
-use crate::graph::ServiceGraph;
 use crate::hooks::Hooks;
+use crate::images::stale_images;
 use crate::lifecycle::{Lifecycle, dependents_among, has_stop_hook, sharers_with_hooks, with_stopped_sharers};
 use crate::networks::{self, NetworkChanges};
-use crate::orphans::{OrphanPolicy, Orphans};
-use crate::plan::{DryRunStep, Plan};
-use crate::progress::{Baseline, Progress};
 use crate::project::LoadedProject;
 use crate::pull::{ImageOptions, filter_due};
+use crate::removal::orphans::{OrphanPolicy, Orphans};
+use crate::report::plan::{DryRunStep, Plan};
+use crate::resources::backup_targets;
+use crate::resources::external;
+use crate::resources::volumes::VolumeChanges;
 use crate::routes::{check_conflicts, locate_rejection};
 use crate::session::{Session, check_not_a_stack};
-use crate::startup::Startup;
-use crate::volumes::VolumeChanges;
-use crate::{
-    backup_targets, down, dry_run, external, inherited_mounts, local_node, name_conflict, settings, shared,
-    stale_images,
-};
+use crate::{down, dry_run, name_conflict, settings};
 
 /// Options for [`create`].
 #[derive(Debug, Default)]

@@ -5,8 +5,8 @@ use compose_spec::{Project, ResourceKind};
 use model::{ServiceSpec, Stack};
 use tonic::Code;
 
+use super::findings::{at_attribute, at_resource};
 use crate::error::{Error, Result};
-use crate::findings::{at_attribute, at_resource};
 use crate::session::Session;
 
 /// Checks the external networks, secrets, configs and containers of a stack whose local networks are resolved. `start`

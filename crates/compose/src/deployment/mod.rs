@@ -1,18 +1,25 @@
 //! Follows a project that has been submitted to the managers until its containers are created or started.
 
+pub mod create;
+mod inherited_mounts;
+mod local_node;
+pub mod name_conflict;
+mod shared;
+pub mod up;
+
 use std::collections::BTreeMap;
 
 use client::containers::Holds;
 use client::projects::removal;
 use model::{Dependency, Stack, Timestamp};
 
-use crate::converge::{WaitCondition, WaitStatus, evaluate};
+use crate::containers::converge::{WaitCondition, WaitStatus, evaluate};
+use crate::containers::progress::{Baseline, Progress};
+use crate::containers::startup::Startup;
 use crate::error::Result;
 use crate::lifecycle::Lifecycle;
-use crate::progress::{Baseline, Progress};
 use crate::routes;
 use crate::session::Session;
-use crate::startup::Startup;
 
 /// A stack that has been submitted to the managers. Call [`wait_until_created`](Self::wait_until_created), and then
 /// optionally [`start`](Self::start).

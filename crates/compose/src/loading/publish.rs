@@ -12,13 +12,13 @@ use registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
 use registry::{Document, Registries, RemoteRef};
 use serde_json::json;
 
+use super::secret_scan::find_secrets;
 use crate::error::{Error, Result};
 use crate::project::LoadedProject;
 use crate::remote::{
     EMPTY_CONFIG_MEDIA_TYPE, ENV_FILE_MEDIA_TYPE, ENV_FILE_NAME_ANNOTATION, EXTENDS_ANNOTATION, FILE_MEDIA_TYPE,
     FILE_NAME_ANNOTATION, PROJECT_ARTIFACT_TYPE,
 };
-use crate::secret_scan::find_secrets;
 
 /// The maximum size of a published file, in bytes.
 const FILE_MAX: u64 = 4 << 20;

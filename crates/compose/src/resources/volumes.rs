@@ -7,10 +7,10 @@ use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
 
+use super::findings::at_resource;
 use crate::error::{Error, Result};
-use crate::findings::at_resource;
 use crate::hooks::Hooks;
-use crate::plan::DryRunStep;
+use crate::report::plan::DryRunStep;
 use crate::session::Session;
 
 /// The volumes that must be created, and the existing volumes whose definition has changed.

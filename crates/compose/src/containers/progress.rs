@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::projects::ProjectState;
 use model::{ServiceId, Task, TaskId, TaskState};
 
-use crate::reporter::{StepDisplay, StepStatus};
+use crate::report::reporter::{StepDisplay, StepStatus};
 use crate::session::Session;
 
 /// The progress display of one command. It shows each step of a container only once.

@@ -1,0 +1,7 @@
+//! The images of a project: which of them are pulled, built or pinned.
+
+pub mod build;
+pub mod digests;
+pub mod pull;
+pub mod stack_build;
+pub(crate) mod stale_images;
