@@ -183,10 +183,10 @@ test-all: deny check-cross record-docker test sim test-release test-client test-
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]
-	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES)) $(if $(SCENARIO),--scenario $(SCENARIO))
+	cargo run $(if $(NODES),--release) --locked -q -p simulator --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES)) $(if $(SCENARIO),--scenario $(SCENARIO))
 
 sim-scale: ## Measure a simulated leader's time and memory to start 10,000 to 1,000,000 tasks
-	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p chaos-tests --bin sim -- --scale $$tasks || exit 1; done
+	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p simulator --bin sim -- --scale $$tasks || exit 1; done
 
 fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"] [FUZZ_SECONDS=n]
 	@tools/scripts/need $(BUILD_PACKAGES) g++ util-linux

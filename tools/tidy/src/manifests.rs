@@ -124,7 +124,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "http-client",
         ],
     ),
-    ("chaos-tests", &["model", "api", "manager", "agent", "net", "testkit"]),
+    ("simulator", &["model", "api", "manager", "agent", "net", "testkit"]),
     ("benches", &["model", "api", "agent", "compose-spec", "net"]),
     (
         "fuzz",

@@ -105,7 +105,7 @@ fn declared_modules(text: &str, code: &str) -> Vec<(String, Option<String>)> {
 
 #[test]
 fn file_belongs_to_the_innermost_crate() {
-    let outer = super::source::root().join("chaos-tests").canonicalize().unwrap();
-    assert_eq!(owning_crate(&outer.join("src/../testkit/src/lib.rs")), Some(outer.join("testkit")));
-    assert_eq!(owning_crate(&outer.join("testkit/../src/lib.rs")), Some(outer));
+    let outer = super::source::root().join("manager").canonicalize().unwrap();
+    assert_eq!(owning_crate(&outer.join("src/../histogram/src/lib.rs")), Some(outer.join("histogram")));
+    assert_eq!(owning_crate(&outer.join("histogram/../src/lib.rs")), Some(outer));
 }

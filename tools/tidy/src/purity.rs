@@ -34,11 +34,11 @@ const PURE: &[&str] = &[
     "crates/builder/src/dockerfile",
     "crates/image/src/catalog",
     "crates/template/src",
-    "chaos-tests/src",
+    "chaos-tests/simulator/src",
 ];
 
 /// Paths inside pure directories that may perform I/O, such as binaries that parse arguments and print.
-const IO_ALLOWED: &[&str] = &["chaos-tests/src/bin", "manager/src/nodes/ca"];
+const IO_ALLOWED: &[&str] = &["chaos-tests/simulator/src/bin", "manager/src/nodes/ca"];
 
 /// Modules of `std` that perform I/O. `std::net` and `std::time` are partly pure, so their impure types are listed
 /// individually below.

@@ -1,8 +1,8 @@
 //! Runs the stories of the release rules, and checks that the invariants of those rules detect their mutants.
 
-use chaos_tests::mutant::Mutant;
-use chaos_tests::mutant::releases::Bug;
-use chaos_tests::sequences::SEQUENCES;
+use simulator::mutant::Mutant;
+use simulator::mutant::releases::Bug;
+use simulator::sequences::SEQUENCES;
 
 use crate::simulation::{parallel_filter_map, seeds};
 

@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chaos_tests::{
+use simulator::{
     Failure, RunConfig, Summary, canary, recovery, scale, schedules, shutdown, simulate, simulate_removal,
 };
 
@@ -90,10 +90,10 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "recovery" => Ok(recovery::simulate),
         "removal" => Ok(simulate_removal),
         "schedules" => Ok(schedules::simulate),
-        "quarantine" => Ok(chaos_tests::quarantine::simulate),
+        "quarantine" => Ok(simulator::quarantine::simulate),
         "shutdown" => Ok(shutdown::simulate),
-        "standby" => Ok(chaos_tests::standby::simulate),
-        "tenants" => Ok(chaos_tests::tenants::simulate),
+        "standby" => Ok(simulator::standby::simulate),
+        "tenants" => Ok(simulator::tenants::simulate),
         _ => Err(format!(
             "unknown scenario {name}; use canary, groups, quarantine, recovery, removal, schedules, shutdown, standby \
              or tenants"

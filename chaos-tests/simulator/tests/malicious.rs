@@ -1,7 +1,7 @@
 //! Tests that a malicious worker cannot violate any invariant, and that each invariant fails when the defence that
 //! protects it is disabled.
 
-use chaos_tests::malicious::{INVARIANTS, Mutant, run};
+use simulator::malicious::{INVARIANTS, Mutant, run};
 
 const SEEDS: u64 = 8;
 

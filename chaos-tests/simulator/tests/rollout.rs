@@ -1,12 +1,12 @@
 //! Kills the leader right before and right after every step of a rolling update, for each update order, failure action
 //! and container behaviour. Does the same for stack releases and the placement scenarios.
 
-use chaos_tests::mutant::Mutant;
-use chaos_tests::mutant::placement::Rule;
-use chaos_tests::release::Release;
-use chaos_tests::rollout::Rollout;
-use chaos_tests::world::KillPoint;
-use chaos_tests::{labelled_stack, placement};
+use simulator::mutant::Mutant;
+use simulator::mutant::placement::Rule;
+use simulator::release::Release;
+use simulator::rollout::Rollout;
+use simulator::world::KillPoint;
+use simulator::{labelled_stack, placement};
 
 /// Runs a scenario without faults and then once for every possible kill point. Returns the number of steps.
 fn with_every_kill_point(run: impl Fn(Option<KillPoint>) -> Result<u64, String>) -> Result<u64, String> {

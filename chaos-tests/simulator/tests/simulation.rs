@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use chaos_tests::mutant::Mutant;
-use chaos_tests::{Failure, RunConfig, scale, simulate};
+use simulator::mutant::Mutant;
+use simulator::{Failure, RunConfig, scale, simulate};
 
 /// Returns how many of the `all` seeds of a slow scenario to run. `make test-all` sets `ORCA_ALL_SEEDS`.
 pub fn seeds(all: u64) -> u64 {
@@ -38,7 +38,7 @@ fn random_runs_converge() {
 
 #[test]
 fn good_backups_stay_and_the_rest_is_pruned() {
-    use chaos_tests::backups::{Mutant, run};
+    use simulator::backups::{Mutant, run};
 
     assert_eq!(parallel_filter_map(4, |seed| Some((seed, run(seed, None).err()?))), []);
     for (mutant, reason) in [
@@ -54,7 +54,7 @@ fn good_backups_stay_and_the_rest_is_pruned() {
 
 #[test]
 fn backups_of_an_emptied_volume_do_not_displace_its_data() {
-    use chaos_tests::backups::replacement::{Mutant, run};
+    use simulator::backups::replacement::{Mutant, run};
 
     assert_eq!(parallel_filter_map(2, |seed| Some((seed, run(seed, None).err()?))), []);
     assert!(run(0, Some(Mutant::SettlesItself)).unwrap_err().contains("would be restored"));
@@ -62,7 +62,7 @@ fn backups_of_an_emptied_volume_do_not_displace_its_data() {
 
 #[test]
 fn rebuild_waits_for_restores_and_for_the_confirmation() {
-    use chaos_tests::backups::rebuild::{Mutant, run};
+    use simulator::backups::rebuild::{Mutant, run};
 
     assert_eq!(parallel_filter_map(4, |seed| Some((seed, run(seed, None).err()?))), []);
     for (mutant, reason) in [
@@ -77,7 +77,7 @@ fn rebuild_waits_for_restores_and_for_the_confirmation() {
 
 #[test]
 fn route_certificates_are_ordered_once_and_stay_in_service() {
-    use chaos_tests::certificates::{Mutant, run};
+    use simulator::certificates::{Mutant, run};
 
     assert_eq!(parallel_filter_map(8, |seed| Some((seed, run(seed, None).err()?))), []);
     for (mutant, reason) in [
@@ -96,7 +96,7 @@ fn route_certificates_are_ordered_once_and_stay_in_service() {
 
 #[test]
 fn autoscaling_follows_the_load_without_oscillating() {
-    use chaos_tests::autoscaling::{Bug, run};
+    use simulator::autoscaling::{Bug, run};
 
     assert_eq!(parallel_filter_map(6, |seed| Some((seed, run(seed, None).err()?))), []);
     for (bug, reason) in [
@@ -124,7 +124,7 @@ fn same_seed_produces_identical_run() {
 
 #[test]
 fn only_admins_share_a_host() {
-    let run = chaos_tests::hosts::run;
+    let run = simulator::hosts::run;
     assert_eq!(parallel_filter_map(20, |seed| run(seed, None).err()), [""; 0]);
 
     for (mutant, reason) in [(Mutant::ReclaimsHosts, "both claim"), (Mutant::EndsMaintenance, "left maintenance")] {
@@ -135,12 +135,12 @@ fn only_admins_share_a_host() {
 
 #[test]
 fn one_off_tasks_are_not_repeated_after_faults() {
-    assert_eq!(parallel_filter_map(4, |seed| chaos_tests::one_off::run(seed).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(4, |seed| simulator::one_off::run(seed).err()), [""; 0]);
 }
 
 #[test]
 fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
-    let errors = |mutant| parallel_filter_map(10, move |seed| chaos_tests::pull_credentials::run(seed, mutant).err());
+    let errors = |mutant| parallel_filter_map(10, move |seed| simulator::pull_credentials::run(seed, mutant).err());
     assert_eq!(errors(None), [""; 0]);
 
     let found = errors(Some(Mutant::BroadcastsCredentials));
@@ -149,7 +149,7 @@ fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
 
 #[test]
 fn proxies_trust_every_serving_task_while_cas_change() {
-    let run = chaos_tests::backend_cas::run;
+    let run = simulator::backend_cas::run;
     assert_eq!(parallel_filter_map(40, |seed| Some((seed, run(seed, None).err()?))), []);
 
     for (mutant, reason) in [(Mutant::DropsFormerCas, "lost its CA"), (Mutant::SkipsHandshake, "untrusted")] {
@@ -160,17 +160,17 @@ fn proxies_trust_every_serving_task_while_cas_change() {
 
 #[test]
 fn job_with_a_digest_succeeds_once_in_each_slot() {
-    let run = chaos_tests::job_digest::run;
+    let run = simulator::job_digest::run;
     assert_eq!(parallel_filter_map(seeds(100), |seed| run(seed, None).err()), [""; 0]);
 
-    let mutant = Mutant::Recovery(chaos_tests::mutant::recovery::Bug::RepeatsJobs);
+    let mutant = Mutant::Recovery(simulator::mutant::recovery::Bug::RepeatsJobs);
     let mut violations = (0..10).filter_map(|seed| run(seed, Some(mutant)).err());
     assert!(violations.any(|violation| violation.contains("repeats work")), "the mutant was not detected");
 }
 
 #[test]
 fn crashing_release_spares_one_of_the_kept_volumes() {
-    let run = chaos_tests::kept_volumes::run;
+    let run = simulator::kept_volumes::run;
     assert_eq!(parallel_filter_map(32, |seed| run(seed, 1).err()), [""; 0]);
 
     let mut violations = (0..8).filter_map(|seed| run(seed, 0).err());
@@ -179,27 +179,27 @@ fn crashing_release_spares_one_of_the_kept_volumes() {
 
 #[test]
 fn release_from_zero_that_needs_all_replicas_gets_them() {
-    assert_eq!(parallel_filter_map(16, |seed| chaos_tests::kept_volumes::run_with_quorum(seed).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(16, |seed| simulator::kept_volumes::run_with_quorum(seed).err()), [""; 0]);
 }
 
 #[test]
 fn paused_release_regains_its_volumes_from_one_that_cannot_start() {
-    assert_eq!(parallel_filter_map(9, |seed| chaos_tests::kept_volumes::run_with_paused_writer(seed).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(9, |seed| simulator::kept_volumes::run_with_paused_writer(seed).err()), [""; 0]);
 }
 
 #[test]
 fn network_that_nodes_configure_follows_its_tasks() {
-    assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(5, |seed| simulator::lan_network::run(seed).err()), [""; 0]);
 }
 
 #[test]
 fn only_lan_address_follows_its_task() {
-    assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::fail_over(seed).err()), [""; 0]);
+    assert_eq!(parallel_filter_map(5, |seed| simulator::lan_network::fail_over(seed).err()), [""; 0]);
 }
 
 #[test]
 fn stalled_leader_marks_only_the_dead_node_down() {
-    use chaos_tests::stalls::{Bug, run};
+    use simulator::stalls::{Bug, run};
 
     let errors = |bug| Vec::from_iter((0..1000).filter_map(|seed| run(seed, bug).err()));
     assert_eq!(errors(None), [""; 0]);
@@ -210,37 +210,37 @@ fn stalled_leader_marks_only_the_dead_node_down() {
 
 #[test]
 fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
-    let run = |seed| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant: None }).err();
+    let run = |seed| simulator::simulate_removal(RunConfig { seed, nodes: Some(3), mutant: None }).err();
     assert_no_failures(parallel_filter_map(seeds(60), run));
 }
 
 #[test]
 fn each_occurrence_of_a_schedule_runs_once() {
-    let run = |seed| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    let run = |seed| simulator::schedules::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
     assert_no_failures(parallel_filter_map(seeds(40), run));
 }
 
 #[test]
 fn canaries_replace_no_task_before_their_promotion() {
-    let run = |seed| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    let run = |seed| simulator::canary::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
     assert_no_failures(parallel_filter_map(seeds(60), run));
 }
 
 #[test]
 fn last_good_release_comes_back_without_an_operator() {
-    let run = |seed| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
+    let run = |seed| simulator::recovery::simulate(RunConfig { seed, nodes: None, mutant: None }).err();
     assert_no_failures(parallel_filter_map(seeds(40), run));
 }
 
 #[test]
 fn groups_start_in_order_and_recover_without_an_operator() {
-    let run = |seed| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant: None }).err();
+    let run = |seed| simulator::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant: None }).err();
     assert_no_failures(parallel_filter_map(seeds(12), run));
 }
 
 #[test]
 fn quarantined_service_keeps_its_tasks_until_it_is_changed_or_removed() {
-    let run = |seed, mutant| chaos_tests::quarantine::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::quarantine::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(4, |seed| run(seed, None)));
 
     let failure = run(0, Some(Mutant::StopsQuarantinedTasks)).unwrap();
@@ -249,9 +249,9 @@ fn quarantined_service_keeps_its_tasks_until_it_is_changed_or_removed() {
 
 #[test]
 fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
-    use chaos_tests::mutant::shutdown::Bug;
+    use simulator::mutant::shutdown::Bug;
 
-    let run = |seed, mutant| chaos_tests::shutdown::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::shutdown::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(8, |seed| run(seed, None)));
 
     for (bug, reason) in [
@@ -267,7 +267,7 @@ fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
 
 #[test]
 fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
-    let run = |seed, mutant| chaos_tests::standby::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::standby::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(4, |seed| run(seed, None)));
 
     for (mutant, reason) in [
@@ -279,7 +279,7 @@ fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
         (Mutant::WaitsForLostSource, "waits for the lost source"),
         (Mutant::HidesRestore, "a restore has caused a failover"),
         (Mutant::ExitsSilently, "a restart has caused a failover"),
-        (Mutant::Shutdown(chaos_tests::mutant::shutdown::Bug::ForgetsOutage), "an outage has caused a failover"),
+        (Mutant::Shutdown(simulator::mutant::shutdown::Bug::ForgetsOutage), "an outage has caused a failover"),
     ] {
         let mut failures = (0..8).filter_map(|seed| run(seed, Some(mutant)));
         assert!(failures.any(|failure| failure.reason.contains(reason)), "{mutant:?} was not detected");
@@ -288,9 +288,9 @@ fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
 
 #[test]
 fn hostile_deployer_does_not_affect_other_stacks() {
-    use chaos_tests::mutant::tenants::Bug;
+    use simulator::mutant::tenants::Bug;
 
-    let run = |seed, mutant| chaos_tests::tenants::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::tenants::simulate(RunConfig { seed, nodes: None, mutant }).err();
     assert_no_failures(parallel_filter_map(6, |seed| run(seed, None)));
 
     for (bug, reason) in [
@@ -307,7 +307,7 @@ fn hostile_deployer_does_not_affect_other_stacks() {
 
 #[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
-    let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);
     let failure = run(0, Some(Mutant::IdentifiesUsersByName)).unwrap();
     assert!(failure.contains("is still accepted"), "{failure}");

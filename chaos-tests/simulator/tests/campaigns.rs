@@ -1,7 +1,7 @@
 //! The simulator's long runs, for `make test-all`: searches for the seeds that detect mutants, and large clusters.
 
-use chaos_tests::mutant::Mutant;
-use chaos_tests::{RunConfig, simulate};
+use simulator::mutant::Mutant;
+use simulator::{RunConfig, simulate};
 
 use crate::simulation::{assert_no_failures, parallel_filter_map};
 
@@ -19,7 +19,7 @@ fn every_mutant_is_caught() {
 
 #[test]
 fn removal_mutants_are_caught() {
-    let run = |seed, mutant| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
+    let run = |seed, mutant| simulator::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
     for mutant in [Mutant::IgnoresRemoval, Mutant::ForgetsRemoval] {
         let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
         assert!(failures.any(|failure| failure.reason.contains("still runs")), "{mutant:?} was not detected");
@@ -28,9 +28,9 @@ fn removal_mutants_are_caught() {
 
 #[test]
 fn schedule_mutants_are_caught() {
-    use chaos_tests::mutant::schedules::Bug;
+    use simulator::mutant::schedules::Bug;
 
-    let run = |seed, mutant| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::schedules::simulate(RunConfig { seed, nodes: None, mutant }).err();
     for (bug, reason) in [
         (Bug::ForgetsPeriods, "twice"),
         (Bug::WaitsForLatestPeriod, "overdue"),
@@ -44,9 +44,9 @@ fn schedule_mutants_are_caught() {
 
 #[test]
 fn canary_mutants_are_caught() {
-    use chaos_tests::mutant::canary::Bug;
+    use simulator::mutant::canary::Bug;
 
-    let run = |seed, mutant| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::canary::simulate(RunConfig { seed, nodes: None, mutant }).err();
     for (bug, reason) in [
         (Bug::ReplacesWithNewVersion, "was not promoted"),
         (Bug::StopsStableTasks, "stopped for no reason"),
@@ -61,9 +61,9 @@ fn canary_mutants_are_caught() {
 
 #[test]
 fn recovery_mutants_are_caught() {
-    use chaos_tests::mutant::recovery::Bug;
+    use simulator::mutant::recovery::Bug;
 
-    let run = |seed, mutant| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::recovery::simulate(RunConfig { seed, nodes: None, mutant }).err();
     for (bug, reason) in [
         (Bug::PausesHealing, "has not healed"),
         (Bug::OverlapsWriters, "has two writers"),
@@ -77,9 +77,9 @@ fn recovery_mutants_are_caught() {
 
 #[test]
 fn group_mutants_are_caught() {
-    use chaos_tests::mutant::recovery::Bug;
+    use simulator::mutant::recovery::Bug;
 
-    let run = |seed, mutant| chaos_tests::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
+    let run = |seed, mutant| simulator::recovery::simulate_groups(RunConfig { seed, nodes: None, mutant }).err();
     for (mutant, reason) in [
         (Mutant::IgnoresFailedStep, "before its turn"),
         (Mutant::Recovery(Bug::RoutesToUnready), "routes to the unready task"),
