@@ -21,6 +21,7 @@ pub mod packet;
 mod queue_threads;
 mod rx_batch;
 mod sessions;
+mod tunnel_state;
 pub(crate) mod udp;
 mod userspace;
 mod workers;

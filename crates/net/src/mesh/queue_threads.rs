@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::rx_batch::RxBatch;
+use super::tunnel_state::TunnelState;
 use super::udp::{Incoming, Socket};
-use super::userspace::TunnelState;
 use super::workers::{BatchSize, Outbound, encrypt_packet};
 use crate::tun::Queue;
 

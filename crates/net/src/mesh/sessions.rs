@@ -13,7 +13,6 @@ use parking_lot::{Mutex, MutexGuard};
 use super::RoamedEndpoints;
 use super::packet::probe::{ECHO_LEN, Probe};
 use super::packet::vxlan::build_udp_packet;
-use super::userspace::TunnelState;
 use crate::peers::{AllowedIps, ConntrackZone, Mesh, PeerState, tunnel_address};
 
 /// The WireGuard session and connection state for one peer.
@@ -129,11 +128,12 @@ pub(super) struct PeerTable {
 
 impl PeerTable {
     /// Builds the table for a new mesh configuration, and returns it with the newly added peers. Unchanged peers keep
-    /// their sessions. New peers start with their endpoint from `roamed`, if present.
+    /// their sessions. New peers start with their endpoint from `roamed`, if present, and get their index and their
+    /// session from `new_session`.
     pub(super) fn updated(
         &self,
         mesh: &Mesh,
-        shared: &TunnelState,
+        new_session: impl Fn(PublicKey) -> (u32, Tunn),
         roamed: &RoamedEndpoints,
     ) -> (Self, Vec<Arc<PeerSession>>) {
         let mut next = Self::default();
@@ -146,13 +146,13 @@ impl PeerTable {
                 // A changed endpoint means that the peer rebooted or moved to another network, so it gets a new
                 // session.
                 _ => {
-                    let index = shared.next_index();
+                    let (index, tunn) = new_session(PublicKey::from(*peer.key.bytes()));
                     let session = Arc::new(PeerSession {
                         index,
                         key: peer.key,
                         advertised: peer.endpoint,
                         endpoint: Mutex::new(*roamed.get(&peer.key).unwrap_or(&peer.endpoint)),
-                        tunn: Mutex::new(shared.tunn(PublicKey::from(*peer.key.bytes()), index)),
+                        tunn: Mutex::new(tunn),
                         responded: AtomicBool::new(false),
                         needs_keepalive: AtomicBool::new(false),
                         probed_mtu: AtomicU16::new(0),

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
-use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519::{PublicKey, StaticSecret};
 use model::MeshKey;
@@ -18,9 +15,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustix::event::EventfdFlags;
 
 use super::RoamedEndpoints;
-use super::handshakes::{HandshakeLimiter, UNDER_LOAD};
+use super::handshakes::UNDER_LOAD;
 use super::packet::probe::{ECHO_LEN, Probe};
-use super::sessions::PeerTable;
+use super::tunnel_state::TunnelState;
 use super::udp::Socket;
 use super::{queue_threads, workers};
 use crate::Error;
@@ -29,59 +26,6 @@ use crate::tun::{Kind, Queue};
 
 /// Maximum number of TUN queues. Each queue has a separate socket and threads.
 const MAX_QUEUES: usize = 4;
-/// Peer indexes are 24 bits wide.
-const INDEX_MASK: u32 = 0x00ff_ffff;
-
-/// State shared by all threads of the userspace tunnel.
-pub(super) struct TunnelState {
-    secret: StaticSecret,
-    public: PublicKey,
-    pub(super) limiter: Arc<RateLimiter>,
-    handshakes: Mutex<HandshakeLimiter>,
-    peers: RwLock<Arc<PeerTable>>,
-    mtu: AtomicUsize,
-    index: AtomicU32,
-    pub(super) queues: Vec<Queue>,
-    /// The queues of the ingress interface.
-    pub(super) ingress: Vec<Queue>,
-    pub(super) sockets: Vec<Socket>,
-    pub(super) stop: OwnedFd,
-    broken: AtomicBool,
-}
-
-impl TunnelState {
-    pub(super) fn peers(&self) -> Arc<PeerTable> {
-        Arc::clone(&self.peers.read())
-    }
-
-    /// Counts a handshake initiation from `source`, and returns whether to process it.
-    pub(super) fn admit_handshake(&self, source: IpAddr) -> bool {
-        self.handshakes.lock().admit(source, Instant::now())
-    }
-
-    pub(super) fn mtu(&self) -> usize {
-        self.mtu.load(Ordering::Relaxed)
-    }
-
-    /// Logs a fatal error of the TUN device or the socket, and marks the tunnel as broken.
-    pub(super) fn mark_broken(&self, error: &std::io::Error) {
-        tracing::warn!(%error, "mesh I/O failed on the TUN device or the UDP socket");
-        self.broken.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn keys(&self) -> (&StaticSecret, &PublicKey) {
-        (&self.secret, &self.public)
-    }
-
-    pub(super) fn next_index(&self) -> u32 {
-        self.index.fetch_add(1, Ordering::Relaxed) & INDEX_MASK
-    }
-
-    pub(super) fn tunn(&self, peer: PublicKey, index: u32) -> Tunn {
-        Tunn::new(self.secret.clone(), peer, None, None, index, Some(Arc::clone(&self.limiter)))
-    }
-}
-
 /// A node's WireGuard endpoint, implemented in userspace. Dropping it stops the threads but leaves the interface in
 /// place.
 pub struct UserspaceTunnel {
@@ -249,7 +193,11 @@ impl UserspaceTunnel {
 
     fn update_peers(&self, mesh: &Mesh, roamed: &RoamedEndpoints) {
         self.shared.mtu.store(mesh.mtu as usize, Ordering::Relaxed);
-        let (next, added) = self.shared.peers().updated(mesh, &self.shared, roamed);
+        let new_session = |peer| {
+            let index = self.shared.next_index();
+            (index, self.shared.tunn(peer, index))
+        };
+        let (next, added) = self.shared.peers().updated(mesh, new_session, roamed);
         *self.shared.peers.write() = Arc::new(next);
         for session in added {
             workers::start_handshake(&self.shared, &session);

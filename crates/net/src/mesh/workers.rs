@@ -14,8 +14,8 @@ use super::packet::probe::Probe;
 use super::packet::vxlan::wrap;
 use super::packet::{MAX_PACKET_LEN, PADDING, VNET_HEADER_LEN, addresses};
 use super::sessions::{PeerSession, PeerTable};
+use super::tunnel_state::TunnelState;
 use super::udp::{MAX_MESSAGE_LEN, Outgoing, Socket};
-use super::userspace::TunnelState;
 use crate::tun::Queue;
 
 /// Interval at which the WireGuard timers are checked.

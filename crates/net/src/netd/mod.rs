@@ -13,6 +13,7 @@ mod client;
 mod fd_handover;
 mod pasta;
 mod persist;
+mod port_limit;
 mod ports;
 pub mod protocol;
 mod sources;

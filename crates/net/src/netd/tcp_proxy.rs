@@ -11,18 +11,19 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use model::Protocol;
 use nix::sys::socket::{Backlog, Shutdown, listen, setsockopt, shutdown, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::backends::Backends;
+use super::port_limit::PortLimit;
 use super::protocol::{ProxiedPort, Reservation};
-use super::sources::{self, SourceLimits};
+use super::sources::SourceLimits;
 use super::{ports, udp_proxy};
 use crate::Error;
 use crate::dns::Transport;
@@ -32,8 +33,6 @@ const MAX_CONNECTIONS: u64 = 16_384;
 /// One port may use at most `1 / PORT_SHARE_DIVISOR` of the node's limit, so that a saturated port does not starve the
 /// others.
 const PORT_SHARE_DIVISOR: usize = 4;
-/// Minimum interval between warnings that a port has reached its limit.
-const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Timeout for connecting to a container.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -75,39 +74,6 @@ impl ConnectionLimit {
 impl Default for ConnectionLimit {
     fn default() -> Self {
         Self::from_file_limit(ports::nofile_limit())
-    }
-}
-
-/// The limit on proxied connections or UDP flows for one port.
-#[derive(Debug)]
-pub(super) struct PortLimit {
-    port: u16,
-    port_free: Arc<Semaphore>,
-    node_free: Arc<Semaphore>,
-    sources: SourceLimits,
-    /// The time of the last warning that the limit was reached.
-    last_warning: Option<Instant>,
-}
-
-impl PortLimit {
-    /// Admits one more connection or flow, unless the client, the port or the node is at its limit.
-    pub(super) fn try_acquire(&mut self, client: IpAddr) -> Option<([OwnedSemaphorePermit; 2], sources::Permit)> {
-        let permits = [&self.port_free, &self.node_free].map(|limit| Arc::clone(limit).try_acquire_owned().ok());
-        if let [Some(port_free), Some(free)] = permits
-            && let Some(source) = self.sources.try_acquire(client)
-        {
-            return Some(([port_free, free], source));
-        }
-
-        if self.last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
-            self.last_warning = Some(Instant::now());
-            tracing::warn!(
-                port = self.port,
-                %client,
-                "connection limit reached for a published port; the limit applies only to a rootless daemon, and to IPv6 clients of containers without IPv6"
-            );
-        }
-        None
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::backends::Backends;
-use super::tcp_proxy::PortLimit;
+use super::port_limit::PortLimit;
 use crate::dns::Transport;
 
 /// Idle timeout for a flow that is unanswered or was a single request and response. Matches the Linux default of

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use libc::RT_SCOPE_LINK;
 use model::{IpSubnet, NetworkDriver as NetworkLink};
 
-use super::bridge::{attach_on_parent, enable_ipv6, find_bridge};
+use super::bridge::{enable_ipv6, find_bridge, mark, remove_inside};
 use super::link_conf::container_conf;
 use super::message::Batch;
 use super::route::{self, Route};
@@ -167,7 +167,7 @@ fn set_up_routed(
 }
 
 /// Configures the addresses, routes and sysctls of the container's interface, for any network driver.
-pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
+fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
     let interface = rtnetlink::find(inside, &attachment.interface)?;
     let interface = interface.ok_or_else(|| Error::NoDevice { name: attachment.interface.clone() })?;
     let is_v6 = |address: &IpAddr| address.is_ipv6();
@@ -283,4 +283,48 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         }
     }
     Ok(batch)
+}
+
+/// Creates a container's macvlan or ipvlan interface on the network's parent, or reuses the existing one. The interface
+/// gets an alias, so that the next daemon can distinguish it from interfaces that the container created.
+fn attach_on_parent(
+    key: &NodeKey,
+    parent: &str,
+    network: &NetworkPlan,
+    attachment: &AttachmentPlan,
+) -> Result<(), Error> {
+    use std::os::fd::AsFd;
+    let namespace = netns::open(&attachment.netns)?;
+    let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
+    let outside = Netlink::route()?;
+    let parent_device = rtnetlink::find(&outside, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?;
+    let found = rtnetlink::find(&inside, &attachment.interface)?;
+    let is_ours = found.as_ref().is_some_and(|device| device.peer == Some(parent_device.index));
+
+    if !is_ours {
+        if found.is_some() {
+            remove_inside(&inside, &attachment.interface)?;
+        }
+
+        let peer = rtnetlink::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
+        let mut batch = Batch::default();
+        match &network.link {
+            NetworkLink::Macvlan { mode, .. } => {
+                rtnetlink::create_macvlan(&mut batch, &peer, parent_device.index, *mode)
+            }
+            NetworkLink::Ipvlan { mode, flag, .. } => {
+                rtnetlink::create_ipvlan(&mut batch, &peer, parent_device.index, *mode, *flag);
+            }
+            NetworkLink::Routed | NetworkLink::Bridge { .. } => {}
+        }
+        outside.execute(&batch, &[])?;
+    }
+
+    let result = mark(key, &inside, &attachment.interface).and_then(|()| set_up_inside(&inside, network, attachment));
+    result.inspect_err(|_| {
+        // Do not remove an interface that already existed, because it is in use.
+        if !is_ours {
+            let _ = remove_inside(&inside, &attachment.interface);
+        }
+    })
 }

@@ -12,7 +12,7 @@ use super::rtnetlink;
 use super::socket::Netlink;
 use super::{dump, netns, remove_device, sysctl, sysctl_if_present};
 use crate::Error;
-use crate::plan::{AttachmentPlan, Family, LinkProperty, NetworkPlan, NodeKey, SubnetPlan};
+use crate::plan::{Family, LinkProperty, NetworkPlan, NodeKey, SubnetPlan};
 
 /// The MTU in bytes of a bridge whose network does not set one.
 const DEFAULT_MTU: u32 = 1500;
@@ -155,52 +155,7 @@ fn parse_vlan_name(name: &str) -> Option<(&str, u16)> {
     Some((base, id.parse().ok().filter(|id| (1..4095).contains(id))?))
 }
 
-/// Creates a container's macvlan or ipvlan interface on the network's parent, or reuses the existing one. The interface
-/// gets an alias, so that the next daemon can distinguish it from interfaces that the container created.
-pub(super) fn attach_on_parent(
-    key: &NodeKey,
-    parent: &str,
-    network: &NetworkPlan,
-    attachment: &AttachmentPlan,
-) -> Result<(), Error> {
-    use std::os::fd::AsFd;
-    let namespace = netns::open(&attachment.netns)?;
-    let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
-    let outside = Netlink::route()?;
-    let parent_device = rtnetlink::find(&outside, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?;
-    let found = rtnetlink::find(&inside, &attachment.interface)?;
-    let is_ours = found.as_ref().is_some_and(|device| device.peer == Some(parent_device.index));
-
-    if !is_ours {
-        if found.is_some() {
-            remove_inside(&inside, &attachment.interface)?;
-        }
-
-        let peer = rtnetlink::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
-        let mut batch = Batch::default();
-        match &network.link {
-            NetworkLink::Macvlan { mode, .. } => {
-                rtnetlink::create_macvlan(&mut batch, &peer, parent_device.index, *mode)
-            }
-            NetworkLink::Ipvlan { mode, flag, .. } => {
-                rtnetlink::create_ipvlan(&mut batch, &peer, parent_device.index, *mode, *flag);
-            }
-            NetworkLink::Routed | NetworkLink::Bridge { .. } => {}
-        }
-        outside.execute(&batch, &[])?;
-    }
-
-    let result = mark(key, &inside, &attachment.interface)
-        .and_then(|()| super::attach::set_up_inside(&inside, network, attachment));
-    result.inspect_err(|_| {
-        // Do not remove an interface that already existed, because it is in use.
-        if !is_ours {
-            let _ = remove_inside(&inside, &attachment.interface);
-        }
-    })
-}
-
-fn mark(key: &NodeKey, inside: &Netlink, interface: &str) -> Result<(), Error> {
+pub(super) fn mark(key: &NodeKey, inside: &Netlink, interface: &str) -> Result<(), Error> {
     let device = rtnetlink::find(inside, interface)?.ok_or_else(|| Error::NoDevice { name: interface.into() })?;
     let mut batch = Batch::default();
     rtnetlink::set_alias(&mut batch, device.index, &key.alias());
@@ -236,7 +191,7 @@ pub fn remove_stale_interfaces(key: &NodeKey, path: &Path, desired: &BTreeSet<St
     stale.iter().try_for_each(|name| remove_inside(&inside, name))
 }
 
-fn remove_inside(inside: &Netlink, interface: &str) -> Result<(), Error> {
+pub(super) fn remove_inside(inside: &Netlink, interface: &str) -> Result<(), Error> {
     let mut batch = Batch::default();
     rtnetlink::remove(&mut batch, interface);
     inside.execute(&batch, &[libc::ENODEV])

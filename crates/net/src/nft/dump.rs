@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{encode, family_name, nfgenmsg, nfproto};
+use super::encode::{self, ObjectNames};
+use super::{family_name, nfgenmsg, nfproto};
 use crate::Error;
 use crate::hash::stable_hash;
 use crate::netlink::message::{Attributes, NLM_F_DUMP, attribute, attributes, read_text};
@@ -88,12 +89,6 @@ pub(crate) fn table_exists(ruleset: &Ruleset) -> Result<bool, Error> {
     let name = |a: &mut Attributes| a.text(1, &ruleset.table);
     let result = Netlink::netfilter()?.query("tables", GETTABLE, 0, &header, name, |_| {});
     Ok(none_if_absent(result)?.is_some())
-}
-
-/// The names of a table's chains and sets.
-pub(super) struct ObjectNames {
-    pub(super) chains: Vec<String>,
-    pub(super) sets: Vec<String>,
 }
 
 /// Returns the chain and set names in the table of `ruleset`. Both lists are empty if the table does not exist.

@@ -2,10 +2,9 @@
 
 use std::net::IpAddr;
 
-use model::{IpSubnet, Protocol};
+use model::IpSubnet;
 
-use super::dump::ObjectNames;
-use super::expression::rule_expressions;
+use super::expression::{IFNAME_LEN, protocol_number, rule_expressions};
 use super::set_types::typeof_user_data;
 use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, family_name, nfgenmsg, nfproto};
 use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, Received, attribute, octets, read_text};
@@ -44,9 +43,6 @@ const HOST_ENDIAN: u32 = 1;
 const SET_COMMENT: u8 = 7;
 /// Maximum length in bytes of a comment that `nft` accepts.
 const COMMENT_LEN: usize = 127;
-/// `IFNAMSIZ`.
-pub(super) const IFNAME_LEN: usize = 16;
-
 /// Adds a table with all its contents. `flags` are extra netlink flags for the message that creates the table.
 pub(super) fn table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
     add_table(batch, ruleset, flags);
@@ -357,10 +353,8 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
     bytes
 }
 
-pub(super) const fn protocol_number(protocol: Protocol) -> u8 {
-    match protocol {
-        Protocol::Tcp => 6,
-        Protocol::Udp => 17,
-        Protocol::Sctp => 132,
-    }
+/// The names of a table's chains and sets.
+pub(super) struct ObjectNames {
+    pub(super) chains: Vec<String>,
+    pub(super) sets: Vec<String>,
 }

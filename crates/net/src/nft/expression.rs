@@ -7,8 +7,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::Protocol;
 
-use super::encode::{IFNAME_LEN, protocol_number};
-use super::host_rules::Target;
 use crate::netlink::message::{Attributes, octets};
 use crate::plan::Family;
 use crate::ruleset::{Action, Field, Match, Rule, SLOT_SEED, TableFamily};
@@ -540,4 +538,23 @@ fn verdict(a: &mut Attributes, code: i32, chain: Option<&str>) {
             });
         });
     });
+}
+
+/// `IFNAMSIZ`.
+pub(super) const IFNAME_LEN: usize = 16;
+
+pub(super) const fn protocol_number(protocol: Protocol) -> u8 {
+    match protocol {
+        Protocol::Tcp => 6,
+        Protocol::Udp => 17,
+        Protocol::Sctp => 132,
+    }
+}
+
+/// What an added rule does with a packet.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    Accept,
+    Drop,
+    Jump(&'a str),
 }

@@ -17,9 +17,10 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
+use super::expression::Target;
 use super::firewalld::{self, Binding};
 use super::forward_rules::{self, Caller, Context, DOCKER_USER, ForwardRules};
-use super::host_rules::{FORWARD, HostChain, HostRule, INPUT, OUTPUT, Position, Target, host_chains};
+use super::host_rules::{FORWARD, HostChain, HostRule, INPUT, OUTPUT, Position, host_chains};
 use super::iptables_legacy::{LegacyTable, UFW_REJECT_CHAINS};
 use super::rule_summary::{InputRules, RuleSummary, Verdict, do_more_than_ban};
 use super::{begin, commit, iptables_forward};

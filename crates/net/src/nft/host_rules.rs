@@ -1,6 +1,6 @@
 //! Reads the nftables chains of other programs, and adds and deletes single rules there.
 
-use super::expression::{CMP_EQ, CMP_NEQ, CT_STATUS, META_IIFNAME, META_OIFNAME, host_rule_expressions};
+use super::expression::{CMP_EQ, CMP_NEQ, CT_STATUS, META_IIFNAME, META_OIFNAME, Target, host_rule_expressions};
 use super::nfgenmsg;
 use super::rule_summary::{InterfaceMatch, RuleSummary, Sources, Verdict, reachable};
 use crate::Error;
@@ -81,14 +81,6 @@ pub(super) enum Position<'a> {
     First,
     Before(&'a HostRule),
     Last,
-}
-
-/// What an added rule does with a packet.
-#[derive(Clone, Copy)]
-pub(super) enum Target<'a> {
-    Accept,
-    Drop,
-    Jump(&'a str),
 }
 
 /// Returns the chains of all tables for IPv4 and IPv6.

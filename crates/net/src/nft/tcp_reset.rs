@@ -9,7 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-use super::encode::protocol_number;
+use super::expression::protocol_number;
 use crate::mesh::packet::checksum;
 use crate::netlink::message::octets;
 

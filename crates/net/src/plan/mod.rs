@@ -36,7 +36,7 @@ pub use family::Family;
 pub use link_property::{LinkProperties, LinkProperty, lost_properties};
 pub use maglev::{MAX_BACKENDS, SizeClass, fill_slots, update_slots};
 pub use names::NodeKey;
-pub use sanitize::{PlanItem, Rejection};
+pub use validate::{PlanItem, Rejection};
 
 /// The IPv4 next hop of containers on routed networks. It is assigned to the host's loopback interface, so the
 /// host answers ARP for it on every veth.

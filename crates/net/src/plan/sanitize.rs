@@ -3,30 +3,9 @@
 
 use std::net::IpAddr;
 
-use model::{ContainerId, NetworkId, Protocol};
-
-use super::validate::check_usable;
+use super::validate::{PlanItem, Rejection, check_usable};
 use super::{AttachmentPlan, Family, NodePlan, PortPlan};
 use crate::Error;
-
-/// Identifies one item of a plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlanItem {
-    /// A network, including its attachments and VIPs.
-    Network(NetworkId),
-    /// The attachment of a container to a network.
-    Attachment(ContainerId, NetworkId),
-    Vip(IpAddr),
-    /// A published port and its host address. `None` means all addresses.
-    Port(Protocol, u16, Option<IpAddr>),
-}
-
-/// A plan item that cannot be applied, with the reason.
-#[derive(Debug)]
-pub struct Rejection {
-    pub item: PlanItem,
-    pub error: Error,
-}
 
 impl PlanItem {
     pub(super) fn from_attachment(attachment: &AttachmentPlan) -> Self {
@@ -115,6 +94,8 @@ impl NodePlan {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    use model::{NetworkId, Protocol};
 
     use super::*;
     use crate::plan::VipPlan;

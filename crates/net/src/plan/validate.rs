@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 
-use super::sanitize::{PlanItem, Rejection};
+use model::{ContainerId, NetworkId, Protocol};
+
 use super::{AttachmentPlan, Family, MAX_BACKENDS, NetworkPlan, NodePlan, PortPlan};
 use crate::Error;
 
@@ -244,4 +245,23 @@ pub(super) fn check_usable(address: IpAddr, network: &NetworkPlan, what: impl Di
     } else {
         Err(Error::AddressOutsideSubnet { address, what: what.to_string(), subnet })
     }
+}
+
+/// Identifies one item of a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlanItem {
+    /// A network, including its attachments and VIPs.
+    Network(NetworkId),
+    /// The attachment of a container to a network.
+    Attachment(ContainerId, NetworkId),
+    Vip(IpAddr),
+    /// A published port and its host address. `None` means all addresses.
+    Port(Protocol, u16, Option<IpAddr>),
+}
+
+/// A plan item that cannot be applied, with the reason.
+#[derive(Debug)]
+pub struct Rejection {
+    pub item: PlanItem,
+    pub error: Error,
 }

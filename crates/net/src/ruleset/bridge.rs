@@ -16,16 +16,14 @@
 
 use model::NetworkId;
 
-use super::build::{GATEWAY_ADDRESSES, in_set, map, not_in_set, rule, set, to_container_subnet};
 use super::ingress::IngressRules;
+use super::parts::{
+    BRIDGED_SUBNETS, BRIDGES, GATEWAY_ADDRESSES, from_bridge, in_set, map, not_in_set, rule, set, to_container_subnet,
+};
 use super::{Action, Chain, Datum, Field, Match, Protected, Rule, Set, Type, direct_routing, host_isolation};
 use crate::peers::tunnel_subnet;
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, SubnetPlan};
 
-/// The set of bridge names.
-const BRIDGES: &str = "bridges";
-/// The set of the subnets of all bridges.
-pub(super) const BRIDGED_SUBNETS: &str = "bridged";
 /// The set of (input, output) interface pairs that are the same bridge, if its containers may reach each other.
 const SAME_BRIDGE: &str = "same_bridge";
 /// The set of the bridges of internal networks.
@@ -81,16 +79,6 @@ impl SourceCheck {
             Chain { name: self.foreign.into(), hook: None, rules: [first].into_iter().chain(foreign).collect() },
         ]
     }
-}
-
-/// Matches packets that arrive on a bridge.
-pub(super) fn from_bridge() -> Match {
-    in_set(&[Field::IifName], BRIDGES)
-}
-
-/// Matches packets that do not arrive on a bridge.
-pub(super) fn not_from_bridge() -> Match {
-    not_in_set(&[Field::IifName], BRIDGES)
 }
 
 /// Matches packets that leave through a bridge.

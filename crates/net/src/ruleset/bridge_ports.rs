@@ -8,8 +8,8 @@
 //!
 //! No rule depends on `br_netfilter`. A node that needs none has no such table.
 
-use super::build::{chain, in_set, not_in_set, rule, set};
 use super::delta::keep_capacity;
+use super::parts::{chain, in_set, not_in_set, rule, set};
 use super::{
     Action, Chain, Datum, EtherType, Field, Hook, Match, Protected, Rule, Ruleset, TableFamily, Type, host_isolation,
 };

@@ -21,10 +21,10 @@
 
 use std::net::IpAddr;
 
-use model::{GatewayMode, IpSubnet, NetworkDriver, Protocol};
+use model::{GatewayMode, NetworkDriver, Protocol};
 
-use super::bridge::{self, BRIDGED_SUBNETS, BridgeRules};
-use super::delta::{capacity, keep_capacity};
+use super::bridge::{self, BridgeRules};
+use super::delta::keep_capacity;
 use super::direct_routing;
 use super::firewall::firewall;
 use super::host_input;
@@ -32,24 +32,23 @@ use super::host_isolation::{self, Protected};
 use super::ingress::IngressRules;
 use super::load_balancer::{IDLE_PORTS, balancer_sets, idle_ports};
 use super::mesh::{MeshRules, remote_set_name};
+use super::parts::{
+    BRIDGED_SUBNETS, GATEWAY_ADDRESSES, REJECT_CHAIN, TableNetwork, chain, in_set, map, members_set, not_in_set, rule,
+    set, to_container_subnet,
+};
 use super::ports::PortSets;
 use super::proxy::{self, ProxyRules};
 use super::stale_peers;
 use super::uplink::UplinkRules;
-use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
+use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
-/// The chain that rejects every packet: TCP with a reset, and other protocols with ICMP.
-pub(super) const REJECT_CHAIN: &str = "reject_all";
 /// The chain for packets to a backend that no longer exists.
 const LOST_BACKEND_CHAIN: &str = "lost_backend";
 
 /// The name of the set of container subnets that external packets must not use as their source. Traffic from these
 /// subnets is masqueraded, so their addresses never appear outside.
 const INNER_SET: &str = "inner";
-
-/// The name of the set of the node's own addresses in container networks.
-pub(super) const GATEWAY_ADDRESSES: &str = "gateway_addresses";
 
 /// The chain for packets that arrive on Orca's own interfaces.
 const OWN_DEVICES_CHAIN: &str = "from_devices";
@@ -160,19 +159,6 @@ impl<'a> Member<'a> {
     }
 }
 
-/// A routed network with its subnet in the table's address family.
-pub(super) struct TableNetwork<'a> {
-    pub(super) network: &'a NetworkPlan,
-    pub(super) subnet: IpSubnet,
-}
-
-impl<'a> TableNetwork<'a> {
-    fn new(family: Family, network: &'a NetworkPlan) -> Option<Self> {
-        let subnet = network.subnet(family)?.subnet;
-        (network.link == NetworkDriver::Routed).then_some(Self { network, subnet })
-    }
-}
-
 fn member_sets(members: &[Member<'_>]) -> Vec<Set> {
     let address = |member: &Member<'_>| vec![Datum::Address(member.address)];
     let owner = |member: &Member<'_>| vec![Datum::IfName(member.device.clone()), Datum::Address(member.address)];
@@ -192,28 +178,6 @@ fn member_sets(members: &[Member<'_>]) -> Vec<Set> {
 
 fn from_chain(network: &NetworkPlan) -> String {
     format!("from_{}", network.id)
-}
-
-pub(super) fn members_set(network: &NetworkPlan) -> String {
-    format!("net_{}", network.id)
-}
-
-pub(super) fn set(name: &str, key: &[Type], keys: impl Iterator<Item = Vec<Datum>>) -> Set {
-    map(name, key, &[], keys.map(|key| (key, Vec::new())))
-}
-
-pub(super) fn map(
-    name: &str,
-    key: &[Type],
-    value: &[Type],
-    elements: impl Iterator<Item = (Vec<Datum>, Vec<Datum>)>,
-) -> Set {
-    let mut elements: Vec<Element> = elements.map(|(key, value)| Element { key, value }).collect();
-    // Load balancer entries are already sorted, so sorting is cheap even for large maps.
-    elements.sort();
-    elements.dedup();
-    let capacity = capacity(elements.len());
-    Set { name: name.into(), key: key.into(), value: value.into(), elements, capacity }
 }
 
 fn subnet_sets(family: Family, plan: &NodePlan) -> [Set; 4] {
@@ -237,27 +201,6 @@ fn subnet_sets(family: Family, plan: &NodePlan) -> [Set; 4] {
 fn network_members(members: &[Member<'_>], network: &NetworkPlan) -> Set {
     let members = members.iter().filter(|member| member.network.id == network.id);
     set(&members_set(network), &[Type::Address], members.map(|member| vec![Datum::Address(member.address)]))
-}
-
-pub(super) fn chain(name: &str, hook: Hook, rules: Vec<Rule>) -> Chain {
-    Chain { name: name.into(), hook: Some(hook), rules }
-}
-
-pub(super) fn rule(comment: &'static str, matches: Vec<Match>, action: Action) -> Rule {
-    Rule { comment, matches, action }
-}
-
-pub(super) fn in_set(fields: &[Field], set: &str) -> Match {
-    Match::InSet { fields: fields.into(), set: set.into(), negate: false }
-}
-
-pub(super) fn not_in_set(fields: &[Field], set: &str) -> Match {
-    Match::InSet { fields: fields.into(), set: set.into(), negate: true }
-}
-
-/// Matches connections whose original destination is in a container network.
-pub(super) fn to_container_subnet() -> Match {
-    Match::OriginalDestination { set: "subnets".into(), negate: false }
 }
 
 fn reject_all() -> Chain {

@@ -4,7 +4,7 @@
 
 use model::GatewayMode;
 
-use super::build::{in_set, rule, set};
+use super::parts::{in_set, rule, set};
 use super::ports::port_key_shape;
 use super::{Action, Datum, Field, Match, Rule, Set};
 use crate::plan::{Family, NodePlan, SubnetPlan};

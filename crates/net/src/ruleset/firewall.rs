@@ -5,8 +5,8 @@
 
 use model::{FirewallAction, FirewallMatch, FirewallRule, Protocol};
 
-use super::build::{chain, rule};
 use super::host_isolation::PUBLISHED_PORTS;
+use super::parts::{chain, rule};
 use super::{Action, Chain, Field, Hook, Match, Rule};
 use crate::plan::{Family, NodePlan};
 

@@ -9,8 +9,7 @@
 //! 1. [`confine_copies`] lets a copy leave only through the veth pair or `lo`, so it can only arrive on one of these.
 //! 2. [`reinject_chain`] never copies a packet that arrived on one of these.
 
-use super::bridge::not_from_bridge;
-use super::build::{chain, rule};
+use super::parts::{chain, not_from_bridge, rule};
 use super::ports::PortSets;
 use super::{Action, Chain, Hook, Match, Rule, Set};
 use crate::peers::ConntrackZone;

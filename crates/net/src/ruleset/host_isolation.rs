@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, NetworkDriver, Protocol};
 
-use super::build::{REJECT_CHAIN, in_set, not_in_set, rule, set};
+use super::parts::{REJECT_CHAIN, in_set, not_in_set, rule, set};
 use super::ports::PortSets;
 use super::{Action, Chain, Datum, Field, Match, Rule, Set, Type};
 use crate::peers::tunnel_subnet;

@@ -12,9 +12,8 @@ use std::net::IpAddr;
 
 use model::Protocol;
 
-use super::bridge::{BRIDGED_SUBNETS, from_bridge};
-use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
 use super::ipv6_underlay::Ipv6UnderlayRules;
+use super::parts::{BRIDGED_SUBNETS, GATEWAY_ADDRESSES, chain, from_bridge, in_set, map, not_in_set, rule, set};
 use super::ports::{PROTOCOLS, PortSets, port_key_shape};
 use super::proxy::ProxyRules;
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use model::Protocol;
 
-use super::build::{chain, map, rule};
+use super::parts::{chain, map, rule};
 use super::{Action, Datum, Field, Hook, Match, Ruleset, TableFamily, Type};
 use crate::plan::{Family, NodeKey};
 

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::bridge::BRIDGED_SUBNETS;
-use super::build::{in_set, map, rule};
+use super::parts::{BRIDGED_SUBNETS, in_set, map, rule};
 use super::{Action, Datum, Field, Match, Rule, Set, Type};
 use crate::peers::{ANONYMOUS_SOURCE, ConntrackZone};
 use crate::plan::{Family, NodePlan};

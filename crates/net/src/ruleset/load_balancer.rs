@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::Protocol;
 
-use super::build::{map, rule};
+use super::parts::{map, rule};
 use super::ports::{PortSets, port_key, port_key_shape};
 use super::{Action, Datum, Field, Match, Rule, Ruleset, Set, Type};
 use crate::plan::{Family, NodePlan, PortPlan, SizeClass, fill_slots, update_slots};

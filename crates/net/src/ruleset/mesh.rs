@@ -2,7 +2,7 @@
 
 use model::{NetworkId, Protocol};
 
-use super::build::{REJECT_CHAIN, TableNetwork, in_set, members_set, not_in_set, rule, set};
+use super::parts::{REJECT_CHAIN, TableNetwork, in_set, members_set, not_in_set, rule, set};
 use super::{Action, Chain, Datum, Field, Match, Rule, Set, Type};
 use crate::mesh::packet::vxlan::PORT;
 use crate::peers::{outermost, tunnel_subnet};

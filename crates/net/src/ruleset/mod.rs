@@ -21,6 +21,7 @@ mod input_probe;
 mod ipv6_underlay;
 mod load_balancer;
 mod mesh;
+mod parts;
 mod ports;
 mod proxy;
 mod stale_conntrack;

@@ -2,7 +2,7 @@
 
 use model::Protocol;
 
-use super::build::{in_set, not_in_set, set};
+use super::parts::{in_set, not_in_set, set};
 use super::{Datum, Field, Match, Set, Type};
 use crate::plan::PortPlan;
 

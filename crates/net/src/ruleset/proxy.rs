@@ -9,7 +9,7 @@
 use model::proxy::PROXY_UID;
 use model::{IpSubnet, Protocol};
 
-use super::build::{REJECT_CHAIN, in_set, map, rule, set};
+use super::parts::{REJECT_CHAIN, in_set, map, rule, set};
 use super::{Action, Datum, Field, Match, Rule, Set, Type};
 use crate::peers::{ConntrackZone, TRANSIT_SOURCE};
 use crate::plan::{Family, NodePlan, PortPlan};

@@ -1,6 +1,6 @@
 //! Rules that keep nodes with outdated assignments away from addresses that have changed hands (ADR 81). Pure.
 
-use super::build::{REJECT_CHAIN, chain, in_set, rule, set};
+use super::parts::{REJECT_CHAIN, chain, in_set, rule, set};
 use super::{Action, Chain, Datum, Field, Hook, Match, Set, Type};
 use crate::plan::{Family, NodePlan};
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, Protocol};
 
-use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
+use super::parts::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type, bridge, host_isolation};
 use crate::plan::uplink::{DEVICE, RELAY_MARK, address, is_routable};
 use crate::plan::{Family, NodePlan};
