@@ -1,5 +1,6 @@
 //! Reads the lifecycle rules of a bucket. Pure.
 
+use super::element;
 /// Returns whether a rule in the configuration `xml` removes all old versions of the files below `directory`.
 pub fn expires_old_versions(xml: &str, directory: &str) -> bool {
     let directory = format!("{directory}/");

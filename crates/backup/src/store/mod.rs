@@ -97,3 +97,8 @@ async fn compare_existing(store: &dyn Store, name: &str, data: &Bytes) -> Result
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     tokio::task::spawn_blocking(work).await.map_err(Error::failed)
 }
+
+/// Returns the text of the first element `name` in an XML document.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    xml.split_once(&format!("<{name}>"))?.1.split('<').next()
+}

@@ -17,7 +17,7 @@ use url::Url;
 use super::lifecycle::element;
 use super::{
     Entry, MAX_FILE_BYTES, Store, blocking, check_count, check_directory, check_name, check_size, compare_existing,
-    join, lifecycle, relative,
+    element, join, lifecycle, relative,
 };
 use crate::error::{Error, ErrorKind};
 

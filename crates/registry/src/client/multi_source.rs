@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::repository::Repository;
-use super::transfer::{LayerChunk, TransferState};
 use super::{Error, Result, range};
 
 /// Size in bytes of the range requested from one source. About one range per source is buffered in memory.
@@ -262,6 +261,22 @@ async fn read_range(repository: &Repository, layer: &Descriptor, first: u64, len
     } else {
         Err(broken("the response length does not match the requested range of the layer"))
     }
+}
+
+/// The state of a layer download.
+#[derive(Clone, Debug)]
+pub enum TransferState {
+    Waiting,
+    Downloading(u64),
+    Retrying(String),
+    Done,
+    Failed(Arc<Mutex<Option<Error>>>),
+}
+
+/// A message from the download task to the thread that writes the layer to disk.
+pub enum LayerChunk {
+    Data(Bytes),
+    End,
 }
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ use super::peer_selection::{MinimumRate, NextStep, PeerFailure, Search};
 use super::progress::Reporter;
 use super::pull::PullRequest;
 use super::repository::{ALL_PLATFORMS, Repository};
-use super::{Error, Registries, Result, copy};
+use super::select_platform::{ManifestSelector, SelectedManifest};
+use super::{Error, Registries, Result, blocking, copy};
 
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 16;
@@ -423,6 +424,47 @@ fn not_found_error(name: &Reference, nodes: usize, error: &Error) -> Error {
         other => other,
     };
     Error::NotFoundAnywhere { image: name.familiar(), nodes, reason: format!("{error}{hint}") }
+}
+
+impl Registries {
+    /// Returns the number of bytes that [`fetch`](Self::fetch) would download for an image requested by digest. Fetches
+    /// only the manifest and config, and stores nothing.
+    pub async fn missing_bytes(&self, store: &Arc<Store>, request: &PullRequest, peers: &[Peer]) -> Result<u64> {
+        let name = &request.reference;
+        let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
+        let mut sources = self.find_sources(name, peers, &request.platform.to_string(), &Search::default()).await.0;
+        // Only the nodes store the images of the cluster registry.
+        if name.domain() != oci::reference::CLUSTER_DOMAIN {
+            sources.extend(self.repositories(name, request.credentials.as_ref())?);
+        }
+
+        let mut failed = Error::no_source_for_image(name);
+        for repository in sources {
+            let selector = ManifestSelector {
+                repository: &repository,
+                store,
+                platform: &request.platform,
+                any_architecture: false,
+            };
+            let found = match repository.manifest(&wanted).await {
+                Ok(top) => selector.select(name, top).await,
+                Err(error) => Err(error),
+            };
+
+            match found {
+                Ok(SelectedManifest { manifest, .. }) => {
+                    let store = Arc::clone(store);
+                    let is_missing = move |layer: &&Descriptor| !store.has_blob(&layer.digest);
+                    return blocking("looking for layers", move || {
+                        Ok(manifest.layers.iter().filter(is_missing).map(|layer| layer.size).sum())
+                    })
+                    .await;
+                }
+                Err(error) => failed = error,
+            }
+        }
+        Err(failed.for_pull(name))
+    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,12 @@
-//! Selects the manifest of an image for a platform, and computes how much of the image is missing locally.
-
-use std::sync::Arc;
+//! Selects the manifest of an image for a platform.
 
 use image::store::Store;
-use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform};
+use oci::manifest::{ImageConfig, Index, Manifest, NESTING_LIMIT, Platform};
 use oci::reference::Reference;
 
+use super::Result;
 use super::documents::media_type;
-use super::peer_selection::Search;
-use super::pull::PullRequest;
 use super::repository::{Document, Repository};
-use super::{Error, Peer, Registries, Result, blocking};
 
 /// The manifest selected for a platform, with its config.
 pub struct SelectedManifest {
@@ -83,46 +79,5 @@ impl ManifestSelector<'_> {
             return Err(oci::Error::NoPlatform { image: what, wanted, available }.into());
         }
         Ok(SelectedManifest { document, manifest, config, config_bytes })
-    }
-}
-
-impl Registries {
-    /// Returns the number of bytes that [`fetch`](Self::fetch) would download for an image requested by digest. Fetches
-    /// only the manifest and config, and stores nothing.
-    pub async fn missing_bytes(&self, store: &Arc<Store>, request: &PullRequest, peers: &[Peer]) -> Result<u64> {
-        let name = &request.reference;
-        let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
-        let mut sources = self.find_sources(name, peers, &request.platform.to_string(), &Search::default()).await.0;
-        // Only the nodes store the images of the cluster registry.
-        if name.domain() != oci::reference::CLUSTER_DOMAIN {
-            sources.extend(self.repositories(name, request.credentials.as_ref())?);
-        }
-
-        let mut failed = Error::no_source_for_image(name);
-        for repository in sources {
-            let selector = ManifestSelector {
-                repository: &repository,
-                store,
-                platform: &request.platform,
-                any_architecture: false,
-            };
-            let found = match repository.manifest(&wanted).await {
-                Ok(top) => selector.select(name, top).await,
-                Err(error) => Err(error),
-            };
-
-            match found {
-                Ok(SelectedManifest { manifest, .. }) => {
-                    let store = Arc::clone(store);
-                    let is_missing = move |layer: &&Descriptor| !store.has_blob(&layer.digest);
-                    return blocking("looking for layers", move || {
-                        Ok(manifest.layers.iter().filter(is_missing).map(|layer| layer.size).sum())
-                    })
-                    .await;
-                }
-                Err(error) => failed = error,
-            }
-        }
-        Err(failed.for_pull(name))
     }
 }

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 
-use super::multi_source::LayerSources;
+use super::multi_source::{LayerSources, TransferState};
 use super::progress::{Event, LayerState, Reporter};
-use super::transfer::{TransferState, receive};
+use super::transfer::receive;
 use super::{Error, Requester, Result};
 
 /// Minimum interval between progress reports.

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use image_io::content::ContentStore;
 use oci::manifest::Descriptor;
-use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use super::multi_source::{LayerSources, download_ranges};
+use super::multi_source::{LayerChunk, LayerSources, TransferState, download_ranges};
 use super::repository::Repository;
 use super::resume::ResumedBody;
 use super::{Error, Result, retry};
@@ -20,16 +19,6 @@ const BUFFERED_CHUNKS: usize = 32;
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Maximum total number of failures for one layer, regardless of progress between them.
 const FAILURES_MAX: u32 = 60;
-
-/// The state of a layer download.
-#[derive(Clone, Debug)]
-pub enum TransferState {
-    Waiting,
-    Downloading(u64),
-    Retrying(String),
-    Done,
-    Failed(Arc<Mutex<Option<Error>>>),
-}
 
 /// Downloads a blob into a content store, without sharing the download with concurrent pulls.
 pub async fn download_blob(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &Descriptor) -> Result<()> {
@@ -58,12 +47,6 @@ pub async fn receive<T: Send + 'static>(
     let consumed = consumer.await.map_err(|_| Error::Internal("storing a layer"))?;
     sent?;
     Ok(consumed?)
-}
-
-/// A message from the download task to the thread that writes the layer to disk.
-pub enum LayerChunk {
-    Data(Bytes),
-    End,
 }
 
 /// Sends all bytes of `layer` to `sender`. After a failure, resumes from the current offset with the next source. Once
