@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use tonic::Status;
+
 /// A failure to start or run the daemon, with a message for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -60,4 +62,9 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     move |error| Error::Failed { action, source: error.into() }
+}
+
+/// Converts an unexpected error to the status `INTERNAL`.
+pub(crate) fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
 }

@@ -173,3 +173,12 @@ fn encode_attrs(attrs: &BTreeMap<String, String>) -> serde_json::Result<Vec<u8>>
     }
     Ok(format!("\"attrs\":{},", serde_json::to_string(attrs)?).into_bytes())
 }
+
+/// The result of an attempt to send a message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SendStatus {
+    /// The entire message was sent.
+    Complete,
+    /// The rest of the message must be sent once the socket is ready.
+    Pending,
+}

@@ -1,6 +1,7 @@
 //! Network faults between hosts: link failures, partitions and bandwidth limits.
 
-use super::{Cluster, host};
+use super::Cluster;
+use super::switch::switch_port;
 
 impl Cluster {
     /// Assigns IPv4 and IPv6 addresses to the switch, so that it can act as a machine outside the cluster.
@@ -21,12 +22,12 @@ impl Cluster {
 
     /// Takes a host's network link down.
     pub fn unplug(&self, number: usize) {
-        self.switch.namespaces.run(&["ip", "link", "set", &host::switch_port(number), "down"]);
+        self.switch.namespaces.run(&["ip", "link", "set", &switch_port(number), "down"]);
     }
 
     /// Brings a host's network link back up.
     pub fn plug(&self, number: usize) {
-        self.switch.namespaces.run(&["ip", "link", "set", &host::switch_port(number), "up"]);
+        self.switch.namespaces.run(&["ip", "link", "set", &switch_port(number), "up"]);
     }
 
     /// Drops all packets from host `from` to host `to`. The opposite direction is not affected.
@@ -34,8 +35,8 @@ impl Cluster {
         // `add` keeps an existing table and chain.
         self.nft("add table bridge faults");
         self.nft("add chain bridge faults lost { type filter hook forward priority 0; }");
-        let from = host::switch_port(from);
-        let to = host::switch_port(to);
+        let from = switch_port(from);
+        let to = switch_port(to);
         self.nft(&format!("add rule bridge faults lost iifname {from} oifname {to} drop"));
     }
 
@@ -55,7 +56,7 @@ impl Cluster {
 
     /// Limits a host's inbound bandwidth to `kilobits` per second. `None` removes the limit.
     pub fn slow(&self, number: usize, kilobits: Option<u32>) {
-        let port = host::switch_port(number);
+        let port = switch_port(number);
         // This fails if no limit is set, which is fine.
         let _ = self.switch.command("tc").args(["qdisc", "del", "dev", &port, "root"]).output();
         if let Some(kilobits) = kilobits {

@@ -4,6 +4,7 @@
 
 mod host;
 mod links;
+mod namespaces;
 mod switch;
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::host::{Namespaces, switch_port};
+use super::namespaces::Namespaces;
 use crate::command::{netns_command, stdout_of};
 use crate::wait::Wait;
 
@@ -65,4 +65,9 @@ impl Switch {
         stdout_of(netns_command(&host, "ip").args(["addr", "add", &address, "dev", "eth0"]));
         stdout_of(netns_command(&host, "ip").args(["link", "set", "eth0", "up"]));
     }
+}
+
+/// Returns the name of the switch's end of a host's veth pair.
+pub fn switch_port(number: usize) -> String {
+    format!("port{number}")
 }

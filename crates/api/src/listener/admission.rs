@@ -1,28 +1,20 @@
-//! The accept loop, and the record of which stage each connection is in.
+//! The record of which stage each connection is in.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::pool::{Owner, Pool};
-use super::socket::Socket;
 use super::stage::{Limits, Stage};
 use super::throttle::Throttle;
-
-/// Length of the kernel's accept queue. Tokio's default of 128 drops SYNs when a cluster reconnects.
-const BACKLOG: i32 = 4096;
-/// The delay after a failed `accept`, which would otherwise fail again immediately.
-const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
 type Pools = BTreeMap<&'static str, Pool<Arc<Connection>>>;
 
@@ -67,42 +59,6 @@ impl Admission {
     pub(super) fn with_limits(name: &'static str, limits: fn(Stage) -> Limits) -> Arc<Self> {
         let (pools, ticks, evictions, accept_errors) = Default::default();
         Arc::new(Self { name, limits, pools, ticks, evictions, accept_errors })
-    }
-
-    /// Accepts connections until the future is dropped, and runs `serve` in a new task for each.
-    ///
-    /// A connection starts in [`Stage::Connected`]. Its task is cancelled when it is evicted or misses a deadline.
-    pub async fn serve<F>(self: Arc<Self>, listener: TcpListener, serve: impl Fn(Socket) -> F) -> Infallible
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        // On a socket that is already listening, this only changes the backlog. If it fails, the shorter backlog still
-        // works.
-        let _ = rustix::net::listen(&listener, BACKLOG);
-        loop {
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    let slot = self.admit(peer);
-                    let serving = serve(Socket::new(stream, slot.clone()));
-                    tokio::spawn(async move {
-                        tokio::select! {
-                            biased;
-                            () = serving => {}
-                            () = slot.closed() => {}
-                        }
-                    });
-
-                    // Let the new connection make progress, and an evicted one release its descriptor, before accepting
-                    // the next.
-                    tokio::task::yield_now().await;
-                }
-                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-                Err(error) => {
-                    self.recover(&error);
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                }
-            }
-        }
     }
 
     pub(super) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Slot {
@@ -218,7 +174,7 @@ impl Slot {
         self.connection.bytes_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
-    /// Removes the connection from its pool and marks it as closed. All further I/O on its [`Socket`] fails.
+    /// Removes the connection from its pool and marks it as closed. All further I/O on its socket fails.
     pub fn close(&self) {
         let mut pools = self.admission.pools.lock();
         self.leave(&mut pools);

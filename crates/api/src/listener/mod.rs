@@ -8,6 +8,7 @@
 mod admission;
 mod fair_queue;
 mod pool;
+mod serve;
 mod socket;
 mod stage;
 #[cfg(test)]

@@ -2,8 +2,7 @@
 
 use oci::manifest::{PORT_LIMIT, RunConfig, Unit};
 
-use super::expand::check_size;
-use super::{Command, Expander, Kind, Reason};
+use super::{Command, Expander, Kind, Reason, check_size};
 
 /// Applies an instruction that only modifies the config. Other instructions are ignored.
 ///

@@ -2,20 +2,11 @@
 
 use std::cell::Cell;
 
-use super::Reason;
 use super::glob::ShellPattern;
+use super::{Reason, check_size};
 
 /// Maximum nesting depth of `${…}` expressions.
 const DEPTH_LIMIT: usize = 32;
-/// Maximum size in bytes of the variable expansions in one instruction, and of all variable values in one stage.
-/// Without a limit, repeating `ARG A=$A$A` would double the size on every line.
-const VALUES_LIMIT: usize = 1 << 20;
-
-/// Fails if `bytes` exceeds the size limit for variables.
-pub(super) fn check_size(bytes: usize) -> Result<(), Reason> {
-    if bytes > VALUES_LIMIT { Err(format!("variables expand to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
-}
-
 /// Returns the end of the first word in `text`, which is the first whitespace outside quotes. An unclosed quote is
 /// an error only when the word is expanded.
 pub(super) fn word_end(text: &str, escape: char) -> usize {

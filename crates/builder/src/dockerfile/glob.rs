@@ -112,7 +112,7 @@ impl ShellPattern {
             }
 
             out.push_str(with);
-            super::expand::check_size(out.len())?;
+            super::check_size(out.len())?;
             at += count;
             if !all {
                 break;

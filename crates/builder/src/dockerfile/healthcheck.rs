@@ -1,6 +1,6 @@
 //! Parses `HEALTHCHECK [--interval=…] CMD …` and `HEALTHCHECK NONE`.
 
-use super::instruction::json_form;
+use super::lexer::json_form;
 use super::{Healthcheck, Reason, lexer};
 
 /// The minimum duration that Docker accepts: one millisecond.

@@ -1,11 +1,10 @@
 //! Parses the flags and arguments of one instruction, without expanding variables.
 
 use oci::manifest::Healthcheck;
-use serde_json::Value;
 
 use super::device::Device;
 use super::healthcheck;
-use super::lexer::{self, Heredoc};
+use super::lexer::{self, Heredoc, json_form};
 use super::suggest::hint;
 use super::{Reason, Span};
 
@@ -345,24 +344,6 @@ fn is_heredoc_marker(word: &str, heredocs: &[Heredoc], escape: char) -> bool {
 /// Parses a command. As in Docker, text that is not a JSON array is treated as shell form.
 fn command(text: &str) -> Result<Command, Reason> {
     Ok(json_form(text)?.map_or_else(|| Command::Shell(text.to_owned()), Command::Exec))
-}
-
-/// Parses a JSON array, which a comment may follow. Returns `None` for any other text.
-///
-/// # Errors
-/// Fails if an element is not a string.
-pub(super) fn json_form(text: &str) -> Result<Option<Vec<String>>, Reason> {
-    let mut arrays = serde_json::Deserializer::from_str(text).into_iter::<Vec<Value>>();
-    let Some(Ok(values)) = arrays.next() else { return Ok(None) };
-    if text[arrays.byte_offset()..].trim_start().starts_with(|c: char| c != '#') {
-        return Ok(None);
-    }
-
-    let string = |value| match value {
-        Value::String(text) => Ok(text),
-        other => Err(format!("when using JSON array syntax, arrays must be comprised of strings only: quote {other}")),
-    };
-    values.into_iter().map(string).collect::<Result<_, _>>().map(Some)
 }
 
 /// Parses `KEY=VALUE …`, or the legacy form `KEY rest of the line`.

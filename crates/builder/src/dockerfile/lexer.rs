@@ -1,7 +1,9 @@
 //! Splits a Dockerfile into logical lines. Handles parser directives, comments, line continuations and heredocs.
 
-use super::lint::LintConfig;
-use super::{ParseError, Span};
+use serde_json::Value;
+
+use super::lint_config::LintConfig;
+use super::{ParseError, Reason, Span};
 
 /// Maximum size of a Dockerfile, in bytes.
 pub const SIZE_LIMIT: usize = build_client::DOCKERFILE_SIZE_LIMIT;
@@ -253,4 +255,22 @@ pub(super) fn flags(text: &str, escape: char) -> (Vec<Flag>, &str) {
         }
     }
     (flags, rest)
+}
+
+/// Parses a JSON array, which a comment may follow. Returns `None` for any other text.
+///
+/// # Errors
+/// Fails if an element is not a string.
+pub(super) fn json_form(text: &str) -> Result<Option<Vec<String>>, Reason> {
+    let mut arrays = serde_json::Deserializer::from_str(text).into_iter::<Vec<Value>>();
+    let Some(Ok(values)) = arrays.next() else { return Ok(None) };
+    if text[arrays.byte_offset()..].trim_start().starts_with(|c: char| c != '#') {
+        return Ok(None);
+    }
+
+    let string = |value| match value {
+        Value::String(text) => Ok(text),
+        other => Err(format!("when using JSON array syntax, arrays must be comprised of strings only: quote {other}")),
+    };
+    values.into_iter().map(string).collect::<Result<_, _>>().map(Some)
 }

@@ -23,6 +23,7 @@ mod healthcheck;
 mod instruction;
 mod lexer;
 mod lint;
+mod lint_config;
 mod mount;
 mod parser;
 mod scope;
@@ -37,13 +38,14 @@ pub use expand::Expander;
 pub use graph::{Base, FromSource, Graph, Options, PlannedStage, declared_epoch};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
 pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
-pub use lint::{Finding, LintConfig, LintInput, lint};
+pub use lint::{Finding, LintInput, lint};
 pub use model::dockerignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use mount::{Mount, MountKind, Sharing};
 pub use parser::{Dockerfile, Stage};
 pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
 
 use image::{Error, Result};
+pub use lint_config::LintConfig;
 use oci::manifest::{Healthcheck, RunConfig};
 
 /// The instructions that `--change` accepts.
@@ -118,4 +120,13 @@ fn change(config: &mut RunConfig, text: &str) -> Result<(), Reason> {
     let before = config.clone();
     let lookup = |name: &str| before.env_value(name).map(str::to_owned);
     apply(config, &kind, &Expander::new(&lookup, '\\'))
+}
+
+/// Maximum size in bytes of the variable expansions in one instruction, and of all variable values in one stage.
+/// Without a limit, repeating `ARG A=$A$A` would double the size on every line.
+const VALUES_LIMIT: usize = 1 << 20;
+
+/// Fails if `bytes` exceeds the size limit for variables.
+fn check_size(bytes: usize) -> Result<(), Reason> {
+    if bytes > VALUES_LIMIT { Err(format!("variables expand to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
 }

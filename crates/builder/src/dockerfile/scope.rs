@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use oci::manifest::{Platform, RunConfig};
 
-use super::expand::check_size;
-use super::{Arg, Expander, Reason};
+use super::{Arg, Expander, Reason, check_size};
 
 /// Proxy variables. They need no ARG and are not part of a step's cache key.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];

@@ -28,7 +28,6 @@ use wire::progress::Event;
 
 use super::confinement::Confinement;
 use super::error::{BuildError, Result};
-use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
 use super::state::StageState;
 use crate::dockerfile::{Dockerfile, LintConfig, Options, declared_epoch};
@@ -471,6 +470,9 @@ fn parse_platforms(text: &str) -> Result<Vec<Platform>> {
     }
     Ok(platforms)
 }
+
+/// The steps available in remote caches, by cache key. Each value is the index of the cache and the step's record.
+pub type ImportedCache = BTreeMap<CacheKey, (u32, CacheRecord)>;
 
 #[cfg(test)]
 mod tests {

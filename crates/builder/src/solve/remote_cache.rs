@@ -1,6 +1,5 @@
 //! Build cache import and export (`--cache-from`, `--cache-to`), and images from the client's OCI layouts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent::offload::blocking;
@@ -12,12 +11,9 @@ use wire::build_output::Output;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
-use super::job::BuildJob;
+use super::job::{BuildJob, ImportedCache};
 use super::state::StageState;
 use crate::layer::inline_cache;
-
-/// The steps available in remote caches, by cache key. Each value is the index of the cache and the step's record.
-pub type ImportedCache = BTreeMap<CacheKey, (u32, CacheRecord)>;
 
 impl BuildJob {
     /// Looks up a step in the local cache, then in local images, then in the remote caches. The result is protected

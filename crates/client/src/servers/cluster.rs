@@ -6,10 +6,8 @@ use std::time::Duration;
 use api::client::Connection;
 use api::swarm::{InitRequest, JoinRequest};
 use model::{Node, NodeRole, NodeState};
-use tonic::Status;
 
-use super::ports::Address;
-use super::server::Server;
+use super::server::{Server, rejected};
 use crate::swarm;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -23,11 +21,6 @@ pub struct Cluster {
     pub mesh_port: u16,
     /// The IDs of the managers that the leader cannot reach.
     unreachable: Vec<String>,
-}
-
-/// Converts a failed request to the reason why a step failed.
-pub fn rejected(status: Status) -> io::Error {
-    io::Error::other(api::client::status_message(&status))
 }
 
 impl Cluster {
@@ -108,4 +101,10 @@ impl Cluster {
             io::Error::other(format!("the node is not ready after {seconds} s; run `orca network doctor` on it"))
         })
     }
+}
+
+/// The address flags with which a server joins.
+pub struct Address {
+    pub advertise: String,
+    pub listen: String,
 }

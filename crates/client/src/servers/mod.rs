@@ -21,8 +21,8 @@ use futures::future::join_all;
 use model::{IpSubnet, NodeId, NodeRole};
 
 use crate::binaries;
-use cluster::Cluster;
-use ports::{Address, PortCheck};
+use cluster::{Address, Cluster};
+use ports::PortCheck;
 pub use rebuild::{Rebuilt, check_rebuild, rebuild};
 use server::Server;
 use ssh::Ssh;

@@ -10,7 +10,7 @@ use model::{CLUSTER_PORT, IpSubnet, MESH_PORT, Node, NodeState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::cluster::Cluster;
+use super::cluster::{Address, Cluster};
 use super::probe::{Addresses, Listener, Outcome, Test};
 use super::server::Server;
 use super::ssh::{Script, Ssh};
@@ -21,12 +21,6 @@ const STEP: &str = "port check";
 /// Most servers have an address that never answers, so only a failure is repeated with the long timeout.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 const LONG_TIMEOUT: Duration = Duration::from_secs(12);
-
-/// The address flags with which a server joins.
-pub struct Address {
-    pub advertise: String,
-    pub listen: String,
-}
 
 /// A running `orca probe`.
 struct Probe {

@@ -11,8 +11,8 @@ use model::NodeRole;
 use model::shell::quote;
 use prost::Message;
 
-use super::cluster::{Cluster, rejected};
-use super::server::Server;
+use super::cluster::Cluster;
+use super::server::{Server, rejected};
 use super::{Added, Error, Failure, Failures, Frontend, Plan, Request, all, check, connect, failed, finish, install};
 
 /// A cluster whose servers have joined. Its volumes may not be restored yet.

@@ -10,8 +10,8 @@ use api::swarm::GetSwarmRequest;
 use model::api_socket::GROUP;
 use model::shell::quote;
 use serde::Deserialize;
+use tonic::Status;
 
-use super::cluster::rejected;
 use super::plan::{Daemon, Facts, Membership};
 use super::ssh::{Script, Ssh};
 use super::{Failure, Frontend};
@@ -234,4 +234,9 @@ impl Server {
 /// Returns the value of a `KEY=VALUE` line, or an empty string.
 fn value<'a>(lines: &'a str, key: &str) -> &'a str {
     lines.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default()
+}
+
+/// Converts a failed request to the reason why a step failed.
+pub fn rejected(status: Status) -> io::Error {
+    io::Error::other(api::client::status_message(&status))
 }

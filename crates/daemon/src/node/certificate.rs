@@ -13,9 +13,9 @@ use model::{Availability, JoinToken, NodeRole, RaftMember, Timestamp};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::role::internal;
 use super::state_file::{AgentCertificate, MembershipState};
 use super::{ClusterNode, Components};
+use crate::error::internal;
 
 /// The timeout for connecting to a manager.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

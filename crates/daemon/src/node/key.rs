@@ -9,10 +9,9 @@ use manager::Manager;
 use model::UnlockKey;
 use tonic::Status;
 
-use super::role::internal;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components};
-use crate::error::Result;
+use crate::error::{Result, internal};
 
 impl ClusterNode {
     /// Returns the node's private key. The key is cached in memory, so it stays available while its file is encrypted.

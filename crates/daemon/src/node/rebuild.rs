@@ -28,9 +28,9 @@ use tonic::{Code, Status};
 
 use super::ClusterNode;
 use super::recover::live_managers;
-use super::role::internal;
 use super::survivor::check_no_survivor;
 use crate::backup::PREVIEW_NODE;
+use crate::error::internal;
 
 impl ClusterNode {
     /// Handles `backup rebuild`. If this cluster is already the result of such a request, only returns its progress.

@@ -20,9 +20,9 @@ use model::{NodeRole, UnlockKey};
 use tonic::{Status, Streaming};
 
 use super::address::AddressSpec;
-use super::role::internal;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind};
+use crate::error::internal;
 
 /// The maximum size of a backup in bytes.
 const MAX_BACKUP_BYTES: usize = 4 << 30;

@@ -18,15 +18,12 @@ use tonic::{Code, Status};
 use super::address::AddressSpec;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind, certificate};
+use crate::error::internal;
 
 /// The time allowed for a newly joined node to open its first session.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// An upper bound on the time that connected managers need to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(super) fn internal(error: impl std::fmt::Display) -> Status {
-    Status::internal(error.to_string())
-}
 
 fn availability(number: i32) -> Result<Availability, Status> {
     let availability = api::types::Availability::try_from(number);

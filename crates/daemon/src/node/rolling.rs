@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::ClusterNode;
-use super::role::internal;
+use crate::error::internal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time allowed for a manager to reach the leader and to catch up with it.

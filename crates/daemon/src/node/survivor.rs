@@ -11,9 +11,9 @@ use tonic::Status;
 use volume::Departure;
 
 use super::recover::CONNECT_TIMEOUT;
-use super::role::internal;
 use super::state_file::MembershipState;
 use super::{CLUSTER_PORT, ClusterNode};
+use crate::error::internal;
 
 impl ClusterNode {
     /// Adds the way out to the text of a refusal, if this node is a worker that reaches no manager.

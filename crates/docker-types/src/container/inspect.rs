@@ -7,8 +7,8 @@ use api::types::ContainerPhase;
 use model::{ContainerSpec, MountSource, Timestamp};
 use serde::Serialize;
 
-use super::settings::{ContainerConfig, HostConfig, container_config, host_config, is_from_compose};
-use super::{network, verbatim};
+use super::settings::{ContainerConfig, HostConfig, container_config, host_config};
+use super::{is_from_compose, network, verbatim};
 use crate::convert::fields::{STORAGE_DRIVER, non_empty, optional_time};
 use crate::convert::mount::{needs_long_syntax, short_options};
 use crate::convert::summary;
@@ -98,7 +98,8 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         network_settings: network::network_settings(container),
     };
 
-    verbatim::restore(&mut inspect, container);
+    let ContainerInspect { config, host_config, mounts, network_settings, .. } = &mut inspect;
+    verbatim::restore(container, config, host_config, mounts, network_settings);
     Ok(inspect)
 }
 

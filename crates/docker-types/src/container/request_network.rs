@@ -8,9 +8,6 @@ use crate::parse::value_error::{ValueError, invalid};
 use crate::parse::values::{self, parse_links};
 use crate::types::PortMap;
 
-/// Every port of the three protocols. Overlapping ranges could otherwise expand to any size.
-const EXPOSED_MAX: usize = 3 << 16;
-
 /// Resolves the names that stand for the default network.
 pub fn name(network: &str) -> &str {
     if matches!(network, "" | "default") { "bridge" } else { network }
@@ -70,18 +67,6 @@ pub fn published(bindings: &PortMap) -> Result<Vec<PortSpec>, ValueError> {
             let text = format!("[{}]:{host_port}:{port}", binding.host_ip);
             ports.extend(values::ports(&text).map_err(invalid("port specification"))?);
             model::check_port_count(ports.len()).map_err(invalid("PortBindings"))?;
-        }
-    }
-    Ok(ports)
-}
-
-/// Converts the keys of `ExposedPorts` to one `PORT/PROTOCOL` per port.
-pub fn exposed<'a>(keys: impl Iterator<Item = &'a String>) -> Result<Vec<String>, ValueError> {
-    let mut ports = Vec::new();
-    for key in keys {
-        ports.extend(values::exposed(key).map_err(invalid("ExposedPorts"))?);
-        if ports.len() > EXPOSED_MAX {
-            return Err(format!("invalid ExposedPorts: more than {EXPOSED_MAX} ports").into());
         }
     }
     Ok(ports)

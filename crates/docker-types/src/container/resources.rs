@@ -3,7 +3,7 @@
 use model::{BlockIo, ContainerSpec, DeviceRate, Limits, RestartCondition};
 use serde::{Deserialize, Serialize};
 
-use super::settings::flag_list;
+use super::flag_list;
 use crate::convert::fields::{non_empty, ulimits};
 use crate::parse::ValueError;
 use crate::parse::fields::{non_zero, swappiness};

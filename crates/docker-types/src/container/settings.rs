@@ -15,15 +15,15 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 use super::network::{attachment_specs, port_key, requested_bindings};
-use super::request_network;
 use super::resources::{self, Resources, device, device_request};
+use super::{flag_list, is_from_compose};
 use crate::convert::fields::{DEFAULT_RUNTIME, health_config, non_empty, strings};
 use crate::convert::mount::{mount as show_mount, needs_long_syntax, short_options};
 use crate::convert::summary;
 use crate::json::string_or_list;
 use crate::parse::fields::{environment, healthcheck, non_zero, optional, ulimits};
 use crate::parse::value_error::{ValueError, invalid};
-use crate::parse::{extra_host, grace_period, mount, mounts};
+use crate::parse::{extra_host, grace_period, mount, mounts, values};
 use crate::types::{
     self, Empty, HealthConfig, Inheritable, LogConfig, NetworkingConfig, OrderedMap, PortMap, RestartPolicy, is_default,
 };
@@ -227,7 +227,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
         fs_group: None,
         non_root: false,
         fresh_root: false,
-        exposed: request_network::exposed(body.exposed_ports.keys())?,
+        exposed: parse_exposed(body.exposed_ports.keys())?,
         mounts,
         group_add: host.group_add.unwrap_or_default(),
         annotations: host.annotations,
@@ -522,15 +522,6 @@ fn long_mounts(container: &Container, spec: &ContainerSpec) -> Vec<types::Mount>
     shown
 }
 
-pub(super) fn is_from_compose(spec: &ContainerSpec) -> bool {
-    spec.labels.contains_key(model::compose_label::CONFIG_HASH)
-}
-
-/// Returns a list that the Docker CLI sends even if it is empty, whereas Compose then sends null.
-pub(super) fn flag_list<T>(spec: &ContainerSpec, items: Vec<T>) -> Option<Vec<T>> {
-    Some(items).filter(|items| !items.is_empty() || !is_from_compose(spec))
-}
-
 /// Normalizes capability names to Docker's form: upper case with the `CAP_` prefix.
 fn capabilities(names: &[String]) -> Vec<String> {
     let normalize = |name: &String| {
@@ -628,4 +619,19 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
     let is_unconfined = spec.privileged || spec.pid == model::PidMode::Host || spec.ipc == model::IpcMode::Host;
     let labels = labels.chain((is_unconfined && options.labels.is_empty()).then(|| "label=disable".to_owned()));
     seccomp.into_iter().chain(privileges).chain(paths).chain(apparmor).chain(labels).collect()
+}
+
+/// Every port of the three protocols. Overlapping ranges could otherwise expand to any size.
+const EXPOSED_MAX: usize = 3 << 16;
+
+/// Converts the keys of `ExposedPorts` to one `PORT/PROTOCOL` per port.
+fn parse_exposed<'a>(keys: impl Iterator<Item = &'a String>) -> Result<Vec<String>, ValueError> {
+    let mut ports = Vec::new();
+    for key in keys {
+        ports.extend(values::exposed(key).map_err(invalid("ExposedPorts"))?);
+        if ports.len() > EXPOSED_MAX {
+            return Err(format!("invalid ExposedPorts: more than {EXPOSED_MAX} ports").into());
+        }
+    }
+    Ok(ports)
 }

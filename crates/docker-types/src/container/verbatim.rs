@@ -7,8 +7,8 @@ use api::node::Container;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{ContainerConfig, ContainerInspect, HostConfig, Resources};
-use crate::types::{Inheritable, MountPoint, is_default};
+use super::{ContainerConfig, HostConfig, Resources};
+use crate::types::{Inheritable, MountPoint, NetworkSettings, is_default};
 
 /// The parts of a create request whose spelling the model does not keep. Stored in [`model::AttachConfig::verbatim`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,7 +29,13 @@ pub struct VerbatimContainer {
 }
 
 /// Replaces the settings that were derived from the model. Does nothing for containers of other clients.
-pub fn restore(inspect: &mut ContainerInspect, container: &Container) {
+pub fn restore(
+    container: &Container,
+    config: &mut ContainerConfig,
+    host: &mut HostConfig,
+    mounts: &mut [MountPoint],
+    network: &mut NetworkSettings,
+) {
     let json = container.attach_config.as_ref().map_or("", |attach| attach.verbatim.as_str());
     let Ok(json) = serde_json::from_str::<Value>(json) else { return };
     let Ok(mut sent) = VerbatimContainer::deserialize(&json) else { return };
@@ -37,18 +43,18 @@ pub fn restore(inspect: &mut ContainerInspect, container: &Container) {
 
     // An adopted copy follows the containers of its project when they are replaced.
     if container.task.is_some() {
-        sent.host_config.volumes_from.clone_from(&inspect.host_config.volumes_from);
+        sent.host_config.volumes_from.clone_from(&host.volumes_from);
     }
 
     for attachment in &container.attachments {
         let options = sent.driver_opts.get(&attachment.network).or(sent.driver_opts.get(&attachment.network_id));
-        if let Some(endpoint) = inspect.network_settings.networks.0.get_mut(&attachment.network) {
+        if let Some(endpoint) = network.networks.0.get_mut(&attachment.network) {
             endpoint.driver_opts = options.cloned().or(endpoint.driver_opts.take());
         }
     }
-    restore_config(&mut inspect.config, &sent);
-    restore_modes(&mut inspect.mounts, &sent.host_config);
-    inspect.host_config = host_config(take(&mut inspect.host_config), sent.host_config);
+    restore_config(config, &sent);
+    restore_modes(mounts, &sent.host_config);
+    *host = host_config(take(host), sent.host_config);
 }
 
 fn restore_config(config: &mut ContainerConfig, sent: &VerbatimContainer) {

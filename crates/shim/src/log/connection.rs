@@ -19,6 +19,7 @@ use rustix::net::{
 };
 use sys::descriptors;
 
+use super::SendStatus;
 use super::message::Packet;
 use super::tls::Tls;
 
@@ -64,15 +65,6 @@ enum Progress {
     Idle,
     Sending,
     AwaitingAck,
-}
-
-/// The result of an attempt to send a message.
-#[derive(Debug, PartialEq, Eq)]
-pub enum SendStatus {
-    /// The entire message was sent.
-    Complete,
-    /// The rest of the message must be sent once the socket is ready.
-    Pending,
 }
 
 impl Connection {

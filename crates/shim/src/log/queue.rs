@@ -7,7 +7,8 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, SendStatus, Target};
+use super::SendStatus;
+use super::connection::{Connection, Target};
 use super::message::Packet;
 
 /// Number of bytes that may be queued in blocking mode before the shim stops reading the container's output.

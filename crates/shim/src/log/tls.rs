@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use sys::tls;
 
-use super::connection::SendStatus;
+use super::SendStatus;
 
 /// How long to wait on close for the server to read the remaining data.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

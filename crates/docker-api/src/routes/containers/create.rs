@@ -14,6 +14,7 @@ use tonic::Code;
 
 use super::uninterrupted;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::routes::images::reference::check_platform;
 
 pub async fn create(
     mut engine: Engine,
@@ -102,18 +103,6 @@ fn apply_old_defaults(host: &mut HostConfig, version: ApiVersion) {
 
 async fn find_image(engine: &mut Engine, name: &str) -> Result<Image> {
     Ok(engine.node.inspect_image(InspectImageRequest { image: name.into() }).await?.into_inner())
-}
-
-/// Returns status 404 if the image is for another platform, so that the client pulls the right one.
-pub fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
-    let wanted: oci::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
-    if wanted.accepts(&oci::manifest::Platform::new(&image.os, &image.architecture)) {
-        return Ok(());
-    }
-    Err(ApiError::not_found(format!(
-        "image with reference {name} was found but does not match the specified platform: wanted {platform}, actual: {}/{}",
-        image.os, image.architecture
-    )))
 }
 
 pub async fn rename(mut engine: Engine, Name(container): Name, query: Query, headers: HeaderMap) -> Result<StatusCode> {

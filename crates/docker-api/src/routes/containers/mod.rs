@@ -8,8 +8,6 @@ mod remove;
 
 use crate::http::{ApiError, Result, Routes};
 
-pub use create::check_platform;
-
 pub fn routes(routes: Routes) -> Routes {
     routes
         .route("GET /containers/json", read::list)

@@ -1,5 +1,6 @@
-//! Parses the image names and platforms in query parameters.
+//! Parses the image names and platforms in query parameters, and compares platforms with those of images.
 
+use api::node::Image;
 use oci::Reference;
 use oci::manifest::Platform;
 
@@ -38,6 +39,18 @@ pub fn platforms(query: &Query) -> Result<Vec<String>> {
         Err(error) => Err(ApiError::bad_request(format!("invalid JSON in platforms: {error}"))),
     };
     query.all("platforms").filter(|text| !text.is_empty()).map(parse).collect()
+}
+
+/// Returns status 404 if the image is for another platform, so that the client pulls the right one.
+pub fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
+    let wanted: oci::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
+    if wanted.accepts(&oci::manifest::Platform::new(&image.os, &image.architecture)) {
+        return Ok(());
+    }
+    Err(ApiError::not_found(format!(
+        "image with reference {name} was found but does not match the specified platform: wanted {platform}, actual: {}/{}",
+        image.os, image.architecture
+    )))
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::reference;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
-use crate::routes::containers::check_platform;
 use crate::routes::prune_filters;
 
 pub async fn inspect(
@@ -23,7 +22,7 @@ pub async fn inspect(
         if query.flag("manifests") {
             return Err(ApiError::bad_request("conflicting options: set either manifests or platform"));
         }
-        check_platform(&name, &image, &platform)?;
+        reference::check_platform(&name, &image, &platform)?;
     }
 
     let object = convert::image_inspect(&image);
