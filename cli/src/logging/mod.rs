@@ -21,7 +21,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 #[cfg(feature = "daemon")]
 pub use self::node::{init_daemon, init_netd, parse_filter, set_filter};
 use crate::output::safe::SafeText;
-use crate::output::{options, screen, terminal};
+use crate::output::{mode, screen, terminal};
 
 /// The crates that a log level without a module name, such as `debug`, applies to.
 const ORCA_CRATES: &[&str] = &[
@@ -59,7 +59,7 @@ impl LogArgs {
     pub fn init(&self) {
         let Some(level) = self.level() else { return };
         let _ =
-            init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), || {}, Format::default());
+            init(default_filter(level), mode::is_coloured(terminal::stderr_is_terminal()), || {}, Format::default());
     }
 
     /// Returns the level that the flags select, if any was given.

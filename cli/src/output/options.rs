@@ -2,19 +2,16 @@
 //! command starts.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, ValueEnum};
 
+use super::mode::{Ansi, OPTIONS, OutputOptions, ProgressMode, current};
 use super::screen::Stream;
-use super::terminal;
 use crate::error::{Error, Result};
 
 /// Default number of images to pull concurrently.
 const DEFAULT_PARALLEL: usize = 4;
-
-static OPTIONS: OnceLock<OutputOptions> = OnceLock::new();
 
 /// Flags that control the output of `compose` commands.
 #[derive(Debug, Clone, Default, Args)]
@@ -33,31 +30,6 @@ pub struct OutputArgs {
     parallel: Option<i64>,
 }
 
-/// When to print ANSI control characters.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-enum Ansi {
-    #[default]
-    Auto,
-    Never,
-    Always,
-}
-
-/// The progress output requested with `--progress`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum ProgressMode {
-    #[default]
-    Auto,
-    /// Redraw progress lines in place
-    Tty,
-    /// Print one line per change
-    Plain,
-    /// Print one JSON object per change
-    Json,
-    /// Print no progress
-    #[value(alias = "none")]
-    Quiet,
-}
-
 /// The effective progress style, after `auto` has been resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
@@ -69,13 +41,6 @@ pub enum Style {
     Json,
     /// No progress output.
     Quiet,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct OutputOptions {
-    ansi: Ansi,
-    kind: ProgressMode,
-    parallel: Option<i64>,
 }
 
 /// Sets the progress mode of this command. The other output options keep their defaults.
@@ -142,22 +107,6 @@ fn parse<T: ValueEnum>(name: &'static str, text: String) -> Result<T> {
             T::value_variants().iter().filter_map(|known| Some(known.to_possible_value()?.get_name().into())).collect();
         Error::Flag { flag: name, value: text, reason: format!("expected one of {}", known.join(", ")) }
     })
-}
-
-fn current() -> OutputOptions {
-    OPTIONS.get().copied().unwrap_or_default()
-}
-
-/// Returns whether to colour output, given whether it goes to a terminal. `NO_COLOR` always disables colour
-/// (no-color.org).
-pub fn is_coloured(to_terminal: bool) -> bool {
-    let allowed = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    allowed
-        && match current().ansi {
-            Ansi::Auto => to_terminal && !terminal::is_dumb(),
-            Ansi::Never => false,
-            Ansi::Always => true,
-        }
 }
 
 /// Returns the style of the progress output on standard error.

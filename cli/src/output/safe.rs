@@ -6,9 +6,6 @@
 //! lists them.
 
 use std::fmt::{self, Write as _};
-use std::io;
-
-use super::screen::{self, Stream};
 
 /// Returns whether a terminal would act on `c`: C0 and C1 controls, DEL, the Unicode line and paragraph separators, and
 /// bidirectional overrides, embeddings and isolates (CVE-2021-42574).
@@ -42,6 +39,11 @@ impl SafeText {
         Self(text)
     }
 
+    /// Returns the escaped text.
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Appends text. Newlines and tabs are kept, CRLF becomes a newline, and other control characters are escaped in
     /// the form `\u001b`. JSON and quoted YAML use the same escape, so such documents keep their meaning.
     pub fn push(&mut self, text: &str) -> &mut Self {
@@ -61,16 +63,6 @@ impl SafeText {
         self.0.push_str(&format!("\x1b[{}m", code.into()));
         self.push(text).0.push_str("\x1b[0m");
         self
-    }
-
-    /// Writes the text to standard output and flushes it.
-    pub fn print(&self) -> io::Result<()> {
-        screen::write_raw(Stream::Stdout, self.0.as_bytes())
-    }
-
-    /// Writes the text to standard error. Errors are ignored, so that a closed pipe does not fail the command.
-    pub fn eprint(&self) {
-        let _ = screen::write_raw(Stream::Stderr, self.0.as_bytes());
     }
 }
 

@@ -10,8 +10,7 @@ const RAW: &[&str] =
 
 /// Paths below `cli/src` that may write directly to stdout or stderr, each with a description of what it writes.
 const ALLOWED: &[(&str, &str)] = &[
-    ("output/safe.rs", "escaped text"),
-    ("output/screen", "the live region, and the output of the other files"),
+    ("output/screen", "escaped text, the live region, and the output of the other files"),
     ("logging/mod.rs", "log lines with escaped fields"),
     ("logging/node.rs", "nothing: it only rotates the stream's file"),
     ("logging/journal.rs", "nothing: it only identifies the stream"),

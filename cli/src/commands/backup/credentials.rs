@@ -6,7 +6,7 @@ use api::backup::S3Access;
 
 use crate::client::read_pem;
 use crate::error::{Error, Result};
-use crate::output::terminal;
+use crate::output::prompt;
 
 /// The flags that name the files with the keys of a bucket.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
@@ -112,7 +112,7 @@ fn variable(name: &str) -> Option<String> {
 /// Reads a secret from a file, or from standard input if `path` is `-`. Trims it as restic does, so that one password
 /// file works for both.
 pub fn read_secret(path: &Path, prompt: &str) -> Result<String> {
-    let text = if path == Path::new("-") { terminal::read_secret(&format!("{prompt}: "))? } else { read_pem(path)? };
+    let text = if path == Path::new("-") { prompt::read_secret(&format!("{prompt}: "))? } else { read_pem(path)? };
     match text.trim() {
         "" => Err(Error::File { action: "use", path: path.into(), source: std::io::Error::other("it is empty") }),
         secret => Ok(secret.to_owned()),

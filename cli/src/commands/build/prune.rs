@@ -8,7 +8,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::Result;
 use crate::opts::flags;
-use crate::output::{format, human, terminal};
+use crate::output::{format, human, prompt};
 
 /// Arguments of `orca builder prune`.
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     filters.retain(|filter| args.filter.contains(filter) || filter.starts_with("until="));
     let resolved = resolve_filters(&filters)?;
     if !args.force {
-        terminal::confirm_pruning("build cache", "all build cache", &filters)?;
+        prompt::confirm_pruning("build cache", "all build cache", &filters)?;
     }
 
     let client = Client::connect(host).await?;

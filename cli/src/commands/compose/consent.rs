@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::output::reporter::StderrReporter;
 use crate::output::table::Table;
-use crate::output::terminal;
+use crate::output::{prompt, terminal};
 use crate::{compat, docker_config, registry};
 
 /// The environment variable that disables the confirmation prompt for all commands. It is read only from the process
@@ -112,7 +112,7 @@ fn prompt_once(summary: &str) -> Result<(), String> {
             ));
         }
 
-        match terminal::confirm_on_stderr("Continue only if you trust the source. Continue?") {
+        match prompt::confirm_on_stderr("Continue only if you trust the source. Continue?") {
             Ok(true) => Ok(()),
             Ok(false) => Err("cancelled: the remote Compose file was not confirmed".into()),
             Err(error) => Err(error.to_string()),

@@ -15,7 +15,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::compat;
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
-use crate::output::{reporter, terminal};
+use crate::output::{prompt, reporter, terminal};
 
 /// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Args)]
@@ -131,6 +131,6 @@ impl Hooks for Client {
     }
 
     fn confirm(&mut self, question: &str) -> Result<bool> {
-        Ok(terminal::stdin_is_terminal() && terminal::confirm(question)?)
+        Ok(terminal::stdin_is_terminal() && prompt::confirm(question)?)
     }
 }

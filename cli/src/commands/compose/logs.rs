@@ -16,7 +16,7 @@ use crate::commands::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::output::safe::SafeText;
-use crate::output::{options, reporter, table, terminal};
+use crate::output::{mode, reporter, table, terminal};
 
 /// Arguments of `orca compose logs`.
 #[derive(Debug, Args)]
@@ -281,7 +281,7 @@ pub struct LogPrinter {
 impl LogPrinter {
     /// Creates a printer with no registered containers.
     pub fn new(prefix: bool, colour: bool) -> Self {
-        let colour = colour && options::is_coloured(terminal::stdout_is_terminal());
+        let colour = colour && mode::is_coloured(terminal::stdout_is_terminal());
         Self { prefix, colour, colours: BTreeMap::new(), width: 0 }
     }
 

@@ -13,7 +13,7 @@ use super::project::{LoadMode, ProjectArgs};
 use super::{config, consent, push};
 use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
-use crate::output::{dry_run, terminal};
+use crate::output::{dry_run, prompt};
 use crate::registry;
 
 /// Arguments of `orca compose publish`.
@@ -98,7 +98,7 @@ async fn copy_images(registries: &Registries, loaded: &LoadedProject, to: &Remot
 fn confirm_sensitive_data(loaded: &LoadedProject, bundle: &Bundle, args: &PublishArgs) -> Result<bool> {
     for (what, lines) in sensitive_data(loaded, bundle, args.with_env)? {
         eprintln!("WARNING: this publishes {what}:\n{}", lines.join("\n"));
-        if !args.yes && !terminal::confirm("Publish them?")? {
+        if !args.yes && !prompt::confirm("Publish them?")? {
             return Ok(false);
         }
     }

@@ -11,7 +11,7 @@ use super::project::ProjectArgs;
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{dry_run, format, progress, reporter, terminal};
+use crate::output::{dry_run, format, progress, prompt, reporter};
 
 /// Arguments of `orca compose rm`.
 #[derive(Debug, Args)]
@@ -56,7 +56,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let question = format!("Going to remove {}", names.join(", "));
     if args.force {
         format::write(&(question + "\n"))?;
-    } else if !terminal::confirm(&question)? {
+    } else if !prompt::confirm(&question)? {
         return Ok(());
     }
 

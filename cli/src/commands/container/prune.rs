@@ -5,7 +5,7 @@ use client::containers::{self, PruneFilter};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, human, terminal};
+use crate::output::{format, human, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca container prune`.
@@ -24,7 +24,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let criteria = PruneFilter::parse(&clock::resolve_until(&filters)?)?;
     if !args.force {
-        terminal::confirm_pruning("container", "all stopped containers.", &filters)?;
+        prompt::confirm_pruning("container", "all stopped containers.", &filters)?;
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = run(&mut client, &criteria).await?;

@@ -10,9 +10,9 @@ use clap::Args;
 use docker_types::container::{ContainerCreate, HostConfig, Resources, container_create};
 use docker_types::parse;
 use docker_types::types::{DeviceRequest, Empty, HealthConfig, LogConfig, PortBinding, PortMap, RestartPolicy, Ulimit};
+use model::AttachConfig;
 
 use super::limits::LimitArgs;
-use super::run;
 use super::security_flags::IsolationArgs;
 use crate::error::Result;
 use crate::opts::attachment::NetworkArgs;
@@ -184,7 +184,7 @@ pub struct CreateArgs {
     #[arg(long)]
     pub init: bool,
     #[command(flatten)]
-    pub streams: run::StreamArgs,
+    pub streams: StreamArgs,
     #[command(flatten)]
     pub pull: crate::registry::PullFlags,
     /// Namespace, security and resource limit options
@@ -369,6 +369,38 @@ fn port_bindings(values: &[String]) -> Result<PortMap> {
 /// Writes an `--add-host` value as `HOST:ADDRESS`, without brackets.
 fn host_entry(value: &str) -> String {
     value.replacen('=', ":", 1).replace(['[', ']'], "")
+}
+
+/// Options for attaching to a new container and recording its ID
+#[derive(Debug, Args)]
+pub struct StreamArgs {
+    /// Attach only to these streams: stdin, stdout, stderr
+    #[arg(short, long, value_name = "STREAM", value_parser = ["stdin", "stdout", "stderr"], ignore_case = true)]
+    pub attach: Vec<String>,
+    /// Save the container's ID in this file, which must not exist
+    #[arg(long, value_name = "FILE")]
+    pub cidfile: Option<String>,
+}
+
+impl StreamArgs {
+    /// Returns the path of `--cidfile`, unless it is empty.
+    pub fn id_file(&self) -> Option<std::path::PathBuf> {
+        self.cidfile.as_ref().filter(|path| !path.is_empty()).map(Into::into)
+    }
+
+    /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
+    pub fn attach_config(&self, interactive: bool, detached: bool) -> AttachConfig {
+        let attaches = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
+        let all = !detached && self.attach.is_empty();
+        let id_file = self.cidfile.clone().unwrap_or_default();
+        AttachConfig {
+            stdin: !detached && interactive || attaches("stdin"),
+            stdout: all || attaches("stdout"),
+            stderr: all || attaches("stderr"),
+            id_file,
+            ..AttachConfig::default()
+        }
+    }
 }
 
 #[cfg(test)]

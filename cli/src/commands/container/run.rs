@@ -27,38 +27,6 @@ pub struct RunArgs {
     create: CreateArgs,
 }
 
-/// Options for attaching to a new container and recording its ID
-#[derive(Debug, Args)]
-pub struct StreamArgs {
-    /// Attach only to these streams: stdin, stdout, stderr
-    #[arg(short, long, value_name = "STREAM", value_parser = ["stdin", "stdout", "stderr"], ignore_case = true)]
-    pub attach: Vec<String>,
-    /// Save the container's ID in this file, which must not exist
-    #[arg(long, value_name = "FILE")]
-    pub cidfile: Option<String>,
-}
-
-impl StreamArgs {
-    /// Returns the path of `--cidfile`, unless it is empty.
-    pub fn id_file(&self) -> Option<std::path::PathBuf> {
-        self.cidfile.as_ref().filter(|path| !path.is_empty()).map(Into::into)
-    }
-
-    /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
-    pub fn attach_config(&self, interactive: bool, detached: bool) -> AttachConfig {
-        let attaches = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
-        let all = !detached && self.attach.is_empty();
-        let id_file = self.cidfile.clone().unwrap_or_default();
-        AttachConfig {
-            stdin: !detached && interactive || attaches("stdin"),
-            stdout: all || attaches("stdout"),
-            stderr: all || attaches("stderr"),
-            id_file,
-            ..AttachConfig::default()
-        }
-    }
-}
-
 /// Creates and starts a container. Without `--detach`, stays attached until the container exits, and the command then
 /// exits with the container's exit code.
 pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, human, terminal};
+use crate::output::{format, human, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca image prune`.
@@ -28,7 +28,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let which =
         if args.all { "all images without at least one container associated to them" } else { "all dangling images" };
     if !args.force {
-        terminal::confirm_pruning("image", &format!("{which}."), &filters)?;
+        prompt::confirm_pruning("image", &format!("{which}."), &filters)?;
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, args.all, resolved).await?;

@@ -15,7 +15,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
 use crate::output::table::Table;
-use crate::output::{format, options, terminal};
+use crate::output::{format, options, prompt};
 
 const MOVED: &str = "This host has moved to Orca. To switch back, run `orca migrate docker --undo`.\n";
 
@@ -200,7 +200,7 @@ fn is_approved(plan: &Plan, args: &DockerArgs, question: &str) -> Result<bool> {
     plan.notes.iter().for_each(|note| options::warn(note));
 
     fail_if_blocked(&plan.blockers)?;
-    if args.dry_run || args.yes || terminal::confirm(question)? {
+    if args.dry_run || args.yes || prompt::confirm(question)? {
         return Ok(!args.dry_run);
     }
     Err(Error::Declined("the plan was not confirmed; to run without a prompt, add --yes".into()))

@@ -6,7 +6,7 @@ use client::networks;
 use super::warn;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, terminal};
+use crate::output::{format, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca network prune`.
@@ -26,7 +26,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let request = prune_request(&clock::resolve_until(&filters)?)?;
     if !args.force {
         let which = "all custom networks not used by at least one container.";
-        terminal::confirm_pruning("network", which, &filters)?;
+        prompt::confirm_pruning("network", which, &filters)?;
     }
     let mut client = Client::connect(host).await?;
     prune_now(&mut client, request).await

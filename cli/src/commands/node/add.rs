@@ -17,7 +17,7 @@ use crate::context::resolve::overriding_variable;
 use crate::context::store::{Context, Store, validate_name};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
-use crate::output::{format, options, terminal};
+use crate::output::{format, options, prompt};
 
 /// The name of a new context, unless it is taken.
 const CONTEXT_NAME: &str = "cluster";
@@ -217,7 +217,7 @@ impl Frontend for Console {
     fn sudo_password(&self, server: &str) -> Option<String> {
         let mut last = self.password.borrow_mut();
         let hint = if last.is_some() { " (Enter for the previous one)" } else { "" };
-        let typed = terminal::read_secret(&format!("Password for sudo on {server}{hint}: ")).ok()?;
+        let typed = prompt::read_secret(&format!("Password for sudo on {server}{hint}: ")).ok()?;
         if !typed.is_empty() {
             *last = Some(typed);
         }

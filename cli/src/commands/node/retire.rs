@@ -10,7 +10,7 @@ use crate::context::ConnectionOptions;
 use crate::context::store::Store;
 use crate::error::{Error, Result};
 use crate::output::operation::Lines;
-use crate::output::{format, terminal};
+use crate::output::{format, prompt};
 
 /// The shortest ID prefix that selects a node. A repeated command must not take a hostname for another node's prefix.
 const PREFIX_MIN: usize = 8;
@@ -122,7 +122,7 @@ fn confirm(plan: &Plan, is_confirmed: bool) -> Result<()> {
     }
     format::write(&text)?;
 
-    if is_confirmed || terminal::confirm(&format!("Retire {name}?"))? {
+    if is_confirmed || prompt::confirm(&format!("Retire {name}?"))? {
         return Ok(());
     }
     Err(Error::Declined("the plan was not confirmed; to run without a prompt, add --yes".into()))

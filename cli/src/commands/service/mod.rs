@@ -3,7 +3,6 @@
 mod args;
 mod container_flags;
 mod create;
-mod failure;
 pub mod inspect;
 mod list;
 mod logs;

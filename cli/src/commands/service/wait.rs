@@ -9,7 +9,8 @@ use tonic::Status;
 
 use crate::error::{Error, Result};
 use crate::opts::flags;
-use crate::output::options::{self, ProgressMode};
+use crate::output::mode::ProgressMode;
+use crate::output::options;
 
 /// Exit code if the services failed to converge and need user intervention.
 const FAILED: u8 = 122;

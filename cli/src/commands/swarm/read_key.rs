@@ -7,7 +7,7 @@ use std::path::Path;
 use model::UnlockKey;
 
 use crate::error::{Error, Result};
-use crate::output::terminal;
+use crate::output::{prompt, terminal};
 
 /// Maximum number of bytes to read for a key.
 const MAX_LENGTH: u64 = 4096;
@@ -17,7 +17,7 @@ const MAX_LENGTH: u64 = 4096;
 pub fn read(file: Option<&Path>, flag: &'static str, question: &str) -> Result<UnlockKey> {
     let text = match file {
         Some(path) if path.as_os_str() != "-" => from_file(path)?,
-        None if terminal::stdin_is_terminal() => terminal::read_secret(question)?,
+        None if terminal::stdin_is_terminal() => prompt::read_secret(question)?,
         _ => read_line(&mut std::io::stdin().lock())?,
     };
     let shown = file.map_or_else(|| "(hidden)".to_owned(), |path| path.display().to_string());

@@ -6,7 +6,7 @@ use client::containers::PruneFilter;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::{build, container, image, network, volume};
 use crate::error::{Error, Result};
-use crate::output::{format, human, terminal};
+use crate::output::{format, human, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca system prune`.
@@ -43,7 +43,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let networks = network::prune_request(&filters)?;
     let volumes = args.volumes.then(|| volume::prune_request(false, &filters)).transpose()?;
     if !args.force {
-        terminal::confirm_pruning("system", &warning(&args), &given)?;
+        prompt::confirm_pruning("system", &warning(&args), &given)?;
     }
 
     let mut client = Client::connect(host).await?;

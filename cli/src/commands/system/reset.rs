@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::client::{Client, DaemonTarget, autostart};
 use crate::error::{Error, Result};
-use crate::output::terminal;
+use crate::output::prompt;
 
 /// Arguments of `orca system reset`.
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub struct ResetArgs {
 pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     const PROMPT: &str =
         "This will remove this node's containers, logs, networks, volumes, images and desired state. Continue?";
-    if !args.force && !terminal::confirm(PROMPT)? {
+    if !args.force && !prompt::confirm(PROMPT)? {
         return Err(Error::Declined("nothing was removed".into()));
     }
 

@@ -12,7 +12,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
 use crate::error::{Error, Result};
 use crate::output::operation::Lines;
-use crate::output::{format, options, terminal};
+use crate::output::{format, options, prompt, terminal};
 
 /// Arguments of `orca volume promote`.
 #[derive(Debug, clap::Args)]
@@ -80,7 +80,7 @@ async fn send(client: &mut Client, request: &PromoteVolumeRequest) -> Result<Pro
 /// Returns `false` without a terminal. The managers then refuse, and name the flag to add.
 fn ask(question: &str) -> Result<bool> {
     let can_ask = terminal::stdin_is_terminal();
-    if can_ask && !terminal::confirm_on_stderr(question)? {
+    if can_ask && !prompt::confirm_on_stderr(question)? {
         return Err(Error::Declined("the promotion has been cancelled".into()));
     }
     Ok(can_ask)

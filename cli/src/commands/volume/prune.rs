@@ -8,7 +8,7 @@ use docker_types::filters::Filters;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::{Error, Result};
-use crate::output::{format, human, terminal};
+use crate::output::{format, human, prompt};
 
 /// Arguments of `orca volume prune`.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     if !args.force {
         let which = if request.all { "all local volumes" } else { "anonymous local volumes" };
         let warning = format!("{which} not used by at least one container.");
-        terminal::confirm_pruning("volume", &warning, &filters)?;
+        prompt::confirm_pruning("volume", &warning, &filters)?;
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, request).await?;

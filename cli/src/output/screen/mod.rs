@@ -18,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{FileType, fstat};
 
 use super::safe::SafeText;
-use super::{options, terminal};
+use super::{mode, terminal};
 use region::{Region, Window};
 pub use row::{MARK_WIDTH, Mark, Priority, Row, fill, visible_text, width, wrap, wrap_words};
 
@@ -70,7 +70,7 @@ impl Stream {
         Window {
             rows: size.map_or(24, |size| usize::from(size.ws_row)),
             columns: size.map_or(80, |size| usize::from(size.ws_col)),
-            is_coloured: options::is_coloured(true),
+            is_coloured: mode::is_coloured(true),
         }
     }
 
@@ -254,7 +254,7 @@ pub fn fits(text: &str) -> bool {
 
 /// Prints a permanent row to standard error, at its full length.
 pub fn print_row(row: &Row) {
-    row.render(usize::MAX, options::is_coloured(true)).push("\n").eprint();
+    row.render(usize::MAX, mode::is_coloured(true)).push("\n").eprint();
 }
 
 /// Returns `text` wrapped in sequences that draw it from the top of the screen and clear the rest of the screen.
@@ -272,5 +272,17 @@ impl Write for RawStderr {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+impl SafeText {
+    /// Writes the text to standard output and flushes it.
+    pub fn print(&self) -> io::Result<()> {
+        write_raw(Stream::Stdout, self.as_str().as_bytes())
+    }
+
+    /// Writes the text to standard error. Errors are ignored, so that a closed pipe does not fail the command.
+    pub fn eprint(&self) {
+        let _ = write_raw(Stream::Stderr, self.as_str().as_bytes());
     }
 }

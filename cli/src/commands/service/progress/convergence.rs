@@ -9,47 +9,8 @@ use explain::canary;
 use model::{CanaryPhase, Node, Service, ServiceId, SlotKey, Task, TaskState, Timestamp, UpdateState};
 
 use super::Operation;
-use super::task::{TaskCriteria, TaskProgress};
+use super::task::{Convergence, TaskCriteria, TaskProgress};
 use crate::commands::service::wait::WaitError;
-
-/// The convergence status of a task or a set of services.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Convergence {
-    /// Every task is in its desired state.
-    Converged,
-    /// Not converged yet. If set, the value is the time since the start of the wait at which to evaluate again, even if
-    /// the state has not changed.
-    Pending(Option<Duration>),
-    /// The services will not converge without intervention.
-    Failed(WaitError),
-}
-
-impl Convergence {
-    /// Returns a failed status with the given reason.
-    pub fn failed(reason: String) -> Self {
-        Self::Failed(WaitError::Failed(reason))
-    }
-
-    /// Combines two statuses and returns the more severe one.
-    fn and(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::Pending(one), Self::Pending(other)) => Self::Pending(one.into_iter().chain(other).min()),
-            (one, other) if other.severity() > one.severity() => other,
-            (one, _) => one,
-        }
-    }
-
-    fn severity(&self) -> u8 {
-        match self {
-            Self::Converged => 0,
-            Self::Pending(_) => 1,
-            // A failed job is the most severe status, because it explains why the services that depend on the job do
-            // not start.
-            Self::Failed(WaitError::JobFailed(..)) => 3,
-            Self::Failed(_) => 2,
-        }
-    }
-}
 
 /// Tracks the convergence of services across successive snapshots of the cluster state. All times are measured from the
 /// start of the wait.

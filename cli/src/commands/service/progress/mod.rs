@@ -2,6 +2,7 @@
 
 mod canary;
 mod convergence;
+mod failure;
 mod release;
 mod stack;
 mod task;
@@ -21,10 +22,11 @@ use crate::error::Result;
 use crate::output::options::{self, Style};
 use crate::output::progress::{self, Progress};
 use crate::output::reporter;
-use convergence::{Convergence, ConvergenceTracker};
+use convergence::ConvergenceTracker;
 use release::ReleaseWait;
 use stack::StackDisplay;
 pub use stack::{has_stack_display, print_plan};
+use task::Convergence;
 
 /// How often the wait for a global service checks which nodes are down.
 const NODE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -160,7 +162,7 @@ pub async fn wait_for_stack(
     let ids = Vec::from_iter(view.services.iter().filter(|it| is_selected(it) && is_affected(it)).map(|it| it.id));
     let display = has_stack_display(flags).then(|| StackDisplay::new(client, &ids, change, planned));
     let result = wait_for_change(client, &ids, change, display, flags).await;
-    super::failure::with_report(client, change, flags, result).await
+    failure::with_report(client, change, flags, result).await
 }
 
 /// Watches the services until they converge or fail. Returns `None` if they converged, and the failure otherwise. On

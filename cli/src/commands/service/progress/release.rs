@@ -10,7 +10,8 @@ use model::{Release, Service, ServiceSpec, Task, TaskState, UpdateState};
 
 use super::StackChange;
 use super::canary::awaits_promotion;
-use super::convergence::{Convergence, job_exit_code};
+use super::convergence::job_exit_code;
+use super::task::Convergence;
 use crate::commands::service::wait::WaitError;
 use crate::error::Result;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{ContainerPhase, Health, RestartCondition, Task, TaskState, Timestamp};
 
-use super::convergence::Convergence;
+use crate::commands::service::wait::WaitError;
 
 /// How long a task without a health check must run before it counts as converged. The delay detects containers that
 /// exit immediately.
@@ -175,6 +175,45 @@ fn exit_reason(task: &Task) -> String {
         Some(code) => format!("container exited with code {code}"),
         None => "task failed".into(),
     })
+}
+
+/// The convergence status of a task or a set of services.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Convergence {
+    /// Every task is in its desired state.
+    Converged,
+    /// Not converged yet. If set, the value is the time since the start of the wait at which to evaluate again, even if
+    /// the state has not changed.
+    Pending(Option<Duration>),
+    /// The services will not converge without intervention.
+    Failed(WaitError),
+}
+
+impl Convergence {
+    /// Returns a failed status with the given reason.
+    pub fn failed(reason: String) -> Self {
+        Self::Failed(WaitError::Failed(reason))
+    }
+
+    /// Combines two statuses and returns the more severe one.
+    pub(super) fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Pending(one), Self::Pending(other)) => Self::Pending(one.into_iter().chain(other).min()),
+            (one, other) if other.severity() > one.severity() => other,
+            (one, _) => one,
+        }
+    }
+
+    fn severity(&self) -> u8 {
+        match self {
+            Self::Converged => 0,
+            Self::Pending(_) => 1,
+            // A failed job is the most severe status, because it explains why the services that depend on the job do
+            // not start.
+            Self::Failed(WaitError::JobFailed(..)) => 3,
+            Self::Failed(_) => 2,
+        }
+    }
 }
 
 #[cfg(test)]

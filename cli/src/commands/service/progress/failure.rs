@@ -8,9 +8,9 @@ use explain::Snapshot;
 use explain::failure::FailureReport;
 use explain::health::awaits_promotion;
 
-use super::progress::StackChange;
-use super::wait::{EXPIRED, FAILURES, WaitFlags};
+use super::StackChange;
 use crate::client::Client;
+use crate::commands::service::wait::{EXPIRED, FAILURES, WaitFlags};
 use crate::error::{Error, Result};
 use crate::output::options::{self, Style};
 use crate::output::{reporter, screen};
