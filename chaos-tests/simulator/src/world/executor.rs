@@ -10,7 +10,7 @@ use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult, MainE
 use model::{ContainerId, Timestamp};
 
 use super::World;
-use super::invariants::Observation;
+use super::observation::Observation;
 use crate::event::Event;
 use crate::mutant::Mutant;
 use crate::stacks::{Behaviour, MISSING_TAG};

@@ -9,13 +9,13 @@ use manager::nodes::orphaned;
 use manager::rules::apply::apply;
 use manager::rules::plan::WorkQueue;
 use manager::state::{Command, Entry, IdSource, State};
-use model::{ClusterId, NetworkId, NodeState};
+use model::{ClusterId, NetworkId, NodeState, Assignments};
+use manager::assignment::{AssignmentTracker, Changes};
 
 use super::World;
 use super::clock;
 use super::faults::KillPoint;
 use super::invariants::{Observation, replication};
-use super::session::Session;
 use crate::event::{Author, Event, Proposal};
 use crate::mutant::{Mutant, shutdown};
 
@@ -392,4 +392,28 @@ impl World {
         }
         self.schedule_deadline();
     }
+}
+
+/// The manager's side of a session.
+#[derive(Debug)]
+pub struct Session {
+    pub number: u64,
+    /// The time at which the session started.
+    pub since: Duration,
+    pub(super) sequence: u64,
+    pub(super) tracker: AssignmentTracker,
+    /// The complete assignments as last sent.
+    pub sent: Assignments,
+    /// The changes that have not been sent to the node yet.
+    pub pending: Changes,
+    /// Whether any assigned task needs a lease.
+    pub(super) needs_lease: bool,
+    /// Whether a dispatch is already scheduled.
+    pub(super) dispatch_scheduled: bool,
+    /// The time of the next check of whether a task stop that is waiting for load balancers to drain can be sent.
+    pub(super) recheck_at: Option<Duration>,
+    /// The arrival time of the latest heartbeat for which the manager has not yet sent a lease renewal.
+    pub(super) heartbeat: Option<Duration>,
+    /// The arrival time of the last message. Later messages cannot overtake it.
+    pub(super) last_arrival: Duration,
 }

@@ -24,6 +24,7 @@ pub mod invariants;
 mod leader;
 mod moves;
 mod node;
+mod observation;
 mod readiness;
 mod removal;
 mod restore;

@@ -1,7 +1,5 @@
 //! Simulates operators who move volumes, and the nodes' work on each step of a move.
 
-use std::collections::BTreeMap;
-
 use manager::scheduling::scheduler::volume_move::prepare;
 use manager::state::Command;
 use model::{MoveId, MoveOutcome, MovePhase, MoveReport, VolumeMove};
@@ -10,19 +8,6 @@ use super::{Node, World};
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
 use crate::stacks::named_volumes;
-
-/// What moves leave on a node's disk.
-#[derive(Debug, Default)]
-pub struct MoveFiles {
-    /// The volumes that no container may mount, each with its move.
-    fences: BTreeMap<String, MoveId>,
-    /// The former IDs of released copies. An ID stands for the contents here, so a copy that is used again keeps it.
-    pub released: BTreeMap<String, model::VolumeId>,
-    /// The targets of the released copies that have not been used since.
-    pub handovers: BTreeMap<String, model::NodeId>,
-    /// The number of writes that each incoming copy contains.
-    copies: BTreeMap<(MoveId, String), u64>,
-}
 
 impl Node {
     /// Returns whether a move keeps containers from mounting or creating the volume `name`.

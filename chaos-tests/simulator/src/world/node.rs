@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use agent::clock::Now;
 use agent::health::Check;
-use agent::record::GroupRole;
+use agent::record::{GroupRole, exclusive_storage};
 use agent::task::{ContainerState, DesiredState, Event as TaskEvent, HookCounts, PersistedState, Policy, StateMachine};
-use agent::worker::{self, Action, Observed, ObservedContainer, first_revision};
+use agent::worker::{self, Action, Observed, ObservedContainer, VolumeWriter, first_revision};
 use model::{
-    Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunRequest, ServiceId, Task, TaskId, TaskState,
-    TaskStatus, Timestamp,
+    Assignments, AttachmentSpec, ContainerId, ContainerStatus, MoveId, NodeId, PortSpec, PublishMode, RunRequest,
+    Service, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use testkit::Random;
 
 use super::World;
 use super::clock::Clock;
 use super::executor::Shim;
-use super::invariants::{Observation, ports};
+use super::observation::Observation;
 use super::removal::Membership;
 use crate::event::{Event, short_id};
 use crate::mutant::Mutant;
@@ -57,8 +57,8 @@ pub struct Node {
     pub volume_writes: BTreeMap<String, u64>,
     /// When a file in each volume last changed, by the node's clock.
     pub volumes_changed_at: BTreeMap<String, Timestamp>,
-    pub move_files: super::moves::MoveFiles,
-    pub standby_files: BTreeMap<model::StandbyId, super::standbys::StandbyFiles>,
+    pub move_files: MoveFiles,
+    pub standby_files: BTreeMap<model::StandbyId, StandbyFiles>,
     pub membership: Membership,
     pub clock: Clock,
     pub daemon: Daemon,
@@ -158,7 +158,7 @@ impl Node {
             let task = Some(record.task);
             let intent = record.intent;
             let desired_state = machine.desired_state();
-            let writer = super::volumes::writer(record, machine.may_run());
+            let writer = writer(record, machine.may_run());
             Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false, writer }))
         };
 
@@ -561,7 +561,7 @@ impl World {
             status: TaskStatus { revision: first_revision(task, self.node_wall_time(node)), ..TaskStatus::default() },
             networks: task.spec.network.attachments().to_vec(),
             addresses: Vec::new(),
-            ports: service.map(|service| ports::host_ports(service, task)).unwrap_or_default(),
+            ports: service.map(|service| host_ports(service, task)).unwrap_or_default(),
             must_listen: !task.spec.required_ports.is_empty(),
             is_compose: task.is_compose_container(),
             is_swarm: service.is_some_and(|service| service.spec.is_swarm()),
@@ -626,4 +626,45 @@ impl World {
         let event = TaskEvent::from_run_request(before, intent, machine.restarts_done());
         event.into_iter().for_each(|event| self.on_container_event(node, id, event));
     }
+}
+
+/// What moves leave on a node's disk.
+#[derive(Debug, Default)]
+pub struct MoveFiles {
+    /// The volumes that no container may mount, each with its move.
+    pub(super) fences: BTreeMap<String, MoveId>,
+    /// The former IDs of released copies. An ID stands for the contents here, so a copy that is used again keeps it.
+    pub released: BTreeMap<String, model::VolumeId>,
+    /// The targets of the released copies that have not been used since.
+    pub handovers: BTreeMap<String, model::NodeId>,
+    /// The number of writes that each incoming copy contains.
+    pub(super) copies: BTreeMap<(MoveId, String), u64>,
+}
+
+/// A complete standby copy on a node's disk.
+#[derive(Debug, Default)]
+pub struct StandbyFiles {
+    pub(super) as_of: Timestamp,
+    /// The number of writes that each volume contains.
+    pub(super) writes: BTreeMap<String, u64>,
+}
+
+/// Describes the volumes that a container writes to, as the agent observes them.
+pub(super) fn writer(record: &ContainerRecord, may_run: bool) -> Option<VolumeWriter> {
+    let mut mounts = Vec::from_iter(record.group_specs().flat_map(|spec| spec.mounts.clone()));
+    for mount in &mut mounts {
+        if let model::MountSource::Volume { name: Some(name), .. } = &mut mount.source {
+            *name = name.replace("{{.Task.Slot}}", &record.slot.to_string());
+        }
+    }
+
+    let exclusive = mounts.iter().filter_map(|mount| exclusive_storage(mount, record.is_swarm));
+    VolumeWriter::new(record.service, record.slot, &mounts, exclusive, may_run)
+}
+
+/// Returns the host-mode ports that a container of `task` publishes on its node.
+pub fn host_ports(service: &Service, task: &Task) -> Vec<u16> {
+    let ports =
+        service.spec_for(task.spec_version).ports.iter().filter(|port: &&PortSpec| port.mode == PublishMode::Host);
+    ports.filter_map(|port| port.published).collect()
 }

@@ -6,7 +6,7 @@ use agent::worker;
 use manager::state::{Command, NodeVolumes};
 
 use super::World;
-use super::invariants::Observation;
+use super::observation::Observation;
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
 

@@ -10,36 +10,13 @@ use manager::state::Command;
 use model::{Assignments, AssignmentsDiff, NodeDescription, NodeState, TaskId, TaskStatus};
 
 use super::invariants::Observation;
+use super::leader::Session;
 use super::{Manager, Membership, World};
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
 
 /// The time that an nftables update takes.
 const NFTABLES_DELAY: Duration = Duration::from_millis(5);
-
-/// The manager's side of a session.
-#[derive(Debug)]
-pub struct Session {
-    pub number: u64,
-    /// The time at which the session started.
-    pub since: Duration,
-    sequence: u64,
-    tracker: AssignmentTracker,
-    /// The complete assignments as last sent.
-    pub sent: Assignments,
-    /// The changes that have not been sent to the node yet.
-    pub pending: Changes,
-    /// Whether any assigned task needs a lease.
-    needs_lease: bool,
-    /// Whether a dispatch is already scheduled.
-    dispatch_scheduled: bool,
-    /// The time of the next check of whether a task stop that is waiting for load balancers to drain can be sent.
-    recheck_at: Option<Duration>,
-    /// The arrival time of the latest heartbeat for which the manager has not yet sent a lease renewal.
-    heartbeat: Option<Duration>,
-    /// The arrival time of the last message. Later messages cannot overtake it.
-    last_arrival: Duration,
-}
 
 impl World {
     /// Opens a session for `node`, or schedules a retry if the leader is unreachable.

@@ -1,24 +1,13 @@
 //! Simulates the nodes' work on standby copies (ADR 119).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use manager::state::Command;
-use model::{
-    MoveOutcome, MovePhase, NodeDescription, StandbyAssignment, StandbyMode, StandbyReport, Timestamp, VolumeMove,
-};
+use model::{MoveOutcome, MovePhase, NodeDescription, StandbyAssignment, StandbyMode, StandbyReport, VolumeMove};
 
 use super::{Node, World};
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
-
-/// A complete standby copy on a node's disk.
-#[derive(Debug, Default)]
-pub struct StandbyFiles {
-    as_of: Timestamp,
-    /// The number of writes that each volume contains.
-    writes: BTreeMap<String, u64>,
-}
 
 impl World {
     /// Stops a daemon on purpose, as for an upgrade. The next one starts after `downtime`.

@@ -2,27 +2,12 @@
 
 use std::time::Duration;
 
-use agent::record::exclusive_storage;
-use agent::worker::{VolumeWriter, first_revision, storage_check};
+use agent::worker::{first_revision, storage_check};
 use model::{Assignments, ContainerId, Task, TaskStatus, Timestamp, VolumeId};
 
 use super::World;
-use super::node::ContainerRecord;
 use crate::mutant::{Mutant, releases};
 use crate::stacks::{IDLE_LABEL, named_volumes};
-
-/// Describes the volumes that a container writes to, as the agent observes them.
-pub(super) fn writer(record: &ContainerRecord, may_run: bool) -> Option<VolumeWriter> {
-    let mut mounts = Vec::from_iter(record.group_specs().flat_map(|spec| spec.mounts.clone()));
-    for mount in &mut mounts {
-        if let model::MountSource::Volume { name: Some(name), .. } = &mut mount.source {
-            *name = name.replace("{{.Task.Slot}}", &record.slot.to_string());
-        }
-    }
-
-    let exclusive = mounts.iter().filter_map(|mount| exclusive_storage(mount, record.is_swarm));
-    VolumeWriter::new(record.service, record.slot, &mounts, exclusive, may_run)
-}
 
 impl World {
     /// Mounts a container's volumes, and creates those that are missing. Returns `false` if the node lacks data that

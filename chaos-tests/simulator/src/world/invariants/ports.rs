@@ -1,10 +1,11 @@
 //! Each published host port of a node belongs to at most one container.
 
 use manager::state::State;
-use model::{Node, PortSpec, PublishMode, Service, Task};
+use model::{Node, Task};
 
 use super::{Invariant, Observation};
 use crate::world::World;
+use crate::world::node::host_ports;
 
 #[derive(Debug)]
 pub struct Ports;
@@ -19,13 +20,6 @@ impl Invariant for Ports {
             None => Ok(()),
         }
     }
-}
-
-/// Returns the host-mode ports that a container of `task` publishes on its node.
-pub fn host_ports(service: &Service, task: &Task) -> Vec<u16> {
-    let ports =
-        service.spec_for(task.spec_version).ports.iter().filter(|port: &&PortSpec| port.mode == PublishMode::Host);
-    ports.filter_map(|port| port.published).collect()
 }
 
 /// Returns whether a task on `node` already uses a host port that `task` needs.
