@@ -6,7 +6,6 @@ pub mod findings;
 pub mod format;
 pub mod human;
 pub mod mode;
-pub mod operation;
 pub mod options;
 pub mod plan_summary;
 pub mod ports;

@@ -1,4 +1,4 @@
-//! Prints the progress and warnings of the `compose` crate's workflows.
+//! Prints the progress and warnings of the `compose` crate's workflows and of the `client` crate's operations.
 
 use std::sync::Arc;
 
@@ -53,5 +53,22 @@ impl Reporter for StderrReporter {
 
     fn sanitize(&self, line: &str) -> String {
         printable(line)
+    }
+}
+
+/// Prints one line for each change of an object.
+pub struct Lines;
+
+impl client::Reporter for Lines {
+    fn working(&self, kind: &str, name: &str, state: &str) {
+        progress::report(kind, name, state, false);
+    }
+
+    fn done(&self, kind: &str, name: &str, result: &str) {
+        progress::done(kind, name, result);
+    }
+
+    fn warn(&self, message: &str) {
+        options::warn(message);
     }
 }

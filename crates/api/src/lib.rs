@@ -58,7 +58,6 @@ pub mod task_credentials;
 pub mod tls;
 pub mod tunnel;
 pub mod version;
-pub mod volume_move;
 
 pub use error::{Error, root_cause};
 pub use wire::backup::v1 as backup;

@@ -10,7 +10,6 @@
 pub mod alerts;
 pub mod backups;
 pub mod binaries;
-mod caller;
 pub mod clock;
 pub mod cluster_volumes;
 mod conflict;
@@ -54,8 +53,8 @@ pub mod volume_sources;
 pub mod volumes;
 pub mod websocket;
 
-pub use caller::is_admin;
 pub use conflict::ConflictRetries;
 pub use error::{DETACHED_NOTICE, Error, Result};
 pub use reporter::Reporter;
 pub use retry::persistently;
+pub use users::is_admin;

@@ -10,7 +10,7 @@ use model::{GROUP_MEMBER_LABEL, STACK_IMAGE_LABEL, ServiceSpec};
 use oci::Reference;
 use tonic::{Response, Status};
 
-use crate::caller::is_admin;
+use crate::users::is_admin;
 
 /// Maximum number of images to resolve concurrently.
 const MAX_CONCURRENT: usize = 8;

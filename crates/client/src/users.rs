@@ -1,7 +1,9 @@
-//! Grants and revokes access to the cluster's API.
+//! Grants and revokes access to the cluster's API, and finds the role of the connected user.
 
 use api::client::Connection;
 use api::control::{CreateUserRequest, CreateUserResponse, RenewUserRequest, RevokeUserRequest};
+use api::daemon::GetDaemonRequest;
+use model::access::Role;
 use tonic::Status;
 
 /// Creates a user, and has the managers issue a certificate for its public key.
@@ -17,4 +19,10 @@ pub async fn renew(client: &mut Connection, request: RenewUserRequest) -> Result
 /// Revokes the user with this name, or `all` users. Returns their names.
 pub async fn revoke(client: &mut Connection, name: String, all: bool) -> Result<Vec<String>, Status> {
     Ok(client.control.revoke_user(RevokeUserRequest { name, all }).await?.into_inner().revoked)
+}
+
+/// Returns whether the caller is an admin. A caller whose role is unknown counts as one.
+pub async fn is_admin(client: &Connection) -> bool {
+    let daemon = client.daemon.clone().get_daemon(GetDaemonRequest {}).await.ok();
+    daemon.and_then(|reply| reply.into_inner().caller).is_none_or(|caller| caller.role == Role::Admin.to_string())
 }

@@ -14,7 +14,7 @@ use model::{LOCAL_DRIVER, MountSource, Node, NodeState, STACK_LABEL, ServiceSpec
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use crate::caller::is_admin;
+use crate::users::is_admin;
 
 /// How long a node may take to list its volumes.
 const TIMEOUT: Duration = Duration::from_secs(5);

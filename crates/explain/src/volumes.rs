@@ -18,9 +18,7 @@ pub fn copy_health(volumes: &ClusterVolumes, copy: &ClusterVolume) -> (Health, &
 pub fn move_health(volumes: &ClusterVolumes, moving: &VolumeMove) -> (Health, &'static str, String) {
     match moving.phase {
         MovePhase::Complete => (Health::Healthy, "complete", moving.warning().unwrap_or_default()),
-        MovePhase::Failed if moving.error == api::volume_move::CANCELLED => {
-            (Health::Stopped, "cancelled", String::new())
-        }
+        MovePhase::Failed if moving.error == model::MOVE_CANCELLED => (Health::Stopped, "cancelled", String::new()),
         MovePhase::Failed => (Health::Failing, "failed", moving.error.clone()),
         _ => (Health::Starting, "moving", volumes.describe_move(moving)),
     }

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::foreground::{self, Foreground};
 use crate::process::Identity;
 use crate::store::{Record, Store};
-use crate::{clock, json, launch};
+use crate::{json, launch};
 
 /// Creates a container. When this process exits, the nearest subreaper adopts the container's process.
 pub fn create(cli: &Cli, store: &Store, args: &CreateArgs) -> Result<()> {
@@ -100,7 +100,7 @@ impl<'a> Creation<'a> {
             state: runtime::hooks::state(&self.spec, id, &self.bundle, ContainerState::Creating, None),
             hooks: self.spec.hooks().clone().unwrap_or_default(),
             rootfs: self.bundle.join(root.path()),
-            created: clock::now(),
+            created: crate::log::now(),
             keyring: (!self.args.no_new_keyring).then(|| format!("_ses.{id}")),
             cgroup: Placement::plan(&self.spec, id, self.cli)?,
             init: None,

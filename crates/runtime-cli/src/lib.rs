@@ -5,7 +5,6 @@
 
 mod args;
 mod cgroups;
-mod clock;
 mod container;
 mod create;
 mod error;

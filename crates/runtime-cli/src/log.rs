@@ -9,8 +9,6 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::clock;
-
 /// The Docker CLI derives its exit code from these phrases, in Go's lower-case spelling.
 const ERRNO_TEXTS: [&str; 3] = ["No such file or directory", "Permission denied", "Is a directory"];
 
@@ -57,7 +55,7 @@ impl Log {
     }
 
     fn write(&self, level: &str, message: &str) {
-        let time = clock::now();
+        let time = now();
         let line = match self.format {
             LogFormat::Text => format!("time=\"{time}\" level={level} msg={}\n", json!(message)),
             LogFormat::Json => format!("{}\n", json!({"level": level, "msg": message, "time": time})),
@@ -69,4 +67,9 @@ impl Log {
             None => std::io::stderr().write_all(line.as_bytes()),
         };
     }
+}
+
+/// Returns the current time in the format of RFC 3339.
+pub fn now() -> String {
+    model::Timestamp(0).plus(std::time::UNIX_EPOCH.elapsed().unwrap_or_default()).to_rfc3339()
 }

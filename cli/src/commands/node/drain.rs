@@ -7,7 +7,7 @@ use client::drain::{self, Volumes};
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::opts::flags;
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 use crate::output::{format, progress};
 
 /// Arguments of `orca node drain`.

@@ -9,7 +9,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::context::ConnectionOptions;
 use crate::context::store::Store;
 use crate::error::{Error, Result};
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 use crate::output::{format, prompt};
 
 /// The shortest ID prefix that selects a node. A repeated command must not take a hostname for another node's prefix.

@@ -6,7 +6,7 @@ use super::combine_errors;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 
 /// Arguments of `orca node promote` and `orca node demote`.
 #[derive(Debug, clap::Args)]

@@ -6,7 +6,7 @@ use model::{Availability, Node, NodeRole};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 
 /// Arguments of `orca node update`.
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,7 @@ use model::VolumeMove;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
 use crate::error::{Error, Result};
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 use crate::output::{format, options, prompt, terminal};
 
 /// Arguments of `orca volume promote`.

@@ -8,7 +8,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
 use crate::error::{Error, Result};
-use crate::output::operation::Lines;
+use crate::output::reporter::Lines;
 use crate::output::{format, progress};
 
 /// Arguments of `orca volume move`.

@@ -10,7 +10,7 @@ use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
 use model::{Backend, IpSubnet, NetworkSpec, Service, Task};
 use tonic::{Code, Status};
 
-use crate::caller::is_admin;
+use crate::users::is_admin;
 
 type Result<T, E = Status> = std::result::Result<T, E>;
 

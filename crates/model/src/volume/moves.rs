@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::{MoveId, NodeId, PortSpec, StandbyId, VolumeClaims};
 
+/// The error of a cancelled move, which ends in the same phase as a failed one.
+pub const MOVE_CANCELLED: &str = "the move was cancelled";
+
 /// A move of volumes from one node to another. Volumes that one task mounts move together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeMove {

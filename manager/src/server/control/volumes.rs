@@ -198,7 +198,7 @@ pub fn cancel_command(state: &State, request: &CancelVolumeMoveRequest) -> Resul
 
     match current.phase {
         phase if phase < MovePhase::Releasing => {
-            Ok(Some(Command::PutMove(Box::new(current.failed(api::volume_move::CANCELLED.into())))))
+            Ok(Some(Command::PutMove(Box::new(current.failed(model::MOVE_CANCELLED.into())))))
         }
         MovePhase::Failed => Ok(None),
         _ => Err(Status::failed_precondition(format!(
