@@ -5,6 +5,7 @@
 
 mod causes;
 mod cycles;
+mod imports;
 mod licences;
 mod manifests;
 mod modules;
@@ -53,7 +54,7 @@ fn crate_dependencies_follow_allowed_layering() {
 }
 
 #[test]
-fn top_level_modules_form_no_cycles() {
+fn sibling_modules_form_no_cycles() {
     assert_no_violations(&cycles::violations());
 }
 
