@@ -6,7 +6,10 @@ use std::path::Path;
 
 use api::agent as wire;
 use api::agent::lifecycle_state::Goal;
-use api::convert::encoding::{Converted, Encoding, Enum, List, Message, Narrow, Optional, OrEmpty, Required, Same, StateNumber, Text, Texts, Time, messages};
+use api::convert::encoding::{
+    Converted, Encoding, Enum, List, Message, Narrow, Optional, OrEmpty, Required, Same, StateNumber, Text, Texts,
+    Time, messages,
+};
 use api::types;
 use model::{Assignments, AssignmentsDiff, LocalNetwork, Task, TaskGroup};
 use prost::Message as _;

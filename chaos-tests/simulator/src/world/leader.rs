@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use manager::assignment::{AssignmentTracker, Changes};
 use manager::nodes::assignment::{AffectedNodes, DrainBarrier, SharedTables};
 use manager::nodes::liveness::{self, Down, Liveness};
 use manager::nodes::orphaned;
 use manager::rules::apply::apply;
 use manager::rules::plan::WorkQueue;
 use manager::state::{Command, Entry, IdSource, State};
-use model::{ClusterId, NetworkId, NodeState, Assignments};
-use manager::assignment::{AssignmentTracker, Changes};
+use model::{Assignments, ClusterId, NetworkId, NodeState};
 
 use super::World;
 use super::clock;

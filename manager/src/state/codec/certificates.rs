@@ -1,6 +1,8 @@
 //! Conversions for certificates, their keys, and registry credentials.
 
-use api::convert::encoding::{Converted, Encoding, List, Map, Message, Optional, OrEmpty, Revealed, Same, Shared, Time, messages};
+use api::convert::encoding::{
+    Converted, Encoding, List, Map, Message, Optional, OrEmpty, Revealed, Same, Shared, Time, messages,
+};
 use api::log::acme_order::Challenge;
 use api::{Error, control, log as wire};
 use model::SecretData;
