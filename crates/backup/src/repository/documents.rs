@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn documents_keep_their_encoding() {
         assert_unchanged::<ConfigFile>(r#"{"version":2,"id":"ID","chunker_polynomial":"3da3358b4dc173"}"#);
-        assert_unchanged::<MasterKey>(r#"{"mac":{"k":"AA==","r":"+/8="},"encrypt":"AQID"}"#);
+        assert_unchanged::<MasterKey>(r#"{"mac":{"k":"AA==","r":"+/8="},"encrypt":"AQIE"}"#);
         assert_unchanged::<KeyFile>(
             r#"{"username":"orca","kdf":"scrypt","N":1024,"r":1,"p":1,"data":"AA==","salt":"+/8="}"#,
         );
