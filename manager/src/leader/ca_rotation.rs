@@ -57,8 +57,8 @@ mod tests {
 
         let after = ca::issuer_digest(&identity).unwrap();
         assert_ne!(before, after);
-        let mut state = State::default();
-        state.cluster = Some(Cluster::new(cluster, Meta::default(), Vec::new()).into());
+        let stored = Cluster::new(cluster, Meta::default(), Vec::new());
+        let mut state = State { cluster: Some(stored.into()), ..State::default() };
         state.cluster_mut().identity = Some(identity);
 
         for (number, state_of, authority) in [(1, NodeState::Ready, &after), (2, NodeState::Down, &before)] {

@@ -227,8 +227,8 @@ mod tests {
     }
 
     fn state(role: NodeRole) -> State {
-        let mut state = State::default();
-        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()).into());
+        let stored = Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new());
+        let mut state = State { cluster: Some(stored.into()), ..State::default() };
         let mut node = Node::new(NODE, Meta::default(), NodeDescription::default(), NodeState::Ready);
         (node.key, node.spec.role) = (vec![1], role);
         state.nodes.insert(NODE, node);

@@ -238,10 +238,8 @@ mod tests {
     use model::{Cluster, Meta};
 
     fn state() -> State {
-        let mut state = State::default();
-        state.version = 5;
-        state.cluster = Some(Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new()).into());
-        state
+        let cluster = Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new());
+        State { version: 5, cluster: Some(cluster.into()), ..State::default() }
     }
 
     fn with_external_ca(key: Vec<u8>) -> State {

@@ -56,7 +56,7 @@ impl SharedTables {
     }
 
     /// Returns a table, or `None` if its network or service does not exist.
-    pub(crate) fn get(&mut self, state: &State, id: TableId, view: View) -> Option<Arc<Table>> {
+    pub(super) fn get(&mut self, state: &State, id: TableId, view: View) -> Option<Arc<Table>> {
         if let Some(table) = self.tables.get(&id).and_then(|views| views.get(&view)) {
             return Some(table.clone());
         }

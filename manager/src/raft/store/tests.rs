@@ -186,7 +186,8 @@ async fn acknowledged_writes_survive_sigkill() {
     let mut acknowledged: Vec<u128> = Vec::new();
     for round in 0u64..10 {
         let mut child = Process::new(std::env::current_exe().unwrap())
-            .args(["--exact", "store::tests::acknowledged_writes_survive_sigkill", "--nocapture", "--test-threads=1"])
+            .args(["--exact", "raft::store::tests::acknowledged_writes_survive_sigkill"])
+            .args(["--nocapture", "--test-threads=1"])
             .env(CHILD_DIR, dir.path())
             .stdout(Stdio::piped())
             .spawn()

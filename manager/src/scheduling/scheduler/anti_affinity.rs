@@ -11,7 +11,7 @@ use super::Nodes;
 use crate::state::State;
 
 /// One rule, and the slots of the avoided service in each domain.
-struct Avoided<'a> {
+pub(super) struct Avoided<'a> {
     rule: &'a AntiAffinity,
     service: &'a Service,
     slots: BTreeMap<TopologyDomain, BTreeSet<SlotKey>>,

@@ -77,6 +77,11 @@ pub struct ReconcileLimits {
 }
 
 impl Plan {
+    /// Returns an empty plan with the same limits.
+    pub(crate) fn scratch(&self) -> Self {
+        Self { limits: self.limits, ..Self::default() }
+    }
+
     /// Requests another reconciliation no later than `at`.
     pub(crate) fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));

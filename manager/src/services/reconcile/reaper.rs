@@ -46,7 +46,7 @@ const FORMER_SERVICE_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Deletes the former services that have expired, unless their backups continue.
 pub fn forget_services(state: &State, now: Timestamp, plan: &mut Plan) {
-    let mut scratch = Plan { limits: plan.limits, ..Plan::default() };
+    let mut scratch = plan.scratch();
     for (name, former) in &state.former_services {
         let has_backups = state.continued_backups(former).next().is_some();
         if !has_backups && scratch.has_elapsed(former.meta.updated_at, FORMER_SERVICE_LIFETIME, now) {

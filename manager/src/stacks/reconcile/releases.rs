@@ -28,7 +28,7 @@ enum Outcome {
 
 /// Judges the newest release of each stack, if it has not ended.
 pub fn reconcile(state: &State, admit: Admit, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let mut own = Plan { limits: plan.limits, ..Plan::default() };
+    let mut own = plan.scratch();
     for release in state.releases.values().filter_map(|releases| releases.back()) {
         let verdict = match release.status {
             ReleaseStatus::Running => judge(state, admit, release, now, ids, &mut own),

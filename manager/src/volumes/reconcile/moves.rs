@@ -53,7 +53,7 @@ fn within_budget(state: &State, current: &VolumeMove, now: Timestamp, plan: &mut
     let serving = writers(state, current).filter(|task| is_available(state, task) && !task.is_compose_container());
     let services = BTreeSet::from_iter(serving.map(|task| task.service));
     for service in services.iter().filter_map(|id| state.services.get(id)).filter(|it| !it.spec.mode.is_job()) {
-        let mut scratch = Plan { limits: plan.limits, ..Plan::default() };
+        let mut scratch = plan.scratch();
         let budget = Budget::new(service, &slots::replicas(state, service, &mut scratch));
         let Some(reason) = budget.refusal() else { continue };
 

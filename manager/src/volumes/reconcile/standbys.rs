@@ -52,7 +52,7 @@ pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut P
         return;
     }
 
-    let timers = Plan { limits: plan.limits, ..Plan::default() };
+    let timers = plan.scratch();
     let mut round = Round { state: state.clone(), now, ids, timers, covered: BTreeSet::new() };
     let mut moves = None;
     for current in state.standbys.values() {
