@@ -81,7 +81,7 @@ pub struct AgentConfig {
     pub generic: BTreeMap<String, u64>,
     /// Receives the API socket of each running container that has one.
     pub api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
-    /// Whether to start no container, and to stop one only on request (ADR 91).
+    /// Whether to start no container, and to stop one only on request.
     pub safe_mode: bool,
     /// Whether a manager will know the node's Compose projects.
     pub project_log: ProjectLog,

@@ -1,4 +1,4 @@
-//! Lets a command wait until the managers know what it has changed on this node (ADR 80).
+//! Lets a command wait until the managers know what it has changed on this node.
 
 use std::time::Duration;
 

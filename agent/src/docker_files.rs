@@ -1,4 +1,4 @@
-//! The files that monitoring tools and log shippers read in Docker's data directory (ADR 104).
+//! The files that monitoring tools and log shippers read in Docker's data directory.
 //!
 //! Docker spreads a container's files over three trees. Here, two of them are links to the third, so everything is in
 //! the container's directory and is removed with it. Orca never reads these files.

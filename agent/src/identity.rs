@@ -43,7 +43,7 @@ struct Versioned {
 #[derive(Debug)]
 pub struct Identity {
     /// The node's local ID, generated at the first start. When the node joins a cluster, the managers assign it a
-    /// separate ID (ADR 45).
+    /// separate ID.
     pub id: NodeId,
     /// The prefix for the names of the node's network interfaces, cgroups and nftables tables.
     pub key: NodeKey,

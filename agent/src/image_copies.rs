@@ -1,5 +1,4 @@
-//! Copies the images that the cluster needs among its managers, so that none is lost with the one that built it
-//! (ADR 84).
+//! Copies the images that the cluster needs among its managers, so that none is lost with the one that built it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The node's lease. Singleton containers must never run on two nodes simultaneously, so they may run only while the
-//! managers receive this node's heartbeats (ADR 25).
+//! managers receive this node's heartbeats.
 //!
 //! The lease expires automatically, on a clock that keeps counting while the machine is suspended. Shims read the lease
 //! file and enforce the expiry even when the daemon is not running.

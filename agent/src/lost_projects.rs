@@ -2,7 +2,7 @@
 //!
 //! A manager with a new log assigns no tasks, so their containers would be removed, and the next `orca up` would start
 //! with empty anonymous volumes. Standalone containers keep running instead, and `up` takes over their volumes, as it
-//! does from Docker Compose (ADR 104).
+//! does from Docker Compose.
 
 use model::Assignments;
 

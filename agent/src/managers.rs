@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 
 use crate::{Error, Result};
 
-/// The socket of the project manager in the run directory (ADR 85).
+/// The socket of the project manager in the run directory.
 pub const PROJECTS_SOCKET: &str = "projects.sock";
 
 /// How to reach the managers, and this node's identity and addresses in the cluster.

@@ -1,4 +1,4 @@
-//! Looks up the routes and ports of one revision in a service's endpoint (ADR 83). Pure.
+//! Looks up the routes and ports of one revision in a service's endpoint. Pure.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Stops everything on the node, for `orca system stop` (ADR 86).
+//! Stops everything on the node, for `orca system stop`.
 
 use std::time::Duration;
 

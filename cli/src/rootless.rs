@@ -1,4 +1,4 @@
-//! The daemon of an ordinary user: where its files are, and when commands use it instead of the system's (ADR 126).
+//! The daemon of an ordinary user: where its files are, and when commands use it instead of the system's.
 
 use std::io::IsTerminal;
 use std::os::unix::fs::MetadataExt;

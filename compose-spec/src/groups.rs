@@ -1,4 +1,4 @@
-//! Finds the services that run inside the tasks of another service, as its sidecars or init steps (ADR 129).
+//! Finds the services that run inside the tasks of another service, as its sidecars or init steps.
 
 use std::collections::BTreeMap;
 

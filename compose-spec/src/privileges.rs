@@ -103,7 +103,7 @@ impl PrivilegeCollector<'_> {
             text(service.node, key).into_iter().for_each(|value| self.add(format!("{key}: {value}")));
         }
 
-        // `extra_hosts` gives a container access to the host's ports and to cloud metadata addresses (ADR 30).
+        // `extra_hosts` gives a container access to the host's ports and to cloud metadata addresses.
         for key in ["cap_add", "device_cgroup_rules", "security_opt", "external_links", "extra_hosts"] {
             let is_harmless = |value: &str| key == "security_opt" && value.starts_with("no-new-privileges");
             service

@@ -51,7 +51,7 @@ pub struct Project {
     pub extensions: Map,
     /// Separator in generated names: `-`, or `_` for compatibility with Compose V1.
     pub separator: char,
-    /// Whether generated image names must be those that a stack owns (ADR 96). Set when files are loaded for a stack.
+    /// Whether generated image names must be those that a stack owns. Set when files are loaded for a stack.
     pub needs_owned_images: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub(crate) env_contents: BTreeMap<(String, String), String>,

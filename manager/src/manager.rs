@@ -57,7 +57,7 @@ pub struct ManagerConfig {
     pub signers: OptionalSigner,
     /// Creates the HTTPS client for an ACME server.
     pub acme: Option<Arc<dyn certificates::Connect>>,
-    /// Whether this manager, as the leader, only performs removals (ADR 91).
+    /// Whether this manager, as the leader, only performs removals.
     pub safe_mode: bool,
 }
 

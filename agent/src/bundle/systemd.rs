@@ -1,4 +1,4 @@
-//! Containers whose init process is systemd (ADR 55). The requirements are those of systemd's "Container Interface".
+//! Containers whose init process is systemd. The requirements are those of systemd's "Container Interface".
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Decides which peers to probe, which are unreachable, and which backends this node therefore skips (ADR 82). Pure.
+//! Decides which peers to probe, which are unreachable, and which backends this node therefore skips. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

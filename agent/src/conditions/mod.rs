@@ -1,4 +1,4 @@
-//! Monitors the node's conditions (ADR 58).
+//! Monitors the node's conditions.
 //!
 //! - `detect`: thresholds and hysteresis. Pure
 //! - `disk`: measures and test-writes the data directory

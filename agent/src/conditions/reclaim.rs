@@ -1,4 +1,4 @@
-//! Deletes the images that nothing needs, and build cache under disk pressure (ADR 84).
+//! Deletes the images that nothing needs, and build cache under disk pressure.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

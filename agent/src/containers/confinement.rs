@@ -1,5 +1,5 @@
 //! Keeps the containers of a deployer's service from mounting host paths and the data of other stacks through volumes
-//! that already exist on this node, and from posing as other containers (ADR 65).
+//! that already exist on this node, and from posing as other containers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

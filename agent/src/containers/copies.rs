@@ -1,4 +1,4 @@
-//! Gives a project's task the copy of its container that a tool such as Watchtower has created (ADR 104).
+//! Gives a project's task the copy of its container that a tool such as Watchtower has created.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

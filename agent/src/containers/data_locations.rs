@@ -1,5 +1,5 @@
-//! Remembers where each service slot keeps its data, so that a restored definition does not return to older data
-//! (ADR 79). The records are files, because they must outlast containers, the node's membership and its database.
+//! Remembers where each service slot keeps its data, so that a restored definition does not return to older data.
+//! The records are files, because they must outlast containers, the node's membership and its database.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

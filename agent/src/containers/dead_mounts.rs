@@ -1,4 +1,4 @@
-//! Restarts containers whose mount has died with a volume plugin, once that plugin responds again (ADR 121).
+//! Restarts containers whose mount has died with a volume plugin, once that plugin responds again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

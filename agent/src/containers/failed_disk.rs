@@ -1,4 +1,4 @@
-//! Stops tasks while the disk has failed. Their shims may then be unable to send a signal or record an exit (ADR 82).
+//! Stops tasks while the disk has failed. Their shims may then be unable to send a signal or record an exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Keeps a project connected while the node lacks its overlay network, as after `swarm leave` or the restore of an
-//! older backup. A local network of the same name takes its place (ADR 85).
+//! older backup. A local network of the same name takes its place.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

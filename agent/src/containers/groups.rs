@@ -1,4 +1,4 @@
-//! Executes the decisions of [`Group`], and keeps the network that the containers of a task share (ADR 129).
+//! Executes the decisions of [`Group`], and keeps the network that the containers of a task share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! The calls to volume plugins that precede a change of the node's records. They happen outside the container state
-//! lock, and can be repeated after a crash (ADR 121).
+//! lock, and can be repeated after a crash.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Keeps the daemon away from the containers on which it has crashed repeatedly (ADR 91).
+//! Keeps the daemon away from the containers on which it has crashed repeatedly.
 
 use model::{ContainerId, ServiceId, Task};
 use sys::crash::{self, Stage, Subject};

@@ -1,4 +1,4 @@
-//! The anonymous volumes of swarm replicas, which pass from task to task within a slot and have one writer (ADR 80).
+//! The anonymous volumes of swarm replicas, which pass from task to task within a slot and have one writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Refuses to run a service's program twice on the same storage, whichever client has created the containers (ADR 80).
+//! Refuses to run a service's program twice on the same storage, whichever client has created the containers.
 
 use model::{ContainerId, Mount, SHARED_VOLUME_LABEL, STACK_LABEL, compose_label, has_shared_label};
 

@@ -1,4 +1,4 @@
-//! Stops all containers when the node shuts down: each before the containers that it needs (ADR 86).
+//! Stops all containers when the node shuts down: each before the containers that it needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

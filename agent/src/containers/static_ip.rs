@@ -1,5 +1,5 @@
 //! Static IP reservations. A standalone container can use an address outside its node's address blocks only after the
-//! managers grant a claim for it (ADR 40).
+//! managers grant a claim for it.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -187,7 +187,7 @@ impl ContainerManagerInner {
     }
 
     /// Waits until the static addresses of a starting container are granted. Returns whether it may start without them,
-    /// because a project's ports and routes must not depend on the swarm (ADR 85).
+    /// because a project's ports and routes must not depend on the swarm.
     pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<bool> {
         let (record, has_run) = {
             let state = self.state.lock();

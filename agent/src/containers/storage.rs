@@ -1,4 +1,4 @@
-//! Inspects the exclusive storage of tasks: which host paths hold data, and whether any file has changed (ADR 83).
+//! Inspects the exclusive storage of tasks: which host paths hold data, and whether any file has changed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

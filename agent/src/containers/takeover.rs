@@ -1,4 +1,4 @@
-//! Passes on the anonymous volumes of the standalone replicas that `up` replaces (ADR 104). Docker Compose has created
+//! Passes on the anonymous volumes of the standalone replicas that `up` replaces. Docker Compose has created
 //! these replicas, or a tool has left them behind.
 
 use std::cmp::Reverse;

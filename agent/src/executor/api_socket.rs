@@ -1,4 +1,4 @@
-//! The API sockets of containers (ADR 66).
+//! The API sockets of containers.
 //!
 //! A bind mount of a socket stops working when its listener closes. So the shim, which lives as long as the container,
 //! owns the listener, and each daemon fetches a copy.

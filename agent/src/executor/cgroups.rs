@@ -1,4 +1,4 @@
-//! Chooses the cgroup and the systemd scope of each run of a container (ADR 88).
+//! Chooses the cgroup and the systemd scope of each run of a container.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The network namespace and the `/etc` files of a task group. They outlast the runs of its containers (ADR 129).
+//! The network namespace and the `/etc` files of a task group. They outlast the runs of its containers.
 
 use super::Executor;
 use crate::mounts::etc_files::EtcFileInput;

@@ -1,4 +1,4 @@
-//! The init layer: a read-only layer between a container's image and its writable layer, as in Docker (ADR 44).
+//! The init layer: a read-only layer between a container's image and its writable layer, as in Docker.
 //!
 //! The layer hides whatever the image has at the paths that the runtime mounts on or writes to. As a lower layer, it is
 //! not part of `diff`, `commit` or a build step's result.

@@ -1,4 +1,4 @@
-//! The layers of a container with `--userns keep-id` (ADR 11). On disk, they have the IDs of the daemon's namespace.
+//! The layers of a container with `--userns keep-id`. On disk, they have the IDs of the daemon's namespace.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};

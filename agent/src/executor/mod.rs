@@ -270,7 +270,7 @@ impl Executor {
         let is_missing = |found: &Result<Image>| matches!(found, Err(Error::Image(image::Error::NoSuchImage(_))));
 
         let Some(digest) = name.digest().copied() else {
-            // A deployer's pull must not set a tag that other stacks use (ADR 96).
+            // A deployer's pull must not set a tag that other stacks use.
             if credentials.is_some() && requester == Requester::Operator && is_missing(&self.image(reference).await) {
                 let name = name.with_default_tag();
                 self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester, credentials).await?;

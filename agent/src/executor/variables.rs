@@ -1,4 +1,4 @@
-//! Gives a container's process its secret variables, without writing them to disk (ADR 134).
+//! Gives a container's process its secret variables, without writing them to disk.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! Combines a health check, or the startup, readiness and liveness probes, into one status (ADR 130). Pure.
+//! Combines a health check, or the startup, readiness and liveness probes, into one status. Pure.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Keeps a day of the node's metrics (ADR 123).
+//! Keeps a day of the node's metrics.
 //!
 //! - `counters`: takes a reading of the host, the containers and the proxy
 //! - `rates`: turns two readings into the record of the period between them. Pure

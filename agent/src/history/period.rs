@@ -37,7 +37,7 @@ pub struct Labels {
     /// The stack or project.
     #[prost(string, optional, tag = "2")]
     pub stack: Option<String>,
-    /// The stacks whose users may read the values (ADR 93).
+    /// The stacks whose users may read the values.
     #[prost(string, repeated, tag = "3")]
     pub readers: Vec<String>,
 }

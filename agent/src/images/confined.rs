@@ -1,4 +1,4 @@
-//! Decides which local images a deployer or a confined container may name (ADR 96).
+//! Decides which local images a deployer or a confined container may name.
 
 use image::Store;
 use image::store::TagInfo;

@@ -1,4 +1,4 @@
-//! Stores all platforms of an image on every manager, so that it outlives the one that built it (ADR 109).
+//! Stores all platforms of an image on every manager, so that it outlives the one that built it.
 
 use std::sync::Arc;
 

@@ -221,7 +221,7 @@ impl ImageSources {
         Ok(registries.missing_bytes(store, &request(reference), &self.peers.all()).await?)
     }
 
-    /// Resolves the tag of `name` on the other managers. Workers are never queried (ADR 18).
+    /// Resolves the tag of `name` on the other managers. Workers are never queried.
     pub async fn resolve_on_managers(&self, name: &Reference) -> Option<TagInfo> {
         self.registries.resolve_on_managers(name, &self.peers.managers()).await
     }

@@ -1,4 +1,4 @@
-//! Looks for files that have changed in a volume or host path, which makes an automatic rollback unsafe (ADR 83).
+//! Looks for files that have changed in a volume or host path, which makes an automatic rollback unsafe.
 //!
 //! Only modification times count. A start changes owners, modes and labels, and Orca's markers are outside the data.
 

@@ -1,4 +1,4 @@
-//! Gives a container's `fs_group` access to its volumes, secrets and configs (ADR 134).
+//! Gives a container's `fs_group` access to its volumes, secrets and configs.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;

@@ -1,4 +1,4 @@
-//! Refuses an image whose new files a replica's anonymous volume would hide (ADR 80).
+//! Refuses an image whose new files a replica's anonymous volume would hide.
 //!
 //! Such a volume is filled from its first image only. With `VOLUME /app`, each later release would run the old code.
 

@@ -1,4 +1,4 @@
-//! Passes the files of a replica's anonymous volume on to the mount that takes its place (ADR 80).
+//! Passes the files of a replica's anonymous volume on to the mount that takes its place.
 //!
 //! An empty local volume gets a copy. The task fails if any other mount would hide the files by accident.
 

@@ -1,4 +1,4 @@
-//! Scratch volumes (ADR 134). They are inside the directories of the container that owns them, so they need no record.
+//! Scratch volumes. They are inside the directories of the container that owns them, so they need no record.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! Populates a directory that other nodes may share, and that has no private place on its file system (ADR 121).
+//! Populates a directory that other nodes may share, and that has no private place on its file system.
 //!
 //! The files are copied to `.orca-copies/ID/files` in the directory, and then moved up. Any node can finish the move.
 //! The marker `pending` decides between the copy's owner, which renames it to `complete`, and a node that cancels the

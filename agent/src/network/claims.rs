@@ -1,5 +1,5 @@
 //! Static IP claims. A node must claim a static address that lies outside its own address blocks. This module checks
-//! this node's claims and responds to those of other nodes (ADR 40). Pure.
+//! this node's claims and responds to those of other nodes. Pure.
 
 use std::net::IpAddr;
 

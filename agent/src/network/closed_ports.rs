@@ -1,4 +1,4 @@
-//! Keeps a confined service from waiting for a port that the host uses, and taking it during a restart (ADR 89).
+//! Keeps a confined service from waiting for a port that the host uses, and taking it during a restart.
 //!
 //! Addresses are ignored, because a port on `::` receives the `localhost` clients of a server on 127.0.0.1.
 

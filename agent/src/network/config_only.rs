@@ -1,4 +1,4 @@
-//! Config-only networks, which hold this node's subnets and options for other networks (ADR 102).
+//! Config-only networks, which hold this node's subnets and options for other networks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The node's addresses and the ports of deployers, which limit registry requests (ADR 94).
+//! The node's addresses and the ports of deployers, which limit registry requests.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Computes the names of replicas, and the DNS records and VIPs of named endpoints (ADR 133). Pure.
+//! Computes the names of replicas, and the DNS records and VIPs of named endpoints. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Keeps published ports away from ports that host processes use (ADR 59). Pure.
+//! Keeps published ports away from ports that host processes use. Pure.
 //!
 //! nftables translates a packet before it reaches a socket, so a port gets rules only if netd has reserved it.
 

@@ -60,7 +60,7 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     plan
 }
 
-/// Hides from each stale peer the addresses that containers got after it went down (ADR 81).
+/// Hides from each stale peer the addresses that containers got after it went down.
 pub(super) fn hidden_addresses(inputs: &Inputs<'_>) -> Vec<HiddenAddresses> {
     let mut groups: BTreeMap<BTreeSet<IpAddr>, BTreeSet<NodeId>> = BTreeMap::new();
     for (node, peer) in &inputs.assigned.peers {

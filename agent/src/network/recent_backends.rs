@@ -1,4 +1,4 @@
-//! Delays the reuse of a backend's address by another service (ADR 81).
+//! Delays the reuse of a backend's address by another service.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

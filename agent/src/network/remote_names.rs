@@ -1,7 +1,7 @@
 //! DNS names of standalone containers on other nodes. Pure.
 //!
 //! Other nodes choose these names without involving the managers. A name is therefore dropped if it would shadow the
-//! name of a service or task (ADR 45).
+//! name of a service or task.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! HTTP, TCP and gRPC probes, which connect from inside a container's network namespace (ADR 130).
+//! HTTP, TCP and gRPC probes, which connect from inside a container's network namespace.
 //!
 //! Their results are public, so they quote nothing of a request or a response except its status.
 

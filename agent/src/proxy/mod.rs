@@ -1,4 +1,4 @@
-//! Supervises the node's HTTP proxy (ADR 68).
+//! Supervises the node's HTTP proxy.
 //!
 //! - [`config`]: derives the proxy's configuration from the assignments. Pure
 //! - `reconcile`: starts, configures and replaces each `process` through `client`, and owns the `listeners`

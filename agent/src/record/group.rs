@@ -1,4 +1,4 @@
-//! A container's place in a task group (ADR 129).
+//! A container's place in a task group.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Decides which of the node's objects a client may read (ADR 93).
+//! Decides which of the node's objects a client may read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

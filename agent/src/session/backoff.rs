@@ -23,7 +23,7 @@ pub struct Backoff {
     pub failures: usize,
     /// The number of times that the delay has doubled since the last accepted session.
     doublings: u32,
-    /// The reconnect window (ADR 75), which is zero in a small cluster.
+    /// The reconnect window, which is zero in a small cluster.
     pub window: Duration,
     /// Whether the latest attempt opened a session.
     had_session: bool,

@@ -1,4 +1,4 @@
-//! Reports the load of autoscaled services to the manager that owns them (ADR 132).
+//! Reports the load of autoscaled services to the manager that owns them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

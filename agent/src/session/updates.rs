@@ -1,4 +1,4 @@
-//! The latest assignments of the swarm's managers and of the project manager (ADR 85). Pure.
+//! The latest assignments of the swarm's managers and of the project manager. Pure.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Ends a run because the node shuts down. Its exit code then says nothing about the program (ADR 86).
+//! Ends a run because the node shuts down. Its exit code then says nothing about the program.
 
 /// The progress of interrupting a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

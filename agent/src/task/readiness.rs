@@ -1,4 +1,4 @@
-//! Keeps traffic away from a task until it listens (ADR 59).
+//! Keeps traffic away from a task until it listens.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! Limits what the daemon does to a container. A passive container gets no health probes or `post_start` hooks, and
-//! stops only on request (ADR 91).
+//! stops only on request.
 
 const QUARANTINED: &str = "quarantined, because this node's daemon crashed twice on this container or its service; it \
                            gets no health checks or restarts until it is replaced or Orca is upgraded";

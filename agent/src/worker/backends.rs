@@ -1,4 +1,4 @@
-//! Derives this node's backends from its containers until a manager has responded (ADR 24).
+//! Derives this node's backends from its containers until a manager has responded.
 
 use std::collections::{BTreeMap, BTreeSet};
 

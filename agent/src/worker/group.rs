@@ -1,4 +1,4 @@
-//! Starts and stops the containers of a task group in order, and combines their statuses (ADR 129).
+//! Starts and stops the containers of a task group in order, and combines their statuses.
 //!
 //! [`reconcile`](super::reconcile) sees only the main container. The members follow its state machine.
 
@@ -331,7 +331,7 @@ impl<'a> Group<'a> {
     }
 }
 
-/// On a failed disk, the processes of a container may be gone although it has no exit status (ADR 82).
+/// On a failed disk, the processes of a container may be gone although it has no exit status.
 fn has_process(machine: &StateMachine) -> bool {
     machine.has_process() && !machine.is_shut_down()
 }

@@ -1,4 +1,4 @@
-//! Warns about the hosts that both the swarm and the node's projects declare (ADR 111). Pure.
+//! Warns about the hosts that both the swarm and the node's projects declare. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

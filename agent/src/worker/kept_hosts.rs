@@ -1,4 +1,4 @@
-//! The hosts that the node's projects keep although a deployer has claimed them (ADR 111). Pure.
+//! The hosts that the node's projects keep although a deployer has claimed them. Pure.
 //!
 //! The managers refuse such a claim if they know the project, but its node may be cut off, or may join later.
 

@@ -216,7 +216,7 @@ fn reconcile_missing(
     if task.desired.is_terminal() {
         return Some(Action::ReportShutdown(task.id));
     }
-    // The node may have lost its own record of the end (ADR 79).
+    // The node may have lost its own record of the end.
     if task.status.state.is_terminal() {
         return None;
     }

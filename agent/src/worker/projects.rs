@@ -1,4 +1,4 @@
-//! Combines the assignments of the swarm with those of the node's Compose projects (ADR 85).
+//! Combines the assignments of the swarm with those of the node's Compose projects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

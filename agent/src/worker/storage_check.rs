@@ -1,4 +1,4 @@
-//! Decides when the node walks a task's storage, and what it reports (ADR 83). Pure.
+//! Decides when the node walks a task's storage, and what it reports. Pure.
 
 use model::{StorageCheck, TaskStatus, Timestamp};
 

@@ -1,4 +1,4 @@
-//! The rule that a task never writes to a volume or host path together with its predecessor (ADR 80).
+//! The rule that a task never writes to a volume or host path together with its predecessor.
 //!
 //! A container with such storage gets the desired state `Run` only when its predecessors have exited and cannot start
 //! again. Desired states are persisted in order, so the rule also holds for restarts and after a reboot.

@@ -129,7 +129,7 @@ def prepare_host():
     Path("hosts").write_text("".join(f"127.0.0.1 {name}.site.test\n" for name in PORTS))
     run("mount --bind hosts /etc/hosts")
     run("ip link set lo up mtu 1500")
-    # curl 7.88 corrupts an HTTP/2 upload that fills its send buffer (ADR 105).
+    # curl 7.88 corrupts an HTTP/2 upload that fills its send buffer.
     Path("/proc/sys/net/ipv4/tcp_wmem").write_text("4096 2097152 4194304")
     run(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem"

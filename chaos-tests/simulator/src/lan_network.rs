@@ -1,4 +1,4 @@
-//! Services on macvlan networks (ADR 102).
+//! Services on macvlan networks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Escapes text for the terminal. All text on standard output and standard error must go through this module (ADR 48).
+//! Escapes text for the terminal. All text on standard output and standard error must go through this module.
 //!
 //! Names, labels and error messages come from images, registries and workers, and a terminal executes the control
 //! characters in them (CWE-150). [`SafeText`] escapes all text except the escape sequences that are written in Orca's

@@ -1,4 +1,4 @@
-//! Tests for a real worker in a cluster that outgrows the timeouts of small clusters (ADR 75).
+//! Tests for a real worker in a cluster that outgrows the timeouts of small clusters.
 
 use std::net::SocketAddr;
 

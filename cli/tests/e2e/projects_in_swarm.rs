@@ -1,4 +1,4 @@
-//! Tests that a Compose project belongs to its node, whatever happens to the swarm (ADR 85).
+//! Tests that a Compose project belongs to its node, whatever happens to the swarm.
 
 use testkit::Host;
 

@@ -323,7 +323,7 @@ pub const IF_MANAGER_IS_LOST: &str = "If the only manager is lost, switch it off
     here, which turns this node's standby copies into volumes. Then run `backup rebuild` on this node, or deploy your \
     files on it again (docs/runbooks/two-servers.md)";
 
-/// Metadata key that sends a request to the manager of the node's Compose projects instead of the swarm's (ADR 85).
+/// Metadata key that sends a request to the manager of the node's Compose projects instead of the swarm's.
 pub const PROJECTS_HEADER: &str = "orca-projects";
 
 /// An interceptor that can restrict a connection to read-only RPCs and route its calls to another node.

@@ -1,4 +1,4 @@
-//! The rejection that a manager sends to a machine that has the identity of another running machine (ADR 82).
+//! The rejection that a manager sends to a machine that has the identity of another running machine.
 
 use model::NodeId;
 use tonic::Status;

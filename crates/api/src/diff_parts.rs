@@ -1,4 +1,4 @@
-//! Splits a diff of assignments into messages of bounded size, and joins them again (ADR 92).
+//! Splits a diff of assignments into messages of bounded size, and joins them again.
 
 use std::collections::BTreeMap;
 use std::mem::take;

@@ -1,5 +1,4 @@
-//! The exec fast path: pipes that connect a local client directly to a shim, so that exec I/O skips the daemon (ADR
-//! 39).
+//! The exec fast path: pipes that connect a local client directly to a shim, so that exec I/O skips the daemon.
 //!
 //! A client that connects to the [`PipeBroker`] receives [`ClientPipes`]: one end each of two new pipes, and a ticket
 //! for the other ends. The client then passes the ticket in its exec request.

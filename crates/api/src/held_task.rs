@@ -1,4 +1,4 @@
-//! The tasks that a node reports when it connects, from which restored managers rebuild their records (ADR 79).
+//! The tasks that a node reports when it connects, from which restored managers rebuild their records.
 
 use model::{Assignments, MountSource, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use prost::Message;

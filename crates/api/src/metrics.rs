@@ -1,4 +1,4 @@
-//! The values in a `MetricsPoint` (ADR 123). Each can be summed over containers and nodes, and averaged over time.
+//! The values in a `MetricsPoint`. Each can be summed over containers and nodes, and averaged over time.
 //!
 //! Nodes store values in this order, so new ones go at the end.
 

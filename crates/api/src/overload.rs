@@ -1,4 +1,4 @@
-//! The error with which an overloaded leader refuses a change, and the client's retries (ADR 76).
+//! The error with which an overloaded leader refuses a change, and the client's retries.
 //!
 //! The error guarantees that the change was not proposed, so even a request that is not idempotent can be sent again.
 

@@ -1,4 +1,4 @@
-//! Carries a client's [`ReadScope`] to the manager or node that serves its request (ADR 93).
+//! Carries a client's [`ReadScope`] to the manager or node that serves its request.
 //!
 //! The header can only narrow a response, so its receiver does not need to know who set it.
 

@@ -1,4 +1,4 @@
-//! The reconnect window: the time over which the agents of a large cluster spread their reconnects (ADR 75).
+//! The reconnect window: the time over which the agents of a large cluster spread their reconnects.
 //!
 //! The window also sets a connection's keepalive timeout, which cannot change later. An agent therefore states the
 //! window with which it connected, and the leader refuses the session with the right one if they differ.

@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(250);
-/// The maximum number of handshake retries when the server closes the connection, which it does to shed load (ADR 48).
+/// The maximum number of handshake retries when the server closes the connection, which it does to shed load.
 const HANDSHAKE_RETRIES: u32 = 30;
 /// The delay before each handshake retry.
 const HANDSHAKE_RETRY_DELAY: Duration = Duration::from_millis(10);

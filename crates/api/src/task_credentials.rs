@@ -1,4 +1,4 @@
-//! Packs the registry credentials for the images of a task into one secret value (ADR 101).
+//! Packs the registry credentials for the images of a task into one secret value.
 
 use model::SecretData;
 use prost::Message;

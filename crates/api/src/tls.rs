@@ -23,9 +23,9 @@ use crate::Error;
 /// The ALPN identifier of HTTP/2, which gRPC uses.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 /// The ALPN name of HTTP/2 connections that carry only Raft messages. It lets a server recognize them by their
-/// ClientHello (ADR 76).
+/// ClientHello.
 pub(crate) const ALPN_RAFT: &[u8] = b"orca-raft/1";
-/// The ALPN identifier of the protocol that copies volumes between nodes (ADR 61).
+/// The ALPN identifier of the protocol that copies volumes between nodes.
 pub(crate) const ALPN_VOLUME: &[u8] = b"orca-volume/1";
 
 /// A TLS identity: the trusted CAs, a certificate chain and its private key, all in PEM.

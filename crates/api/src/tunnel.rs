@@ -28,7 +28,7 @@ pub const WINDOW: u32 = 1 << 20;
 
 /// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, builds, image copies and
 /// volume backups. Other containers are created, stopped and removed only through desired state or by local clients.
-/// Managers may also upgrade the daemon (ADR 115).
+/// Managers may also upgrade the daemon.
 const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/AccessLogs",

@@ -1,4 +1,4 @@
-//! Backups in restic's repository format (ADR 116).
+//! Backups in restic's repository format.
 //!
 //! - [`Store`]: named files in [`S3`] or a [`Directory`], and the wrappers [`Prefix`] and [`Confined`]
 //! - [`remote`]: a store at the other end of a pair of message streams

@@ -1,4 +1,4 @@
-//! The cgroups that systemd or a container engine manages inside a container (ADR 55).
+//! The cgroups that systemd or a container engine manages inside a container.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! The systemd scopes of the processes that outlive the daemon (systemd.scope(5), ADR 88).
+//! The systemd scopes of the processes that outlive the daemon (systemd.scope(5)).
 //!
 //! `systemd-run` creates a delegated scope around a placeholder process. The real process is then moved into the scope,
 //! and the placeholder is ended.

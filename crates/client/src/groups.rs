@@ -1,4 +1,4 @@
-//! Lets operations that work on one container address the sidecars and init steps of a service (ADR 129).
+//! Lets operations that work on one container address the sidecars and init steps of a service.
 
 use api::client::Connection;
 use api::control::ListServicesRequest;

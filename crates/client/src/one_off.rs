@@ -1,4 +1,4 @@
-//! Creates and starts one-off tasks (ADR 110).
+//! Creates and starts one-off tasks.
 
 use std::hash::{BuildHasher, RandomState};
 

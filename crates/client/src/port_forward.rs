@@ -1,4 +1,4 @@
-//! Opens TCP connections to containers through the API (ADR 110).
+//! Opens TCP connections to containers through the API.
 
 use api::client::Connection;
 use api::node::forward_message::Part;

@@ -1,4 +1,4 @@
-//! Starts and follows the rebuild of a cluster from a backup target. The managers do the work (ADR 122).
+//! Starts and follows the rebuild of a cluster from a backup target. The managers do the work.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Upgrades the nodes of a cluster one at a time (ADR 115).
+//! Upgrades the nodes of a cluster one at a time.
 //!
 //! Each node protects the quorum and rolls back automatically, so this client may stop at any moment.
 

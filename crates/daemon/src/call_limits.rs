@@ -1,4 +1,4 @@
-//! Bounds the memory and CPU time that the calls of one viewer or deployer use in this daemon (ADR 92).
+//! Bounds the memory and CPU time that the calls of one viewer or deployer use in this daemon.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

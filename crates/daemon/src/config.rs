@@ -50,7 +50,7 @@ pub struct Config {
     pub has_demo: bool,
     /// Whether disk pressure triggers the deletion of build cache and unused images.
     pub auto_prune: bool,
-    /// Whether the daemon only serves the API and performs removals (ADR 91).
+    /// Whether the daemon only serves the API and performs removals.
     pub safe_mode: bool,
 }
 

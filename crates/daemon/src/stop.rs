@@ -1,4 +1,4 @@
-//! Runs `orca system stop` in the daemon's main loop, so that it does not depend on its client (ADR 86).
+//! Runs `orca system stop` in the daemon's main loop, so that it does not depend on its client.
 
 use std::time::Duration;
 

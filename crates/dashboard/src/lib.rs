@@ -1,4 +1,4 @@
-//! The web server behind `orca dashboard`. It is a client of the gRPC API, with the role of its context (ADR 73).
+//! The web server behind `orca dashboard`. It is a client of the gRPC API, with the role of its context.
 //!
 //! - `server` accepts connections, authenticates browsers and serves the bundle that is built from `web/`
 //! - `routes` lists the API's paths, whose handlers share an `app::App`

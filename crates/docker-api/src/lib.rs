@@ -1,4 +1,4 @@
-//! The Docker Engine API, implemented as a client of Orca's gRPC API (ADR 62).
+//! The Docker Engine API, implemented as a client of Orca's gRPC API.
 //!
 //! - [`http`] serves connections, and has the extractors and responses
 //! - [`registry_auth`] decodes the credentials in requests

@@ -1,4 +1,4 @@
-//! Turns findings into alerts, so that one cause is one alert (ADR 120). Pure.
+//! Turns findings into alerts, so that one cause is one alert. Pure.
 
 use std::collections::BTreeSet;
 

@@ -82,7 +82,7 @@ impl Snapshot {
     }
 
     /// Adds the services, tasks and certificates of the connected node's `projects`, whose manager may know the node by
-    /// another ID (ADR 85).
+    /// another ID.
     pub fn add_projects(&mut self, projects: &Self) {
         let node = self.local_node;
         self.now = self.now.max(projects.now);

@@ -1,4 +1,4 @@
-//! Checks the addresses of a server that a user or another server has chosen (ADR 94).
+//! Checks the addresses of a server that a user or another server has chosen.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Looks up names in `/etc/hosts` and at the servers of `/etc/resolv.conf`, like Go's own resolver (ADR 98).
+//! Looks up names in `/etc/hosts` and at the servers of `/etc/resolv.conf`, like Go's own resolver.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Selects the proxy for a URL by the rules of `golang.org/x/net/http/httpproxy` (ADR 98).
+//! Selects the proxy for a URL by the rules of `golang.org/x/net/http/httpproxy`.
 
 use std::fmt;
 use std::net::IpAddr;

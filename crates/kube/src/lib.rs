@@ -1,4 +1,4 @@
-//! Converts Kubernetes manifests to a Compose document for a stack (ADR 135). Pure.
+//! Converts Kubernetes manifests to a Compose document for a stack. Pure.
 //!
 //! | module | purpose |
 //! |---|---|

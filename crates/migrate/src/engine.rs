@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use crate::document::text;
 use crate::error::{Error, Result, if_found};
 
-/// Names Compose, because its containers must not take the slots of an earlier `orca up` (ADR 104).
+/// Names Compose, because its containers must not take the slots of an earlier `orca up`.
 const AGENT: &str = "orca-migrate compose/migrated";
 
 /// Keeps a hung daemon from blocking recovery forever. Image transfers have no limit: nothing is stopped during them.

@@ -1,4 +1,4 @@
-//! Moves a host from Docker to Orca, and back (ADR 108).
+//! Moves a host from Docker to Orca, and back.
 //!
 //! Both daemons are driven through the Engine API. Only the files of volumes and writable layers are accessed directly.
 //!

@@ -1,4 +1,4 @@
-//! Finds the client behind trusted HTTP proxies (ADR 112).
+//! Finds the client behind trusted HTTP proxies.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Holds a request for a service that scales to zero, until a task accepts it (ADR 132).
+//! Holds a request for a service that scales to zero, until a task accepts it.
 
 use std::rc::Rc;
 use std::sync::Arc;

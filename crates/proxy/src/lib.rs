@@ -1,16 +1,16 @@
 //! The HTTP and HTTPS reverse proxy that serves the routes of services on every node.
 //!
-//! [`Proxy`] is the data plane (ADR 67). A request passes through these modules:
+//! [`Proxy`] is the data plane. A request passes through these modules:
 //!
 //! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
 //!    Without the host's key, `relay` passes the connection to another node instead.
 //! 2. `handler` finds the route in `table` and applies its rules. Behind a trusted proxy, `forwarded` names the client.
-//!    During a rollout, `table` first chooses the revision (ADR 83). Each option of a route has a module (ADR 111).
+//!    During a rollout, `table` first chooses the revision. Each option of a route has a module.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //!    For an autoscaled service, `load` counts the request, and `hold` lets it wait for a task.
 //! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
 //!
-//! [`process`] runs the data plane as `orca proxy` (ADR 68).
+//! [`process`] runs the data plane as `orca proxy`.
 #![forbid(unsafe_code)]
 
 mod access_log;

@@ -1,4 +1,4 @@
-//! Detects that a task's node is lost, and ends the connections to that task (ADR 81).
+//! Detects that a task's node is lost, and ends the connections to that task.
 //!
 //! A node that loses power closes no connection. A node that is alive accepts or refuses a new one, whatever the state
 //! of its task.

@@ -1,4 +1,4 @@
-//! Measures the requests of autoscaled services, and bounds those that wait for a task (ADR 132).
+//! Measures the requests of autoscaled services, and bounds those that wait for a task.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Counts how each attempt ended for its client, as evidence for a canary release (ADR 81).
+//! Counts how each attempt ended for its client, as evidence for a canary release.
 
 use std::cell::Cell;
 use std::rc::Rc;

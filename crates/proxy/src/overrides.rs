@@ -1,4 +1,4 @@
-//! The routes that only a relaying node has: those of its projects (ADR 111).
+//! The routes that only a relaying node has: those of its projects.
 //!
 //! That node cannot see requests, so it sends the list before the ClientHello. The list applies to one connection, so a
 //! node can deny only requests that it could also drop.

@@ -1,4 +1,4 @@
-//! Passes a TLS connection to a node that has the host's key (ADR 95).
+//! Passes a TLS connection to a node that has the host's key.
 
 use std::io;
 use std::sync::Arc;

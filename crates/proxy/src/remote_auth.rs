@@ -1,4 +1,4 @@
-//! Lets a node that terminates TLS verify a password for a node that has no password file (ADR 95).
+//! Lets a node that terminates TLS verify a password for a node that has no password file.
 //!
 //! The check takes one relayed connection. In place of a ClientHello, it has [`SIGNATURE`], and the route's host, the
 //! name of its secret and the `Authorization` value, each on one line. A node that has the file accepts immediately,

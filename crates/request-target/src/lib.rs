@@ -1,4 +1,4 @@
-//! Lets hyper's HTTP/1 server accept the request targets that Go's server accepts (ADR 105).
+//! Lets hyper's HTTP/1 server accept the request targets that Go's server accepts.
 //!
 //! [`LenientStream`] percent-encodes the bytes that `http::Uri` rejects, and sets aside the end of a long query. It
 //! reads no header field: hyper reports the length of each body through [`Requests::begin`].

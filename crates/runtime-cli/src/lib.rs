@@ -1,4 +1,4 @@
-//! `orca runtime`: runc's command line for Orca's OCI runtime, so that other container engines can use it (ADR 125).
+//! `orca runtime`: runc's command line for Orca's OCI runtime, so that other container engines can use it.
 //!
 //! Each command is a short-lived process with one thread. `store` holds what the commands share, and `container`
 //! derives the status from it. `create` and `exec` launch processes.

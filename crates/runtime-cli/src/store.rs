@@ -56,7 +56,7 @@ impl Store {
     }
 
     /// Returns the directory for compiled seccomp filters, whose name is not a valid ID. Its files are not synced, and
-    /// depend on the release (ADR 78).
+    /// depend on the release.
     pub fn seccomp_cache(&self) -> Option<PathBuf> {
         let path = self.root.join(format!("@seccomp-{}-{}", env!("CARGO_PKG_VERSION"), process::boot_id().ok()?));
         create_private(&path).ok()?;

@@ -1,7 +1,7 @@
 //! Drops the privileges of a process inside a container's root, so that it can safely access the image's paths and
 //! binaries.
 //!
-//! The init process and every exec use [`confine`], so the order of the steps is defined in one place (ADR 44).
+//! The init process and every exec use [`confine`], so the order of the steps is defined in one place.
 
 use std::io;
 use std::os::fd::RawFd;

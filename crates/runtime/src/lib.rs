@@ -1,4 +1,4 @@
-//! Orca's OCI runtime: turns a configuration into a confined process (ADR 124).
+//! Orca's OCI runtime: turns a configuration into a confined process.
 //!
 //! [`create()`] builds a container whose process waits at a [`Gate`], a [`Starter`] lets it run, and [`exec()`] adds
 //! further processes. To read the steps in order, start at `run_init` in `create.rs`.

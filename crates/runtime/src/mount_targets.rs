@@ -1,4 +1,4 @@
-//! Resolves and validates every mount target inside the rootfs (ADR 44).
+//! Resolves and validates every mount target inside the rootfs.
 //!
 //! Runtimes write below `/dev`, `/proc` and `/sys` with full privileges. An image must therefore not be
 //! able to put its own content in these directories with a symlink or a `VOLUME`.

@@ -1,4 +1,4 @@
-//! The container's API socket. The shim only keeps it open, and each daemon accepts the connections (ADR 66).
+//! The container's API socket. The shim only keeps it open, and each daemon accepts the connections.
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};

@@ -177,7 +177,7 @@ fn select_runtime(bundle: &Bundle, spec: &ShimSpec, config: &Config, root: &Path
     Box::new(Embedded::new(state_dir, cgroup, template))
 }
 
-/// Resolves the paths that the image controls, if an external runtime or a shared bind needs that in advance (ADR 44).
+/// Resolves the paths that the image controls, if an external runtime or a shared bind needs that in advance.
 fn prepare_config(config: &mut Config, bundle: &Bundle, spec: &ShimSpec, shared: &BindSources) -> Result<()> {
     if spec.runtime.is_none() && shared.is_empty() {
         return Ok(());
@@ -206,7 +206,7 @@ fn launch(runtime: &mut dyn Runtime, container: NewContainer<'_>, cgroup: &Cgrou
     cgroup.delegated_child().create()?;
     let launched = runtime.create(container)?;
 
-    // The container may change its own cgroup, so the parent must enforce the same rules (ADR 55).
+    // The container may change its own cgroup, so the parent must enforce the same rules.
     let resources = config.oci.linux().as_ref().and_then(|linux| linux.resources().as_ref());
     cgroup.set_devices(resources.and_then(|resources| resources.devices().as_deref()).unwrap_or_default())?;
     cgroup.delegate_child(spec.users.as_ref().map(|users| &users.map))?;

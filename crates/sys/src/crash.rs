@@ -1,4 +1,4 @@
-//! Records what the process was working on when it crashed, so that the next process can avoid it (ADR 91).
+//! Records what the process was working on when it crashed, so that the next process can avoid it.
 //!
 //! Each thread has a current [`Subject`]. Only the handler of a fatal signal writes it to the file, so a power cut or a
 //! kill leaves no record. [`enter`] has no effect on its caller's result, and pure code may use it.

@@ -1,4 +1,4 @@
-//! Starts the backups of the cluster, and the restores of a rebuild, when they are due (ADR 122).
+//! Starts the backups of the cluster, and the restores of a rebuild, when they are due.
 
 use api::backup::Outcome;
 use model::{BackupKind, BackupOperation, Timestamp};

@@ -1,4 +1,4 @@
-//! Backs up and restores volumes and the cluster. Only the leader of a node's main manager makes backups (ADR 118).
+//! Backs up and restores volumes and the cluster. Only the leader of a node's main manager makes backups.
 //!
 //! - [`sources`], [`plan`], [`records`]: what is covered, what is due and what expires. Pure
 //! - [`replacement`]: notices that a volume was replaced or emptied. Pure

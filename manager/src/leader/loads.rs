@@ -1,4 +1,4 @@
-//! The latest load report of each node (ADR 132). Reports repeat, so a new leader needs none of the earlier ones.
+//! The latest load report of each node. Reports repeat, so a new leader needs none of the earlier ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

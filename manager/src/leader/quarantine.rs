@@ -1,4 +1,4 @@
-//! Turns this manager's own crash records into quarantines in the replicated state (ADR 91).
+//! Turns this manager's own crash records into quarantines in the replicated state.
 
 use model::{Quarantine, Service};
 use sys::crash::{self, Stage};

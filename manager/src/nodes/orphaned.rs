@@ -6,7 +6,7 @@
 //! - Only the node's daemon is hung.
 //! - No other node can run the task.
 //!
-//! Also gives up the tasks that a node with a failed disk cannot start or stop (ADR 82).
+//! Also gives up the tasks that a node with a failed disk cannot start or stop.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Distinguishes an outage, in which the cluster had no leader with a quorum, from an ordinary election (ADR 86).
+//! Distinguishes an outage, in which the cluster had no leader with a quorum, from an ordinary election.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The files of the project manager, which keeps a node's Compose projects while the node is in a swarm (ADR 85).
+//! The files of the project manager, which keeps a node's Compose projects while the node is in a swarm.
 //!
 //! The node's membership file is the commit point: [`copy`] comes before it is written, and [`make_primary`] after it
 //! is deleted.

@@ -396,8 +396,7 @@ mod tests {
         assert_eq!(all(&open().unwrap()), entries);
     }
 
-    /// A manager that cannot reach its peers relies on the committed state, for example to issue its own certificate
-    /// (ADR 38).
+    /// A manager that cannot reach its peers relies on the committed state, for example to issue its own certificate.
     #[test]
     fn committed_position_survives_power_cut() {
         let dir = tempfile::tempdir().unwrap();

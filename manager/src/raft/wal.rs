@@ -1,4 +1,4 @@
-//! The write-ahead log (WAL), which makes entries durable under high load (ADR 42).
+//! The write-ahead log (WAL), which makes entries durable under high load.
 //!
 //! A database transaction writes about a dozen scattered pages, however small it is. In the WAL, a batch is a single
 //! write to preallocated blocks, and the database later stores many batches in one transaction. Each such transaction

@@ -1,4 +1,4 @@
-//! The parts of the assignments that configure the HTTP proxy, which runs on every node (ADR 69).
+//! The parts of the assignments that configure the HTTP proxy, which runs on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,7 +114,7 @@ pub(crate) fn credentials<'a>(
     routed.map(|host| (host.to_owned(), of_host(host))).collect()
 }
 
-/// Returns only what a proxy needs to answer plain HTTP requests for `host` (ADR 95).
+/// Returns only what a proxy needs to answer plain HTTP requests for `host`.
 fn plain_http_credentials(state: &State, host: &str) -> HostCredentials {
     let HostCredentials { certificate: _, challenge, mut htpasswd, public_files } = state.host_credentials(host);
     let challenge = challenge.filter(|challenge| matches!(challenge, AcmeChallenge::Http { .. }));

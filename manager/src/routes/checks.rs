@@ -57,7 +57,7 @@ fn imposes_certificate(state: &State, service: &Service, route: &RouteSpec) -> b
     route.tls.names_certificate() && !route.path.is_empty() && service.confined_to().is_some_and(lacks_host)
 }
 
-/// Like [`conflict`], for services of different stacks (ADR 112).
+/// Like [`conflict`], for services of different stacks.
 fn conflict_between_stacks(
     state: &State,
     service: &Service,

@@ -1,4 +1,4 @@
-//! Refuses a change after which a protected path would also be served without access rules (ADR 111).
+//! Refuses a change after which a protected path would also be served without access rules.
 //!
 //! Only the new specs and those that serve now count. No removed route is remembered.
 

@@ -1,4 +1,4 @@
-//! Decides which service of a stack has a route or a published port that several of them list (ADR 83).
+//! Decides which service of a stack has a route or a published port that several of them list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

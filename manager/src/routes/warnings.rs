@@ -1,4 +1,4 @@
-//! Warns about changes after which a route does not answer as a user would expect (ADR 111).
+//! Warns about changes after which a route does not answer as a user would expect.
 
 use model::Service;
 

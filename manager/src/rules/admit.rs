@@ -1,4 +1,4 @@
-//! Decides whether a deployer may make a change, by trying it on a copy of the state (ADR 65). Pure.
+//! Decides whether a deployer may make a change, by trying it on a copy of the state. Pure.
 
 use model::Timestamp;
 use model::access::Scope;

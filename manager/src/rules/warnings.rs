@@ -1,4 +1,4 @@
-//! Warns about what a change of services or nodes means for data (ADR 80) and releases (ADR 83). Pure.
+//! Warns about what a change of services or nodes means for data and releases. Pure.
 
 use imbl::ordmap::DiffItem;
 

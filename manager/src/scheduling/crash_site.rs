@@ -1,4 +1,4 @@
-//! Marks the work on one service, so that a crash during it is attributed to that service (ADR 91). Pure.
+//! Marks the work on one service, so that a crash during it is attributed to that service. Pure.
 
 use model::Service;
 use sys::crash::{self, Guard, Stage, Subject};

@@ -1,4 +1,4 @@
-//! Finds the service that a new one replaces, as after a rename. The two must never run together (ADR 80).
+//! Finds the service that a new one replaces, as after a rename. The two must never run together.
 
 use std::collections::BTreeSet;
 

@@ -16,7 +16,7 @@ const SAFETY_MARGIN: Duration = Duration::from_secs(2);
 /// The divisor for the clock drift allowance. 100 assumes that the clock rates of two machines differ by less than 1%.
 const CLOCK_DRIFT_DIVISOR: u32 = 100;
 
-/// The timeouts that depend on the size of the cluster (ADR 75).
+/// The timeouts that depend on the size of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// How long a node may go without a heartbeat. Also the duration of a lease.

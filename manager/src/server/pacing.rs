@@ -1,4 +1,4 @@
-//! Limits how much work a viewer or deployer has in progress, and its share of the CPU (ADR 92).
+//! Limits how much work a viewer or deployer has in progress, and its share of the CPU.
 //!
 //! Work is charged afterwards, by the CPU time of its thread. A slow disk or a busy machine therefore costs nothing.
 

@@ -1,4 +1,4 @@
-//! Warns about changes after which a service is not placed, updated or reached as a user would expect (ADR 83).
+//! Warns about changes after which a service is not placed, updated or reached as a user would expect.
 
 use model::{SHARED_VOLUME_LABEL, Service, ServiceSpec, UpdateOrder};
 

@@ -1,4 +1,4 @@
-//! Separates a node's Compose projects from the objects that belong to a swarm (ADR 85).
+//! Separates a node's Compose projects from the objects that belong to a swarm.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Backup targets, and the records of what they hold (ADR 118).
+//! Backup targets, and the records of what they hold.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

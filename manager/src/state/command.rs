@@ -368,7 +368,7 @@ pub struct ApplyStack {
     /// Keys of services that a Compose project no longer defines. `up` may omit others too.
     pub orphans: Vec<String>,
     /// Keys of services that stay as they are until a second request deploys the whole stack. They keep their versions
-    /// of secrets and configs, and the declared services, which must be jobs, do not replace them (ADR 135).
+    /// of secrets and configs, and the declared services, which must be jobs, do not replace them.
     pub deferred: Vec<String>,
     /// Whether recreated containers get new anonymous volumes.
     pub renew_volumes: bool,

@@ -1,4 +1,4 @@
-//! Queries for the grants of stacks (ADR 89).
+//! Queries for the grants of stacks.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

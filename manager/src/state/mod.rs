@@ -96,7 +96,7 @@ pub struct State {
     /// The images that the last backup needs, each with the name of one service that used it.
     pub backup_images: OrdMap<String, String>,
     /// The services of projects that were recently removed with their last container, by name. A copy of that container
-    /// restores the service (ADR 104).
+    /// restores the service.
     pub former_services: OrdMap<String, Arc<Service>>,
     pub backups: backups::Backups,
     pub restore: Restore,
@@ -360,7 +360,7 @@ impl State {
     }
 
     /// Returns whether `mode` may put a container on one link with others, where nodes cannot tie it to its own
-    /// addresses (ADR 51).
+    /// addresses.
     pub fn is_on_shared_link(&self, mode: &model::NetworkMode) -> bool {
         let is_shared = |on: &model::AttachmentSpec| {
             on.network == BRIDGE || self.network_of(on).is_none_or(|it| it.spec.is_shared_link())

@@ -1,4 +1,4 @@
-//! The registry credentials of services, and the rules for their use (ADR 101).
+//! The registry credentials of services, and the rules for their use.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What remains to be done after the cluster was rebuilt on new servers (ADR 122).
+//! What remains to be done after the cluster was rebuilt on new servers.
 //!
 //! Each copy of a volume that was lost keeps a record on its old node. Tasks wait until a restore or an operator
 //! removes that record.

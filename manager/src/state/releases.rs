@@ -1,4 +1,4 @@
-//! Queries for the releases of stacks (ADR 83).
+//! Queries for the releases of stacks.
 
 use std::sync::Arc;
 

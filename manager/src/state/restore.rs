@@ -1,4 +1,4 @@
-//! What the managers know about the last restore from a backup (ADR 79).
+//! What the managers know about the last restore from a backup.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The sizes of specs, as the limits count them (ADR 92).
+//! The sizes of specs, as the limits count them.
 //!
 //! An empty list item takes two bytes on the wire and many more in memory, so every field adds to the encoded length.
 

@@ -1,4 +1,4 @@
-//! Looks up standbys, and checks whether their sources are available or fenced (ADR 119).
+//! Looks up standbys, and checks whether their sources are available or fenced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The users of the cluster, and the CA that issues their certificates (ADR 64).
+//! The users of the cluster, and the CA that issues their certificates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The part of the state that a user reads if it is limited to stacks (ADR 93).
+//! The part of the state that a user reads if it is limited to stacks.
 //!
 //! A view starts empty, so a new kind of object or property of a node is hidden until this module copies it.
 

@@ -1,4 +1,4 @@
-//! The alerts that a client reads (ADR 93, ADR 120).
+//! The alerts that a client reads.
 
 use model::access::ReadScope;
 use model::{Alert, AlertRecord, AlertTarget, Alerts, REDACTED, SecretData, Timestamp};

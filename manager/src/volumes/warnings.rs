@@ -1,4 +1,4 @@
-//! Warns about what a change of services or nodes means for data (ADR 80) and its standby copies (ADR 119).
+//! Warns about what a change of services or nodes means for data and its standby copies.
 
 use imbl::ordmap::DiffItem;
 use model::{Availability, Mount, SHARED_VOLUME_LABEL, Service, ServiceSpec, Standby};
@@ -6,7 +6,7 @@ use model::{Availability, Mount, SHARED_VOLUME_LABEL, Service, ServiceSpec, Stan
 use crate::scheduling::scheduler::standby::check_standby_node;
 use crate::state::State;
 
-/// Returns the warnings for the standbys that a change of nodes has weakened (ADR 119).
+/// Returns the warnings for the standbys that a change of nodes has weakened.
 pub fn of_nodes(before: &State, after: &State) -> Vec<String> {
     if after.standbys.is_empty() || before.nodes == after.nodes {
         return Vec::new();
@@ -79,7 +79,7 @@ pub(crate) fn stale_standbys(spec: &ServiceSpec) -> impl Iterator<Item = String>
     })
 }
 
-/// Warns that `failover: auto` makes a service depend on the managers (ADR 119).
+/// Warns that `failover: auto` makes a service depend on the managers.
 pub(crate) fn failover_lease(state: &State, service: &Service) -> Option<String> {
     let name = &service.spec.name;
     if !state.needs_failover_lease(service, service.spec.mounts()) {

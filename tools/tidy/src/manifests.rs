@@ -151,7 +151,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 const ALLOWED_IN_TESTS: &[(&str, &str)] =
     &[("agent", "shim"), ("cli", "builder"), ("cli", "manager"), ("cli", "docker-api")];
 
-/// The crates of the client-only build (ADR 106). Their dependencies on other workspace crates must be optional.
+/// The crates of the client-only build. Their dependencies on other workspace crates must be optional.
 const PORTABLE: &[&str] = &[
     "api",
     "build-client",

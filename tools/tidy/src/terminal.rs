@@ -1,5 +1,5 @@
-//! The CLI prints text only through `cli/src/output/safe.rs`, which escapes control characters (ADR 48), and
-//! moves the cursor only in `cli/src/output/screen` (ADR 103).
+//! The CLI prints text only through `cli/src/output/safe.rs`, which escapes control characters, and
+//! moves the cursor only in `cli/src/output/screen`.
 
 use super::source::{code, files, location, root, without_tests};
 

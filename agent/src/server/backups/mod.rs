@@ -1,4 +1,4 @@
-//! `orca.backup.v1.NodeBackups`, which only the leader calls, through a reverse tunnel (ADR 118).
+//! `orca.backup.v1.NodeBackups`, which only the leader calls, through a reverse tunnel.
 //!
 //! A run lasts as long as its call. The node keeps no record of it, and has no access to a target outside it.
 

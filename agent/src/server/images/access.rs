@@ -1,4 +1,4 @@
-//! Decides which image names the client of a call may use and change (ADR 96).
+//! Decides which image names the client of a call may use and change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::offload::blocking;
 #[derive(Clone)]
 pub struct TenantSource(pub Arc<dyn Fn() -> Option<Tenant> + Send + Sync>);
 
-/// The extension of a request that finds the stored registry credentials which its client may use (ADR 101).
+/// The extension of a request that finds the stored registry credentials which its client may use.
 #[derive(Clone)]
 pub struct StoredCredentials(pub Arc<FindCredentials>);
 

@@ -1,4 +1,4 @@
-//! Provides images for the backup of the cluster (ADR 122).
+//! Provides images for the backup of the cluster.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -305,7 +305,7 @@ pub async fn distribute(
     Ok(wire::DistributeResponse { digest: root.to_string(), platforms: placement_platforms(&platforms), warnings })
 }
 
-/// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).
+/// Resolves a service's image tag to a digest. Tags on workers are never used.
 ///
 /// An image that was built, loaded or copied on a manager comes first, unless the name has a registry host. A tag that
 /// a manager pulled is never used, because it may have moved. `current` is the digest that the service has now.

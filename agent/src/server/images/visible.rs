@@ -1,4 +1,4 @@
-//! Decides which images, and which of their names, a client may read (ADR 93).
+//! Decides which images, and which of their names, a client may read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The transitions that only the containers of a task group make. [`crate::worker::Group`] decides when (ADR 129).
+//! The transitions that only the containers of a task group make. [`crate::worker::Group`] decides when.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Decides what health checks, probes (ADR 130) and the wait for a listener mean for the life of a container.
+//! Decides what health checks, probes and the wait for a listener mean for the life of a container.
 
 use model::Health;
 

@@ -1,4 +1,4 @@
-//! Crash-consistent copies of several volumes at one moment, for backups and standbys (ADR 117).
+//! Crash-consistent copies of several volumes at one moment, for backups and standbys.
 //!
 //! The copies on disk are [`volume::shadow_copies`].
 //!

@@ -1,4 +1,4 @@
-//! This node's part in moves of volumes (ADR 61), and in standby copies (ADR 119).
+//! This node's part in moves of volumes, and in standby copies.
 //!
 //! The managers decide the phases. The node works on the current step of each move until the step is done or no longer
 //! current, and reports the outcome in its description. After a restart, it repeats the step.

@@ -1,4 +1,4 @@
-//! A simulation of a rebuild (ADR 122), with the real scheduler and restore planner. Its invariants:
+//! A simulation of a rebuild, with the real scheduler and restore planner. Its invariants:
 //!
 //! - no task is assigned before its lost volume is restored, and one is assigned afterwards
 //! - a replacement gets the volume of a successor that is lost before the restore

@@ -1,4 +1,4 @@
-//! A scenario with a malicious worker and an honest one (ADR 45).
+//! A scenario with a malicious worker and an honest one.
 //!
 //! The attacker has a worker token and a node certificate. In each step it runs one of [`ATTACKS`], the leader plans,
 //! and all [`INVARIANTS`] are checked. Each [`Mutant`] disables one defence and must be caught by the invariant that it

@@ -1,4 +1,4 @@
-//! Short stories that show the release rules at work (ADR 83). Each begins with a release that has succeeded.
+//! Short stories that show the release rules at work. Each begins with a release that has succeeded.
 //!
 //! - `table`: the stories
 //! - `file`: the notation of their stack files

@@ -1,4 +1,4 @@
-//! A hostile deployer attacks an admin's stack and another deployer's, all on one shared network (ADR 89, ADR 90).
+//! A hostile deployer attacks an admin's stack and another deployer's, all on one shared network.
 //!
 //! Its random requests pass through the leader's real checks, while its grants and the leader change. Nothing that
 //! `invariants.rs` observes of the other stacks may change, and they must still be able to deploy afterwards.

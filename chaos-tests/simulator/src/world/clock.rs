@@ -7,7 +7,7 @@ use testkit::Random;
 
 /// The rate of a clock without drift, in milliseconds per second.
 const NOMINAL_RATE: u32 = 1000;
-/// The maximum drift in milliseconds per second. The clock rates of two machines differ by less than 1% (ADR 25).
+/// The maximum drift in milliseconds per second. The clock rates of two machines differ by less than 1%.
 const MAX_DRIFT: u32 = 4;
 /// The maximum skew of a reasonably synchronized clock, in seconds.
 const MAX_SKEW_SECS: u64 = 25;

@@ -1,4 +1,4 @@
-//! Runs the init steps and sidecars of tasks (ADR 129).
+//! Runs the init steps and sidecars of tasks.
 
 use agent::record::GroupRole;
 use agent::task::{DesiredState, Event as TaskEvent, StateMachine};

@@ -1,4 +1,4 @@
-//! The steps in which a node shuts down (ADR 86).
+//! The steps in which a node shuts down.
 
 use std::time::Duration;
 

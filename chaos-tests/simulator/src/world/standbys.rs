@@ -1,4 +1,4 @@
-//! Simulates the nodes' work on standby copies (ADR 119).
+//! Simulates the nodes' work on standby copies.
 
 use std::time::Duration;
 

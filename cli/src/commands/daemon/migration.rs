@@ -1,4 +1,4 @@
-//! Runs the recovery of an interrupted `orca migrate docker` in the daemon's process (ADR 108).
+//! Runs the recovery of an interrupted `orca migrate docker` in the daemon's process.
 
 /// Starts watching the journal. Recovery scans volumes with blocking calls, so it has its own thread.
 pub fn watch(config: &daemon::Config) {

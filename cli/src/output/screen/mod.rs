@@ -1,4 +1,4 @@
-//! The renderer that owns the terminal. No other module moves the cursor (ADR 103).
+//! The renderer that owns the terminal. No other module moves the cursor.
 //!
 //! The screen has permanent lines and, below them, a live region with the rows of every open [`View`]. Text is printed
 //! by erasing the region, writing the text and drawing the region again.

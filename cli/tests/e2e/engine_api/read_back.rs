@@ -1,4 +1,4 @@
-//! What a client writes, it reads back (ADR 99). These objects are completed by the node or the managers.
+//! What a client writes, it reads back. These objects are completed by the node or the managers.
 
 use std::collections::BTreeMap;
 

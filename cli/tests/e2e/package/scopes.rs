@@ -1,4 +1,4 @@
-//! Tests that containers, netd and the proxy run in their own systemd scopes (ADR 88).
+//! Tests that containers, netd and the proxy run in their own systemd scopes.
 
 use testkit::Guest;
 

@@ -1,5 +1,5 @@
 //! Tests that only managers and registries decide which image a tag resolves to, and that a worker cannot block a
-//! download (ADR 18, 36).
+//! download.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

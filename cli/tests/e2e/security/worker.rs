@@ -1,4 +1,4 @@
-//! Tests with a malicious worker that uses the real protocol and a real node's certificate (ADR 45).
+//! Tests with a malicious worker that uses the real protocol and a real node's certificate.
 
 use std::net::SocketAddr;
 

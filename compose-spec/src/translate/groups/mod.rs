@@ -1,4 +1,4 @@
-//! Translates sidecars and init steps into the [`TaskGroup`] of their main service (ADR 129).
+//! Translates sidecars and init steps into the [`TaskGroup`] of their main service.
 
 mod fold;
 

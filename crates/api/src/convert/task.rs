@@ -71,7 +71,7 @@ impl TryFrom<types::Task> for model::Task {
 }
 
 /// Converts the tasks of one message, in order. The first task of a revision carries its spec, and the others refer to
-/// the revision, so that the message does not grow with the product of replicas and spec size (ADR 83).
+/// the revision, so that the message does not grow with the product of replicas and spec size.
 #[derive(Debug, Default)]
 pub struct RevisionSpecs(BTreeMap<(ServiceId, u64), Arc<TaskSpec>>);
 

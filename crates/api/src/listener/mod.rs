@@ -1,5 +1,5 @@
 //! Accepts TCP connections and bounds the resources that each peer can hold. Every TCP listener of the daemon and of
-//! `orca registry serve` is built on [`Admission`] (ADR 48).
+//! `orca registry serve` is built on [`Admission`].
 //!
 //! A connection moves through [`Stage`]s as it authenticates. Each stage has a separate pool, deadline and byte limit.
 //! A full pool evicts an existing connection instead of refusing the new one, so an attacker cannot block other peers

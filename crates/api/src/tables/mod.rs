@@ -1,4 +1,4 @@
-//! The parts of the assignments that are the same for many nodes: peers, address prefixes and endpoints (ADR 74).
+//! The parts of the assignments that are the same for many nodes: peers, address prefixes and endpoints.
 //!
 //! The leader builds and encodes each [`Table`] once, and all sessions share it. An agent receives only the rows that
 //! changed. When it reconnects, it lists the digests of its tables and does not receive those tables again.

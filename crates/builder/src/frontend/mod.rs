@@ -1,4 +1,4 @@
-//! Builds over the Docker Engine API: `POST /build`, and the protocols of BuildKit without LLB (ADR 63).
+//! Builds over the Docker Engine API: `POST /build`, and the protocols of BuildKit without LLB.
 //!
 //! Both become calls of the `Build` RPC, made with the caller's identity.
 //!

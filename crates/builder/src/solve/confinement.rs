@@ -1,4 +1,4 @@
-//! Keeps a deployer's build within its stack (ADR 96). The daemon's policy has already checked the request's settings.
+//! Keeps a deployer's build within its stack. The daemon's policy has already checked the request's settings.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The builds of `stack deploy --build` (ADR 109). They keep the deployed image if its source is unchanged, request
+//! The builds of `stack deploy --build`. They keep the deployed image if its source is unchanged, request
 //! only changed files, and move no tag.
 
 use std::collections::BTreeSet;

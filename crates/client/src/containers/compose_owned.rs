@@ -87,7 +87,7 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
 }
 
 /// Makes a standalone container the replica whose name and labels it has, and waits until it can be started as such.
-/// Does nothing for any other container (ADR 104).
+/// Does nothing for any other container.
 pub async fn adopt(client: &mut Connection, name: &str) -> Result<()> {
     let container = super::inspect(client, name).await?;
     let mut labels = container.spec.as_ref().map(|spec| spec.labels.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Turns servers with SSH into nodes of a cluster (ADR 107).
+//! Turns servers with SSH into nodes of a cluster.
 //!
 //! [`add`] checks every server before it changes any.
 

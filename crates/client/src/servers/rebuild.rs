@@ -1,4 +1,4 @@
-//! Rebuilds a cluster from a backup target on blank servers (ADR 122).
+//! Rebuilds a cluster from a backup target on blank servers.
 
 use std::io;
 

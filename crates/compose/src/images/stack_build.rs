@@ -1,4 +1,4 @@
-//! Builds the images of a stack on its cluster, for `stack deploy --build` (ADR 109).
+//! Builds the images of a stack on its cluster, for `stack deploy --build`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

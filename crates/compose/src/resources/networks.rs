@@ -1,6 +1,6 @@
 //! Creates and removes the networks of a project.
 //!
-//! As in Docker, they are ordinary networks that carry the project's labels: local ones (ADR 52), or attachable overlay
+//! As in Docker, they are ordinary networks that carry the project's labels: local ones, or attachable overlay
 //! networks of the swarm. The node resolves their names, and the project's manager knows none of them.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Notifies operators of lasting problems (ADR 120).
+//! Notifies operators of lasting problems.
 //!
 //! - `sender`: the loop that runs on each manager while there are targets
 //! - `observer`, `projects`: find the problems of the cluster and of its nodes' Compose projects

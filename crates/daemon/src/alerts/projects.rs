@@ -1,4 +1,4 @@
-//! The problems of Compose projects, which the swarm's state does not have (ADR 85). The leader asks each node.
+//! The problems of Compose projects, which the swarm's state does not have. The leader asks each node.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

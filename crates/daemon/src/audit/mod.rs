@@ -1,5 +1,5 @@
 //! This node's audit log: the local changes that clients requested, and the requests that were denied. Changes to the
-//! cluster state are recorded in that state instead (ADR 32, ADR 64).
+//! cluster state are recorded in that state instead.
 //!
 //! - `describe`: finds the action and the object of a request
 //! - `file`: the bounded files

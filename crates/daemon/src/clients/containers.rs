@@ -1,4 +1,4 @@
-//! Serves the API sockets that are mounted in containers (ADR 66).
+//! Serves the API sockets that are mounted in containers.
 
 use agent::ContainerSocket;
 use futures::StreamExt;

@@ -1,4 +1,4 @@
-//! Follows the switch of this node's logs from format 1, after which the previous release cannot return (ADR 137).
+//! Follows the switch of this node's logs from format 1, after which the previous release cannot return.
 
 use manager::Manager;
 use manager::raft::migration::FORMAT_1;

@@ -116,7 +116,7 @@ pub struct NodeConfig {
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
     pub feature_level: u32,
-    /// Whether the daemon only serves the API and performs removals (ADR 91).
+    /// Whether the daemon only serves the API and performs removals.
     pub safe_mode: bool,
     /// The proxies for requests to an ACME server.
     pub proxies: http_client::Proxies,

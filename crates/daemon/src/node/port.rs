@@ -1,7 +1,7 @@
-//! The cluster port: classifies clients by their certificate and serves each class with its own HTTP/2 limits (ADR 48).
+//! The cluster port: classifies clients by their certificate and serves each class with its own HTTP/2 limits.
 //!
 //! A dedicated thread accepts connections and serves those of Raft, so that a busy daemon still receives heartbeats and
-//! votes in time. It passes all other connections to the daemon's runtime (ADR 76).
+//! votes in time. It passes all other connections to the daemon's runtime.
 
 use std::convert::Infallible;
 use std::io;

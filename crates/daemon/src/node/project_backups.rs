@@ -1,4 +1,4 @@
-//! Reports the backup policies of the node's Compose projects to the swarm, whose leader runs the backups (ADR 118).
+//! Reports the backup policies of the node's Compose projects to the swarm, whose leader runs the backups.
 
 use std::sync::Arc;
 

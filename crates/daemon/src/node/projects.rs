@@ -1,4 +1,4 @@
-//! The project manager: a manager of one node, which keeps the node's Compose projects while it is in a swarm (ADR 85).
+//! The project manager: a manager of one node, which keeps the node's Compose projects while it is in a swarm.
 
 use std::path::Path;
 use std::sync::Arc;

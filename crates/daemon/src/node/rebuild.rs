@@ -1,4 +1,4 @@
-//! Makes this node the first one of a cluster that is rebuilt from a backup target (ADR 122). It must be blank, or have
+//! Makes this node the first one of a cluster that is rebuilt from a backup target. It must be blank, or have
 //! survived that cluster.
 //!
 //! Images and local networks come first. Activating the state is the commit point, and the leader does the rest.

@@ -1,4 +1,4 @@
-//! The checks that a node makes before and after it restarts in a rolling upgrade (ADR 115).
+//! The checks that a node makes before and after it restarts in a rolling upgrade.
 
 use std::time::{Duration, Instant};
 

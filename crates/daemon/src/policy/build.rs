@@ -1,4 +1,4 @@
-//! The build settings that a deployer may use (ADR 96). The request is destructured without `..`, so that a new field
+//! The build settings that a deployer may use. The request is destructured without `..`, so that a new field
 //! does not compile until it has a rule.
 
 use api::image::build_input::Input;

@@ -1,4 +1,4 @@
-//! Authorizes the requests of API clients by their role (ADR 65).
+//! Authorizes the requests of API clients by their role.
 //!
 //! [`table`] has a rule for every RPC and Engine API route, and anything else is denied. The Engine API's handlers call
 //! RPCs with their client's role, so [`redact`] and [`restrict`] cover both protocols. The leader decides which changes

@@ -1,4 +1,4 @@
-//! Limits the reads of a user to its stacks (ADR 93).
+//! Limits the reads of a user to its stacks.
 //!
 //! Only the manager or node that serves a request knows who owns an object, so the request carries the stacks there.
 

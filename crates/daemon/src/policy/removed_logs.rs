@@ -1,4 +1,4 @@
-//! Limits a user with stacks to the retained logs of the services that are in those stacks now (ADR 93).
+//! Limits a user with stacks to the retained logs of the services that are in those stacks now.
 //!
 //! Logs outlive names, and a node does not know whether a service still exists, so it cannot decide this itself.
 

@@ -1,4 +1,4 @@
-//! Passes the cluster state that image and build handlers need to check their client (ADR 96).
+//! Passes the cluster state that image and build handlers need to check their client.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Runs the daemon of an ordinary user as root of a user namespace (ADR 126).
+//! Runs the daemon of an ordinary user as root of a user namespace.
 //!
 //! - `ids`: chooses the subordinate IDs, and maps them
 //! - `namespaces`: creates the namespaces, and finds those of an earlier daemon

@@ -1,5 +1,5 @@
 //! The TCP listener for remote clients. Every client must present a certificate: that of a user, or one from the
-//! operator's own CA, which makes it an admin (ADR 64). Without `--host`, a manager listens while it has a user CA.
+//! operator's own CA, which makes it an admin. Without `--host`, a manager listens while it has a user CA.
 //!
 //! - `tls`: the listener's certificate and trusted CAs
 //! - `refuse`: reports to a client why its certificate grants no access

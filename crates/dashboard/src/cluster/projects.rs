@@ -1,4 +1,4 @@
-//! Adds the Compose projects of the connected node to the state of a swarm, whose managers do not have them (ADR 85).
+//! Adds the Compose projects of the connected node to the state of a swarm, whose managers do not have them.
 
 use std::sync::Arc;
 

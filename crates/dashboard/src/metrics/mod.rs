@@ -1,6 +1,6 @@
 //! The data of the charts.
 //!
-//! Nodes keep their own history (ADR 123). `poller` reads it while a chart is open, and `series` sums the responses.
+//! Nodes keep their own history. `poller` reads it while a chart is open, and `series` sums the responses.
 
 mod poller;
 mod series;

@@ -1,5 +1,5 @@
 //! Merges the orders of updates and rollbacks. Clients read a default order like a chosen one, and writing it back must
-//! not turn it into a choice (ADR 109).
+//! not turn it into a choice.
 
 use model::{ServiceSpec, UpdateConfig, UpdateOrder};
 

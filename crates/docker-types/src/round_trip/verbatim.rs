@@ -1,4 +1,4 @@
-//! Returns a service's spec as the client wrote it (ADR 99).
+//! Returns a service's spec as the client wrote it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

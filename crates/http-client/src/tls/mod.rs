@@ -1,5 +1,5 @@
 //! The TLS client for servers outside the cluster. It follows Go's `crypto/tls`, with which users have tested their
-//! certificates (ADR 98).
+//! certificates.
 
 mod ecdsa;
 mod identity;

@@ -1,4 +1,4 @@
-//! Records who brought each image, and selects the images that a node may delete automatically (ADR 84).
+//! Records who brought each image, and selects the images that a node may delete automatically.
 
 use oci::Digest;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Finds the local images that the cluster's services need, with or without containers (ADR 84).
+//! Finds the local images that the cluster's services need, with or without containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Records who wrote each tag and where it came from (ADR 96). Deployers can add digests to an image, so the meaning of
+//! Records who wrote each tag and where it came from. Deployers can add digests to an image, so the meaning of
 //! a tag is never derived from them.
 
 use oci::Digest;

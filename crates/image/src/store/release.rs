@@ -1,4 +1,4 @@
-//! The images of `stack deploy --build`, which record their source and need no tag (ADR 109).
+//! The images of `stack deploy --build`, which record their source and need no tag.
 
 use std::collections::BTreeMap;
 

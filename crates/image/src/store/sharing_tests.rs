@@ -1,4 +1,4 @@
-//! Tests that one user's writes do not change what another user runs (ADR 96).
+//! Tests that one user's writes do not change what another user runs.
 
 use super::*;
 use crate::catalog::{ImageUsers, Origin};

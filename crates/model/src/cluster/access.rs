@@ -43,7 +43,7 @@ impl std::str::FromStr for Role {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Scope(pub BTreeSet<String>);
 
-/// The objects that a client may read (ADR 93).
+/// The objects that a client may read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadScope {
     /// Every object, including those that belong to no stack.

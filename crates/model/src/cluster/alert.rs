@@ -1,4 +1,4 @@
-//! Alerts, where they are sent, and what has been sent (ADR 120).
+//! Alerts, where they are sent, and what has been sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Users: people and CI systems that authenticate with a client certificate (ADR 64).
+//! Users: people and CI systems that authenticate with a client certificate.
 
 use std::collections::BTreeSet;
 

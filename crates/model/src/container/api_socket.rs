@@ -1,4 +1,4 @@
-//! The bind mounts that give a container access to the API (ADR 66).
+//! The bind mounts that give a container access to the API.
 //!
 //! The sources listed here are names rather than files. The agent replaces them with a socket of the container's own,
 //! so they need not exist on the host.

@@ -1,4 +1,4 @@
-//! Definitions that managers and nodes share to keep the services of a deployer inside their stack (ADR 65).
+//! Definitions that managers and nodes share to keep the services of a deployer inside their stack.
 
 use std::collections::BTreeMap;
 

@@ -58,7 +58,7 @@ pub enum MountSource {
         #[serde(default)]
         long_syntax: bool,
     },
-    /// A directory that is empty when a task begins, and that the task's containers share until it ends (ADR 134).
+    /// A directory that is empty when a task begins, and that the task's containers share until it ends.
     Scratch {
         /// Identifies the directory within the task.
         name: String,

@@ -1,4 +1,4 @@
-//! The rules for scratch volumes (ADR 134).
+//! The rules for scratch volumes.
 
 use crate::{ContainerSpec, MountSource, Setting, SettingError, check_object_name};
 

@@ -1,4 +1,4 @@
-//! Environment variables from secrets, and Kubernetes' `$(NAME)` references (ADR 134). The node resolves both at each
+//! Environment variables from secrets, and Kubernetes' `$(NAME)` references. The node resolves both at each
 //! start, and stores neither result.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Reservations of static addresses for standalone containers, outside their node's address blocks (ADR 40).
+//! Reservations of static addresses for standalone containers, outside their node's address blocks.
 
 use std::net::IpAddr;
 

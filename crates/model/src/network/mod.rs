@@ -47,7 +47,7 @@ pub struct NetworkSpec {
     /// Driver options.
     pub options: BTreeMap<String, String>,
     pub ipam: Ipam,
-    /// The name of the config-only network from which each node takes the subnets and options (ADR 102).
+    /// The name of the config-only network from which each node takes the subnets and options.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_from: Option<String>,
     /// Whether the network was created with `--ingress`. The routing mesh does not use it.
@@ -199,7 +199,7 @@ pub struct LocalNetwork {
 }
 
 impl LocalNetwork {
-    /// Marks a network that replaces a lost overlay network until the swarm has one of its name again (ADR 85).
+    /// Marks a network that replaces a lost overlay network until the swarm has one of its name again.
     pub const FALLBACK_LABEL: &str = "io.orca.network.fallback";
 
     /// The driver of a config-only network, as in Docker.

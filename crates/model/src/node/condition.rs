@@ -1,4 +1,4 @@
-//! Node conditions: problems of a node that still sends heartbeats (ADR 58, ADR 82).
+//! Node conditions: problems of a node that still sends heartbeats.
 
 use crate::{Node, NodeRole, NodeState};
 
@@ -19,15 +19,15 @@ pub struct NodeConditions {
     pub raft_stalled: bool,
     /// Writes to the data directory hang or fail.
     pub disk_failed: bool,
-    /// The node cannot receive or apply its assignments (ADR 92).
+    /// The node cannot receive or apply its assignments.
     pub assignments_failed: bool,
     /// A node that has backends for this one does not respond through the mesh.
     pub peer_unreachable: bool,
     /// Another machine is trying to connect with this node's identity.
     pub cloned: bool,
-    /// The node is shutting down (ADR 86).
+    /// The node is shutting down.
     pub stopping: bool,
-    /// The daemon was started with `--safe-mode` (ADR 91).
+    /// The daemon was started with `--safe-mode`.
     pub safe_mode: bool,
 }
 

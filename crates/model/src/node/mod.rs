@@ -33,11 +33,11 @@ pub struct Node {
     /// if there is none.
     pub agent_key: Vec<u8>,
     /// The state version at which the node went down, until it has applied current assignments again. Its proxy, load
-    /// balancers and DNS records may use outdated addresses meanwhile (ADR 81).
+    /// balancers and DNS records may use outdated addresses meanwhile.
     pub stale_since: Option<u64>,
-    /// Whether the node is down, and disappeared while the cluster had no leader to notify of a shutdown (ADR 86).
+    /// Whether the node is down, and disappeared while the cluster had no leader to notify of a shutdown.
     pub lost_in_outage: bool,
-    /// The replicas of removed services whose anonymous volumes are still on the node (ADR 80).
+    /// The replicas of removed services whose anonymous volumes are still on the node.
     pub removed_replicas: BTreeSet<RemovedReplica>,
 }
 
@@ -182,7 +182,7 @@ impl Node {
         }
     }
 
-    /// Returns whether this member of a swarm gets the private keys of routes (ADR 95). Only an admin can change that.
+    /// Returns whether this member of a swarm gets the private keys of routes. Only an admin can change that.
     pub fn terminates_tls(&self) -> bool {
         self.spec.role == crate::NodeRole::Manager
             || self.spec.labels.get(Self::TERMINATE_TLS_LABEL).is_some_and(|value| value == "true")

@@ -1,4 +1,4 @@
-//! The load of autoscaled services, as each node reports it to the leader (ADR 132). It never enters the Raft log.
+//! The load of autoscaled services, as each node reports it to the leader. It never enters the Raft log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The settings of autoscaling, and the record of its changes (ADR 131).
+//! The settings of autoscaling, and the record of its changes.
 
 use std::fmt;
 use std::str::FromStr;

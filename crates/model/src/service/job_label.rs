@@ -1,4 +1,4 @@
-//! The service labels that make a job behave like a Kubernetes Job, which succeeds at most once (ADR 135).
+//! The service labels that make a job behave like a Kubernetes Job, which succeeds at most once.
 
 /// Identifies the job's work. No deployment with the same value repeats a task that has succeeded, and another value
 /// is refused once a task runs.

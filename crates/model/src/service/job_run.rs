@@ -1,4 +1,4 @@
-//! The runs of a scheduled job, and the record of the occurrences that have been handled (ADR 72).
+//! The runs of a scheduled job, and the record of the occurrences that have been handled.
 
 use serde::{Deserialize, Serialize};
 

@@ -123,7 +123,7 @@ pub struct ServiceSpec {
     /// Whether at most one container of the service may run at any time, even during node failures and network
     /// partitions.
     pub singleton: bool,
-    /// How an Engine API client spelled the spec, in JSON (ADR 99). It is only returned to such clients and never
+    /// How an Engine API client spelled the spec, in JSON. It is only returned to such clients and never
     /// affects a task.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub verbatim: String,
@@ -181,7 +181,7 @@ impl ServiceSpec {
         (self.endpoint_mode == EndpointMode::Container).then_some(&self.ports)
     }
 
-    /// Returns whether the service is part of a Compose project, which belongs to its node and not to a swarm (ADR 85).
+    /// Returns whether the service is part of a Compose project, which belongs to its node and not to a swarm.
     pub fn belongs_to_node(&self) -> bool {
         self.placement.node.is_some()
     }
@@ -367,7 +367,7 @@ pub enum EndpointMode {
     /// The name resolves to the addresses of all healthy tasks (DNS round-robin).
     Dnsrr,
     /// As in Docker Compose, each container has its own DNS names and published ports for as long as it runs. Health
-    /// checks do not affect traffic, and connections are not drained (ADR 53).
+    /// checks do not affect traffic, and connections are not drained.
     Container,
 }
 

@@ -1,4 +1,4 @@
-//! The further names of a service on its networks (`x-orca-endpoints`, ADR 133).
+//! The further names of a service on its networks (`x-orca-endpoints`).
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! One-off tasks: a command that runs once, as a job that is derived from another service (ADR 110).
+//! One-off tasks: a command that runs once, as a job that is derived from another service.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The quarantine of a service during which the leader has crashed repeatedly (ADR 91).
+//! The quarantine of a service during which the leader has crashed repeatedly.
 
 use crate::Service;
 

@@ -1,4 +1,4 @@
-//! The revisions of a service (ADR 83). The newest is the *target*, and the last that succeeded is *stable*.
+//! The revisions of a service. The newest is the *target*, and the last that succeeded is *stable*.
 
 use crate::{AttachmentSpec, MountSource, Placement, Service, ServiceSpec, SlotKey, TaskId, Timestamp};
 

@@ -1,4 +1,4 @@
-//! Routes and published ports, which belong to a revision (ADR 83).
+//! Routes and published ports, which belong to a revision.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl ServiceSpec {
     }
 
     /// Returns whether `after` is a stack's service with a published port that only new tasks can test: they fail on a
-    /// node that cannot publish it, and do not serve before they listen (ADR 59).
+    /// node that cannot publish it, and do not serve before they listen.
     pub(crate) fn has_untested_port(&self, after: &Self) -> bool {
         let key = |port: &PortSpec| (port.protocol, port.published, port.target);
         let tested = BTreeSet::from_iter(self.ports.iter().map(key));

@@ -1,4 +1,4 @@
-//! What the deployers of a stack may use of the things that stacks share (ADR 89).
+//! What the deployers of a stack may use of the things that stacks share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The releases of a stack. Each is a whole snapshot, and succeeds or fails as one change (ADR 83).
+//! The releases of a stack. Each is a whole snapshot, and succeeds or fails as one change.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the cluster state means for the images and builds of a user that is limited to stacks (ADR 96).
+//! What the cluster state means for the images and builds of a user that is limited to stacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

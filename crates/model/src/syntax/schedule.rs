@@ -1,4 +1,4 @@
-//! The schedule of a job, and the times at which it occurs (ADR 72).
+//! The schedule of a job, and the times at which it occurs.
 
 use std::str::FromStr;
 use std::time::Duration;

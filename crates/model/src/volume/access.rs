@@ -1,4 +1,4 @@
-//! Which volumes are local to a node, and which storage allows only one writer per slot (ADR 80).
+//! Which volumes are local to a node, and which storage allows only one writer per slot.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The records of backups (ADR 118).
+//! The records of backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

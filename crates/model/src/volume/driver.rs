@@ -1,4 +1,4 @@
-//! The names of volume drivers (ADR 121).
+//! The names of volume drivers.
 
 use crate::{ContainerSpec, MountSource, VolumeSpec, check_object_name};
 

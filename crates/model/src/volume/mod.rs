@@ -1,4 +1,4 @@
-//! Volumes: the cluster's record of which node holds which data (ADR 60), and its copies and moves.
+//! Volumes: the cluster's record of which node holds which data, and its copies and moves.
 
 mod access;
 mod backup;

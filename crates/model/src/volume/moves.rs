@@ -1,4 +1,4 @@
-//! Moves of local volumes between nodes (ADR 61).
+//! Moves of local volumes between nodes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The managers' record of standby copies (ADR 119).
+//! The managers' record of standby copies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

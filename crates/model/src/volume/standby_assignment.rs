@@ -1,4 +1,4 @@
-//! What nodes do and report for standby copies (ADR 119). [`crate::VolumeMove::standby`] describes promotion.
+//! What nodes do and report for standby copies. [`crate::VolumeMove::standby`] describes promotion.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct StandbyAssignment {
     pub source: NodeId,
     pub holder: NodeId,
     /// The volumes, which the source captures in one moment. It refuses if one is missing or has another identity. The
-    /// holder receives no identities, because it could use them to claim a newer copy (ADR 80).
+    /// holder receives no identities, because it could use them to claim a newer copy.
     pub volumes: VolumeClaims,
     pub mode: StandbyMode,
     /// The time between the starts of two transfers.

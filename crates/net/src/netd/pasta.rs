@@ -1,4 +1,4 @@
-//! Runs pasta, which connects a private node namespace to the host's network (ADR 127).
+//! Runs pasta, which connects a private node namespace to the host's network.
 //!
 //! pasta holds the state of every outgoing connection, so it outlives netd. The next netd finds it through a file.
 

@@ -5,7 +5,7 @@
 //! The socket that reserves the port listens, and this process copies the data. The client's address is lost, as with
 //! `docker-proxy`. All other traffic is translated in the kernel and never reaches this module.
 //!
-//! With a private node namespace, this module carries all connections, and keeps the client's address (ADR 127).
+//! With a private node namespace, this module carries all connections, and keeps the client's address.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};

@@ -43,7 +43,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     socket.execute(&batch, &[])?;
     rtnetlink::add_placeholder_address(&socket, found.index)?;
 
-    // The proxy's replies to other proxies need a route before they get their mark (ADR 95). Reverse-path filtering
+    // The proxy's replies to other proxies need a route before they get their mark. Reverse-path filtering
     // needs one to both sources.
     let mut batch = Batch::default();
     for source in [TRANSIT_SOURCE, ANONYMOUS_SOURCE] {

@@ -1,4 +1,4 @@
-//! The network namespace that holds a node's bridges, routes and nftables rules (ADR 127).
+//! The network namespace that holds a node's bridges, routes and nftables rules.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

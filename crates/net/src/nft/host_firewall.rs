@@ -1,4 +1,4 @@
-//! Fits the node's traffic into the host's firewall (ADR 30).
+//! Fits the node's traffic into the host's firewall.
 //!
 //! Orca overrides only default denials, so explicit rules still apply. Its own table decides which traffic is allowed.
 //! - A forward chain that denies by default gets two accept rules, and two for each bridge with a custom name. They are

@@ -50,7 +50,7 @@ impl ConntrackZone {
         MARK_PREFIX | self.0 as u32
     }
 
-    /// Returns the loopback address from which the HTTP proxy connects to the tasks on this zone's node (ADR 69).
+    /// Returns the loopback address from which the HTTP proxy connects to the tasks on this zone's node.
     pub const fn proxy_source(self) -> Ipv4Addr {
         let [high, low] = self.0.to_be_bytes();
         Ipv4Addr::new(127, b'o', high, low)

@@ -1,4 +1,4 @@
-//! The names and addresses of the uplink, through which pasta connects a private node namespace to the host (ADR 127).
+//! The names and addresses of the uplink, through which pasta connects a private node namespace to the host.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! Answers for the named endpoints of services (ADR 133). Pure.
+//! Answers for the named endpoints of services. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -181,7 +181,7 @@ impl Tables {
 }
 
 impl DnsClient {
-    /// Answers from the endpoints, which win over the other names of their rank. They are never exported (ADR 90).
+    /// Answers from the endpoints, which win over the other names of their rank. They are never exported.
     pub(super) fn lookup_endpoint(
         &self,
         tables: &Tables,

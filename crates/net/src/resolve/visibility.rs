@@ -1,4 +1,4 @@
-//! Decides which containers see a name, and whose name wins if several stacks have it (ADR 90). Pure.
+//! Decides which containers see a name, and whose name wins if several stacks have it. Pure.
 
 use super::{DnsClient, Tables, Zone, canonical, service_of_replica};
 

@@ -1,4 +1,4 @@
-//! Rules for packets that arrive on the bridges of local networks (ADR 51). Pure.
+//! Rules for packets that arrive on the bridges of local networks. Pure.
 //!
 //! The members of a bridge may use any address among themselves, so that a container can be a router or hold a floating
 //! address. With `br_netfilter`, their frames also pass the IP hooks, with the bridge as both the input and the output

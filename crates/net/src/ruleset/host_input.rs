@@ -1,4 +1,4 @@
-//! Rules that subject published ports to the host firewall's input chains (ADR 30). Pure.
+//! Rules that subject published ports to the host firewall's input chains. Pure.
 //!
 //! Input chains never see traffic that is forwarded to a container. The first packet of each external connection
 //! therefore skips DNAT and passes the input hook like a packet for a local program. After the host's last rule, a copy

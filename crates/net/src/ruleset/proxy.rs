@@ -1,10 +1,10 @@
-//! Rules for the HTTP proxy's ports, and for its connections to tasks on other nodes (ADR 69). Pure.
+//! Rules for the HTTP proxy's ports, and for its connections to tasks on other nodes. Pure.
 //!
 //! The proxy binds such a connection to the ingress interface, and to a loopback address that names the task's node.
 //! That address selects the routing mark, and is then replaced by [`TRANSIT_SOURCE`]. The task's node admits the
 //! connection only to the target ports of routes, and replaces the source again, by the gateway of the task's network.
 //!
-//! A relayed TLS connection takes the same path to the other node's proxy (ADR 95).
+//! A relayed TLS connection takes the same path to the other node's proxy.
 
 use model::proxy::PROXY_UID;
 use model::{IpSubnet, Protocol};

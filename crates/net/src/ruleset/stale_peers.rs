@@ -1,4 +1,4 @@
-//! Rules that keep nodes with outdated assignments away from addresses that have changed hands (ADR 81). Pure.
+//! Rules that keep nodes with outdated assignments away from addresses that have changed hands. Pure.
 
 use super::parts::{REJECT_CHAIN, chain, in_set, rule, set};
 use super::{Action, Chain, Datum, Field, Hook, Match, Set, Type};

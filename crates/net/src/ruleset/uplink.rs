@@ -1,4 +1,4 @@
-//! The additional rules of a private node namespace, where the host lies behind the uplink (ADR 127). Pure.
+//! The additional rules of a private node namespace, where the host lies behind the uplink. Pure.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

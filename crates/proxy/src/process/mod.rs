@@ -1,4 +1,4 @@
-//! `orca proxy`: runs the data plane in an unprivileged process that outlives the daemon (ADR 68).
+//! `orca proxy`: runs the data plane in an unprivileged process that outlives the daemon.
 
 mod control;
 mod log_files;

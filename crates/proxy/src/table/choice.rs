@@ -1,4 +1,4 @@
-//! Chooses the service, the revision and the route of a request while a rollout makes them depend on tasks (ADR 83).
+//! Chooses the service, the revision and the route of a request while a rollout makes them depend on tasks.
 //!
 //! The choice precedes every rule. A route's balancer has only the tasks of its [set](super::RouteSet), so a request
 //! reaches a task only through a route of that task's own revision.

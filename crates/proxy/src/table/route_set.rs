@@ -1,4 +1,4 @@
-//! Divides the routes and tasks of a service by revision (ADR 83).
+//! Divides the routes and tasks of a service by revision.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Decides which addresses a request may reach, depending on whom it is made for (ADR 94).
+//! Decides which addresses a request may reach, depending on whom it is made for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

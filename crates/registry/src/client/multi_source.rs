@@ -1,4 +1,4 @@
-//! Downloads a large layer from several nodes concurrently, one byte range per request (ADR 18).
+//! Downloads a large layer from several nodes concurrently, one byte range per request.
 //!
 //! A *complete source* has the whole layer. A *partial source* is a node that may still be downloading the layer, and
 //! serves the ranges that it has received so far.

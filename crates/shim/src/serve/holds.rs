@@ -1,4 +1,4 @@
-//! Freezes the container while a client copies its files (ADR 117).
+//! Freezes the container while a client copies its files.
 //!
 //! Unlike a pause, a hold ends with its connection or at its deadline, so no failure of the daemon leaves the container
 //! frozen. The container still counts as running, and execs wait.

@@ -1,4 +1,4 @@
-//! Handles a shutdown of the host during which no daemon has stopped the container (ADRs 86 and 88).
+//! Handles a shutdown of the host during which no daemon has stopped the container.
 
 use std::time::Instant;
 

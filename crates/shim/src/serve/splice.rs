@@ -1,5 +1,5 @@
 //! The fast path for exec output, which bypasses the daemon. Frames are written to a pipe that the client reads
-//! directly, and their payloads are spliced instead of copied (ADR 39).
+//! directly, and their payloads are spliced instead of copied.
 //!
 //! Nothing is buffered here, so the fast path can be dropped at any time, even in the middle of a frame. Unsent data
 //! remains in the process's pipes.

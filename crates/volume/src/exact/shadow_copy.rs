@@ -1,4 +1,4 @@
-//! Keeps a copy of a tree on the same machine up to date (ADR 117).
+//! Keeps a copy of a tree on the same machine up to date.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Volume plugins that speak Docker's protocol (ADR 121).
+//! Volume plugins that speak Docker's protocol.
 //!
 //! - `discovery`, `protocol`: find and call a plugin
 //! - `catalog`: which plugins respond, and which volumes they have

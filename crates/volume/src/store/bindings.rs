@@ -1,4 +1,4 @@
-//! Applies the managers' volume bindings to the commands that run on a node (ADR 80).
+//! Applies the managers' volume bindings to the commands that run on a node.
 
 use std::collections::BTreeMap;
 

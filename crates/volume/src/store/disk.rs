@@ -1,4 +1,4 @@
-//! The disk that holds a volume's files, which may be another than that of the data directory (ADR 80).
+//! The disk that holds a volume's files, which may be another than that of the data directory.
 //!
 //! `<NAME>/disk` names the mount point of such a disk. Without the disk, the volume would be an empty directory. The
 //! second line has the birth time of the volume's directory, which differs on a new disk.

@@ -1,4 +1,4 @@
-//! The identity of a volume's data, which distinguishes it from another volume of the same name (ADR 60).
+//! The identity of a volume's data, which distinguishes it from another volume of the same name.
 //!
 //! The ID is a file next to the volume's `_data` directory, so it does not depend on the agent's database.
 

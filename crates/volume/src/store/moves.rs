@@ -1,4 +1,4 @@
-//! What a volume move leaves on disk (ADR 61). Every operation can be repeated after a crash.
+//! What a volume move leaves on disk. Every operation can be repeated after a crash.
 //!
 //! - On the source, `<NAME>/fence` is a symlink to the ID of the move, and keeps containers from mounting the volume.
 //!   A symlink needs no data block, so a volume can be moved off a full disk.

@@ -1,4 +1,4 @@
-//! Keeps a copy that no service may use as a volume with another name (ADR 119).
+//! Keeps a copy that no service may use as a volume with another name.
 
 use std::fs;
 use std::path::Path;

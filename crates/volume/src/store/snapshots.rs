@@ -111,7 +111,7 @@ impl Volumes {
         Err(Error::Volume { name: name.into(), reason: reason.into() })
     }
 
-    /// Returns the directory of the shadow copies (ADR 117).
+    /// Returns the directory of the shadow copies.
     pub fn shadow_copies_dir(&self) -> PathBuf {
         self.root.join(".shadows")
     }

@@ -1,4 +1,4 @@
-//! The standby copies that this node holds (ADR 119). Every operation can be repeated after a crash.
+//! The standby copies that this node holds. Every operation can be repeated after a crash.
 //!
 //! Each volume has two trees, `.standby-<ID>/{a,b}/<NAME>/_data`. `state.json` says which of them is complete. A
 //! transfer writes only to the others, the spares, and then replaces that file, which switches all volumes together.

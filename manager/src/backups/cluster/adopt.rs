@@ -1,4 +1,4 @@
-//! Gives a new target the backups of volumes that its location already has (ADR 122).
+//! Gives a new target the backups of volumes that its location already has.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -131,7 +131,7 @@ impl Search<'_> {
         Ok(response?.into_inner())
     }
 
-    /// Returns the nodes to ask. Only managers say what a tag means (ADR 18).
+    /// Returns the nodes to ask. Only managers say what a tag means.
     fn sources(&self, reference: &str) -> Vec<NodeId> {
         let state = self.state;
         let up = state.nodes.values().filter(|node| node.state != NodeState::Down).map(|node| node.id);

@@ -1,4 +1,4 @@
-//! Backs up the cluster itself, and rebuilds it from such a backup (ADR 122).
+//! Backs up the cluster itself, and rebuilds it from such a backup.
 //!
 //! - `plan`, `forecast`: when the cluster is backed up, and where lost volumes are restored. Pure
 //! - `save`, `images`: write a backup

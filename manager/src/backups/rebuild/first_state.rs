@@ -1,4 +1,4 @@
-//! Turns the backup of a lost cluster into the first state of a new one (ADR 122).
+//! Turns the backup of a lost cluster into the first state of a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Computes the first state of a cluster that is rebuilt from a backup (ADR 122). Pure.
+//! Computes the first state of a cluster that is rebuilt from a backup. Pure.
 
 pub mod first_state;
 mod lost_migrations;

@@ -1,4 +1,4 @@
-//! Obtains and renews the certificates of routes. Only the leader does this (ADR 70).
+//! Obtains and renews the certificates of routes. Only the leader does this.
 //!
 //! - [`plan`]: what is due, and when to retry. Pure
 //! - [`advice`]: what follows from the server's renewal information. Pure

@@ -1,4 +1,4 @@
-//! Defines the images that the cluster needs, which nodes do not delete (ADR 84).
+//! Defines the images that the cluster needs, which nodes do not delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Lists for each node the standby copies that it holds or serves (ADR 119).
+//! Lists for each node the standby copies that it holds or serves.
 
 use model::{MovePhase, NodeId, Standby, StandbyAssignment, StandbyCopy, StandbyMode, Timestamp};
 

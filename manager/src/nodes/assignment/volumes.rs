@@ -1,4 +1,4 @@
-//! Lists for each node which of its volumes services are bound to, and which volumes are on other nodes (ADR 80).
+//! Lists for each node which of its volumes services are bound to, and which volumes are on other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The local CA, which certifies the hosts of routes without ACME. People add it to their browsers, so it shares no
-//! key with the CAs that authenticate nodes and users (ADR 70).
+//! key with the CAs that authenticate nodes and users.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The user CA. It issues client certificates to users, and server certificates to the managers' `tcp://` listeners.
-//! It shares no key with the node CA, so that neither kind of certificate can pass as the other (ADR 64).
+//! It shares no key with the node CA, so that neither kind of certificate can pass as the other.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Lets the nodes of a rebuilt cluster take the places and the volumes of the lost ones (ADR 122).
+//! Lets the nodes of a rebuilt cluster take the places and the volumes of the lost ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

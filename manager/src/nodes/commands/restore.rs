@@ -1,4 +1,4 @@
-//! Restores a backup, and rebuilds its tasks from what the nodes report (ADR 79).
+//! Restores a backup, and rebuilds its tasks from what the nodes report.
 
 use std::collections::{BTreeMap, BTreeSet};
 

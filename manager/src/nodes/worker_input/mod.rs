@@ -1,4 +1,4 @@
-//! Validation of everything a node sends, before it is proposed to the Raft log (ADR 45). Pure.
+//! Validation of everything a node sends, before it is proposed to the Raft log. Pure.
 //!
 //! Oversized or unprintable values are repaired rather than rejected, so an honest node with unusual data keeps its
 //! session. Reports about objects that belong to another node are dropped or rejected.

@@ -1,4 +1,4 @@
-//! Opens what earlier builds have stored (ADR 137). Pure.
+//! Opens what earlier builds have stored. Pure.
 //!
 //! A log of format 1 holds commands, which only the frozen crate `format1` can replay. A cluster keeps that format
 //! until all its managers can read format 2. The first entry of format 2 is the switch.

@@ -1,4 +1,4 @@
-//! Gives the services and releases of format 1 the revisions and statuses of ADR 83.
+//! Gives the services and releases of format 1 revisions and statuses.
 //!
 //! The result restarts no container, opens no path and rolls nothing back.
 

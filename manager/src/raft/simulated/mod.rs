@@ -1,6 +1,6 @@
 //! The `raft` module compiled a second time for a simulated runtime, with a different [`runtime`], [`writer`]
 //! and [`network`]. The log, records, snapshots, messages and replicated state are the real ones. There are no real
-//! threads, clocks or sockets, so a seed determines the entire run (ADR 26).
+//! threads, clocks or sockets, so a seed determines the entire run.
 #![allow(dead_code, reason = "the code that starts and serves a real node is unused in the simulation")]
 #![allow(clippy::duplicate_mod, reason = "the simulation deliberately compiles these files a second time")]
 

@@ -1,5 +1,5 @@
 //! The store: the interface to the replicated state for other modules. Reads are cheap, consistent snapshots. The
-//! leader decides on each request, and Raft replicates the objects that have changed (ADR 137).
+//! leader decides on each request, and Raft replicates the objects that have changed.
 
 pub mod batch;
 mod check;

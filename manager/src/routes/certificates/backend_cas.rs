@@ -1,4 +1,4 @@
-//! Records in each revision the versions of `backend_ca` that verify its tasks (ADR 83).
+//! Records in each revision the versions of `backend_ca` that verify its tasks.
 
 use model::{BackendCa, Secret, Service, ServiceSpec};
 

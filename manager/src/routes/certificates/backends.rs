@@ -1,4 +1,4 @@
-//! Decides which CAs vouch for the tasks behind a route with `protocol: https` (ADR 83).
+//! Decides which CAs vouch for the tasks behind a route with `protocol: https`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Applies changes to the certificates of routes, and has the rules for them and for the CAs of backends (ADR 70).
+//! Applies changes to the certificates of routes, and has the rules for them and for the CAs of backends.
 
 pub(crate) mod backend_cas;
 pub(crate) mod backends;

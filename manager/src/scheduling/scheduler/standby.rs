@@ -1,4 +1,4 @@
-//! Decides which volumes have a standby, which node holds it, and which copy is promoted (ADR 119).
+//! Decides which volumes have a standby, which node holds it, and which copy is promoted.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;

@@ -1,4 +1,4 @@
-//! Volume affinity: schedules a task on the node that holds its data (ADRs 60 and 80).
+//! Volume affinity: schedules a task on the node that holds its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

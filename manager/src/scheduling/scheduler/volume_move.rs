@@ -1,4 +1,4 @@
-//! Decides which volumes move together, and whether a node can take them and their tasks (ADR 61).
+//! Decides which volumes move together, and whether a node can take them and their tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

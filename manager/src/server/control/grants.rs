@@ -1,4 +1,4 @@
-//! Changes and lists the grants of stacks (ADR 89).
+//! Changes and lists the grants of stacks.
 
 use std::collections::BTreeSet;
 

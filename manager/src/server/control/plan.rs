@@ -157,7 +157,7 @@ pub fn dry_run_reply(
     let DryRunResult { steps, mut services, restored, mut interrupted, warnings } =
         result.map_err(|refusal| to_status(&refusal.into()))?;
 
-    // A changed secret can affect another stack's service, and the digest of its image gives access (ADR 96).
+    // A changed secret can affect another stack's service, and the digest of its image gives access.
     if let Some(Scope(stacks)) = scope {
         let specs = state.services.values().map(|service| &service.spec);
         let foreign = specs.filter(|spec| spec.owning_stack().is_none_or(|owner| !stacks.contains(owner)));

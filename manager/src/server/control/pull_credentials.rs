@@ -1,4 +1,4 @@
-//! Adds the registry credentials of a request to its change (ADR 101).
+//! Adds the registry credentials of a request to its change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Creates, renews, lists and revokes users (ADR 64).
+//! Creates, renews, lists and revokes users.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

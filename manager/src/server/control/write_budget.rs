@@ -1,4 +1,4 @@
-//! Bounds the admins' changes that wait for Raft (ADR 76). Node states, task statuses and the leader's plans are not
+//! Bounds the admins' changes that wait for Raft. Node states, task statuses and the leader's plans are not
 //! counted, so they are never refused and wait behind a bounded amount of work.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Keeps one machine per node (ADR 82).
+//! Keeps one machine per node.
 //!
 //! A hello with a new boot ID comes from a reboot or from a clone. The leader challenges the machine that has held the
 //! node so far, which can respond only in the second case.

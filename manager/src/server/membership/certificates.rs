@@ -1,5 +1,4 @@
-//! `Membership.IssueNodeCertificate`: issues the first certificate of a new node, and renews certificates (ADR 38, ADR
-//! 45).
+//! `Membership.IssueNodeCertificate`: issues the first certificate of a new node, and renews certificates.
 
 use api::identity::is_signed_by;
 use api::swarm::{IssueNodeCertificateRequest, IssueNodeCertificateResponse};

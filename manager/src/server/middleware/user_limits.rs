@@ -1,4 +1,4 @@
-//! Limits the requests of each viewer and deployer on the leader, whichever managers they come through (ADR 92).
+//! Limits the requests of each viewer and deployer on the leader, whichever managers they come through.
 
 use futures::StreamExt;
 use http::{Request, Response};

@@ -1,5 +1,5 @@
 //! Authenticates users. A manager that is cut off from the leader may have missed a revocation, so it trusts its own
-//! state only after comparing the version with the leader's (ADR 64).
+//! state only after comparing the version with the leader's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Decides the replica counts of autoscaled services from the nodes' load reports (ADR 131).
+//! Decides the replica counts of autoscaled services from the nodes' load reports.
 //!
 //! - `sample`: what the state and the reports say about one service now
 //! - `history`: turns a service's samples into a count

@@ -1,4 +1,4 @@
-//! Changes the replica count of autoscaled services, and keeps it across deployments (ADR 131).
+//! Changes the replica count of autoscaled services, and keeps it across deployments.
 
 use model::{Scaling, ScalingChange, Service, ServiceMode, ServiceSpec};
 

@@ -1,4 +1,4 @@
-//! Binds slots to volumes as their tasks are assigned and report, and releases the volumes again (ADR 60).
+//! Binds slots to volumes as their tasks are assigned and report, and releases the volumes again.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Keeps a job with a [digest](job_label::DIGEST) from repeating the work that has succeeded (ADR 135).
+//! Keeps a job with a [digest](job_label::DIGEST) from repeating the work that has succeeded.
 //!
 //! Its completed tasks are the record. They pass to each new spec version, whichever command has made that, so a
 //! changed config or retry limit reaches only the slots that have yet to succeed.

@@ -1,4 +1,4 @@
-//! Starts and ends the maintenance of services (ADR 111).
+//! Starts and ends the maintenance of services.
 
 use model::{Maintenance, Service, ServiceId};
 

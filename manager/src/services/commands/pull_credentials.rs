@@ -1,4 +1,4 @@
-//! Stores the registry credentials of services, and deletes those that no revision needs (ADR 101).
+//! Stores the registry credentials of services, and deletes those that no revision needs.
 
 use model::confinement::CONFINED_LABEL;
 use model::{Service, ServiceId, ServiceSpec};

@@ -1,4 +1,4 @@
-//! Keeps the anonymous volumes of a stack's replicas for the stack, when their service is removed (ADR 80).
+//! Keeps the anonymous volumes of a stack's replicas for the stack, when their service is removed.
 //!
 //! Nodes keep such volumes under the service's ID, so a service that returns gets its former ID. Only the managers'
 //! own record ties it to a node: a worker could otherwise attract any service by claiming to have its volume.

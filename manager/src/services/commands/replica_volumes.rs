@@ -1,4 +1,4 @@
-//! Refuses several replicas on one writable volume, unless the spec says whether they share a copy (ADR 80).
+//! Refuses several replicas on one writable volume, unless the spec says whether they share a copy.
 //!
 //! Compose gives replicas the same files, and Swarm gives each node its own. A directory of uploads needs the first,
 //! and the members of a database need the second.

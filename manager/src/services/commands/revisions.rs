@@ -1,4 +1,4 @@
-//! Moves a service from one revision to the next (ADR 83).
+//! Moves a service from one revision to the next.
 
 use std::collections::BTreeSet;
 

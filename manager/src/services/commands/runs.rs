@@ -1,4 +1,4 @@
-//! Maintains the list of runs of a scheduled job (ADR 72).
+//! Maintains the list of runs of a scheduled job.
 
 use model::{JobRun, JobRuns, OccurrenceCount, OverlapPolicy, Period, RunState, RunStatus, Service, Task, Timestamp};
 

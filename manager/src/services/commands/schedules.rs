@@ -1,4 +1,4 @@
-//! Commands on the schedules and runs of jobs (ADR 72).
+//! Commands on the schedules and runs of jobs.
 //!
 //! Nothing here evaluates a cron expression, because managers of different releases have different time zone data.
 

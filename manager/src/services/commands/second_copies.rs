@@ -1,4 +1,4 @@
-//! Refuses a renamed or duplicated service that would write to storage which another one is using (ADR 80).
+//! Refuses a renamed or duplicated service that would write to storage which another one is using.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Limits on the size of specs, and on their sums and products within a stack (ADR 92). They apply to every role.
+//! Limits on the size of specs, and on their sums and products within a stack. They apply to every role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

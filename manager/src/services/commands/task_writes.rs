@@ -1,4 +1,4 @@
-//! Stores a changed task, and records on which exclusive storage a new revision may have started (ADR 83).
+//! Stores a changed task, and records on which exclusive storage a new revision may have started.
 
 use model::{ContainerStatus, Service, StorageStart, Task, TaskId, TaskState, Timestamp};
 

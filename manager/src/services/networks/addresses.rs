@@ -1,5 +1,5 @@
 //! Static IP reservations (claims) that nodes make for standalone containers. A free address goes to the first node
-//! that requests it (ADR 40).
+//! that requests it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The availability budget, which the updates, drains and volume moves of a service share (ADR 83).
+//! The availability budget, which the updates, drains and volume moves of a service share.
 
 use model::{Service, SlotKey, Task, Timestamp};
 

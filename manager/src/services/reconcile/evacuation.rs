@@ -1,4 +1,4 @@
-//! Decides which replicas leave a node that is shutting down (ADR 86). They then move as in a drain.
+//! Decides which replicas leave a node that is shutting down. They then move as in a drain.
 
 use model::{Node, NodeId, Service, Task};
 

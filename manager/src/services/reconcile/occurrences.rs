@@ -1,4 +1,4 @@
-//! Decides which occurrence of a schedule is due (ADR 72).
+//! Decides which occurrence of a schedule is due.
 
 use std::time::Duration;
 

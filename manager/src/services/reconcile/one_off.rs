@@ -1,4 +1,4 @@
-//! Reconciles the job of a one-off task: creates the task, never replaces it, and finally removes the job (ADR 110).
+//! Reconciles the job of a one-off task: creates the task, never replaces it, and finally removes the job.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
+//! Explains what an update is waiting for, and fails it at its progress deadline.
 
 use model::{ErrorText, Health, Node, Service, Task, Timestamp, UpdateState};
 

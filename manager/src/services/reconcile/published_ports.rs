@@ -1,4 +1,4 @@
-//! Fails a release whose published ports cannot answer, before its progress deadline (ADR 59).
+//! Fails a release whose published ports cannot answer, before its progress deadline.
 
 use std::time::Duration;
 

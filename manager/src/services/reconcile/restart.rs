@@ -1,4 +1,4 @@
-//! Decides whether a task is replaced, from its desired and its observed state alone (ADR 83).
+//! Decides whether a task is replaced, from its desired and its observed state alone.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Removes the services that have left their stack (ADR 83).
+//! Removes the services that have left their stack.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reconciles Swarm-style services: chooses the revision that each slot should run (ADR 83).
+//! Reconciles Swarm-style services: chooses the revision that each slot should run.
 //!
 //! [`Rollout::revision_for`] makes that choice. A paused rollout keeps healing, and never retries its target.
 

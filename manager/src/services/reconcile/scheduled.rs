@@ -1,4 +1,4 @@
-//! Reconciles scheduled jobs, in stacks and in Compose projects (ADR 72).
+//! Reconciles scheduled jobs, in stacks and in Compose projects.
 //!
 //! Only the run in progress has live tasks. The tasks of a finished run are shut down, which keeps their logs, and are
 //! removed when the run leaves the history.

@@ -1,4 +1,4 @@
-//! Gives the slot of a project's replica to a copy of its container, as Watchtower creates one (ADR 104).
+//! Gives the slot of a project's replica to a copy of its container, as Watchtower creates one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Records what the targets of a release wait for (ADR 83).
+//! Records what the targets of a release wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

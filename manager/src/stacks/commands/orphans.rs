@@ -1,4 +1,4 @@
-//! Decides what happens to orphans: the services that their stack no longer declares (ADR 83).
+//! Decides what happens to orphans: the services that their stack no longer declares.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Records the releases of a stack, and their results (ADR 83).
+//! Records the releases of a stack, and their results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

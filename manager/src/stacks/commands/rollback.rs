@@ -1,4 +1,4 @@
-//! Returns a stack to an earlier release, for a user or after a failure (ADR 83). Neither runs a job.
+//! Returns a stack to an earlier release, for a user or after a failure. Neither runs a job.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

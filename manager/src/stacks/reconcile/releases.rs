@@ -1,4 +1,4 @@
-//! Decides when a release of a stack has succeeded or failed, and rolls a failed one back as a whole (ADR 83).
+//! Decides when a release of a stack has succeeded or failed, and rolls a failed one back as a whole.
 
 use model::confinement::CONFINED_LABEL;
 use model::{

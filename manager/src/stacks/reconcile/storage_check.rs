@@ -1,4 +1,4 @@
-//! Finds the services that a failed release must keep, because it may have changed their data (ADR 83).
+//! Finds the services that a failed release must keep, because it may have changed their data.
 //!
 //! A node first looks at the storage while the new task may still run, so that a database which is upgrading its files
 //! is not stopped. If nothing has changed, the task is stopped, and the node looks again.

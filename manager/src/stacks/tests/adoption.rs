@@ -1,4 +1,4 @@
-//! Tests for copies of a project's containers (ADR 104).
+//! Tests for copies of a project's containers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The zones in which hosts use the DNS-01 challenge, and the records that the cluster has put there (ADR 113).
+//! The zones in which hosts use the DNS-01 challenge, and the records that the cluster has put there.
 
 use model::{SecretData, Timestamp};
 

@@ -1,4 +1,4 @@
-//! The TLS certificates of routes, and the orders in progress (ADR 70).
+//! The TLS certificates of routes, and the orders in progress.
 //!
 //! The keys are not secret objects, so no API lists them and no service can mount them.
 

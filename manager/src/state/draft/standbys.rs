@@ -1,4 +1,4 @@
-//! Keeps the records of standbys in step with every change of their nodes and tasks (ADR 119).
+//! Keeps the records of standbys in step with every change of their nodes and tasks.
 
 use std::sync::Arc;
 

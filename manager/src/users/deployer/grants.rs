@@ -1,4 +1,4 @@
-//! Checks the ports, addresses, routes and subnets that a deployer claims against the grants of its stack (ADR 89).
+//! Checks the ports, addresses, routes and subnets that a deployer claims against the grants of its stack.
 
 use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
 use model::grants::{Grant, RouteGrant, command};

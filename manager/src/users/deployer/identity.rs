@@ -1,4 +1,4 @@
-//! The names and addresses by which other stacks know a deployer's service (ADR 90). Aliases and hostnames need no
+//! The names and addresses by which other stacks know a deployer's service. Aliases and hostnames need no
 //! rule, because nodes resolve them only for the service's own stack.
 
 use model::confinement::CONFINED_LABEL;

@@ -1,4 +1,4 @@
-//! Divides image names among stacks, and decides where a stack may build (ADR 96).
+//! Divides image names among stacks, and decides where a stack may build.
 
 use std::collections::BTreeSet;
 

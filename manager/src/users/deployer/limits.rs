@@ -1,4 +1,4 @@
-//! Bounds how long a deployer's service makes an operator wait, and the load that quotas do not count (ADR 89).
+//! Bounds how long a deployer's service makes an operator wait, and the load that quotas do not count.
 
 use std::time::Duration;
 

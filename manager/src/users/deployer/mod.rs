@@ -1,4 +1,4 @@
-//! Decides which changes a user with the deployer role may make (ADR 65). Pure.
+//! Decides which changes a user with the deployer role may make. Pure.
 //!
 //! A request is checked twice. The first check covers the objects that it names and declares. The second applies it to
 //! a copy of the state and covers every object that changed, which includes rollbacks and effects on other services.

@@ -1,4 +1,4 @@
-//! Measures what a stack uses, and checks a deployer's change against its quota (ADR 89).
+//! Measures what a stack uses, and checks a deployer's change against its quota.
 
 use std::collections::BTreeMap;
 
@@ -223,7 +223,7 @@ fn file_bytes(spec: &impl Object, payload: usize) -> u64 {
 }
 
 /// History is charged in advance, so that an update that makes nothing larger does not increase the usage.
-/// The specs that old tasks actually retain have their own limit (ADR 92).
+/// The specs that old tasks actually retain have their own limit.
 fn service_bytes(state: &State, service: &Service) -> u64 {
     let largest = active_specs(service).map(spec_bytes).max().unwrap_or_else(|| spec_bytes(&service.spec));
 

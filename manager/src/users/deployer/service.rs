@@ -11,7 +11,7 @@ use crate::state::{BRIDGE, State};
 pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     #[rustfmt::skip]
     let ServiceSpec {
-        // Only the stack resolves these names (ADR 90).
+        // Only the stack resolves these names.
         endpoints: _,
         // The managers derive these from the routes.
         backend_cas: _,

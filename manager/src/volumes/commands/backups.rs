@@ -1,4 +1,4 @@
-//! Applies changes to backup targets and repositories (ADR 118).
+//! Applies changes to backup targets and repositories.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ fn differs<'a, T: PartialEq>(before: &'a State, after: &'a State, part: impl Fn(
     part(before) != part(after)
 }
 
-/// Records whether this entry has changed something that a rebuild needs (ADR 122).
+/// Records whether this entry has changed something that a rebuild needs.
 pub(crate) fn note_change_for_backup(draft: &mut Draft, before: &State) {
     let after = &draft.state;
     if after.backups.targets.is_empty() {

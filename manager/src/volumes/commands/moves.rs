@@ -1,4 +1,4 @@
-//! Records the steps of volume moves (ADR 61).
+//! Records the steps of volume moves.
 
 use std::collections::BTreeSet;
 

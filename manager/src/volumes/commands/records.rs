@@ -1,4 +1,4 @@
-//! Maintains the cluster's volume records as nodes report, and as users abandon and restore data (ADR 60).
+//! Maintains the cluster's volume records as nodes report, and as users abandon and restore data.
 
 use std::collections::BTreeSet;
 

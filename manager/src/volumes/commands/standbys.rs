@@ -1,4 +1,4 @@
-//! Records standbys, the reports of their standby nodes, and their part in moves (ADR 119).
+//! Records standbys, the reports of their standby nodes, and their part in moves.
 
 use std::time::Duration;
 

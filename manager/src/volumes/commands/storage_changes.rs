@@ -1,4 +1,4 @@
-//! Refuses a deployment or rollback after which a service would not find its data, unless the user allows it (ADR 80).
+//! Refuses a deployment or rollback after which a service would not find its data, unless the user allows it.
 //!
 //! Managers cannot distinguish a rename from a typo, or a current copy from a stale one. They only check that each
 //! service keeps the same storage at the same path, on the same node.

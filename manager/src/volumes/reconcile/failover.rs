@@ -1,4 +1,4 @@
-//! Decides whether a standby copy takes over from a lost source without an operator (ADR 119).
+//! Decides whether a standby copy takes over from a lost source without an operator.
 
 use std::time::Duration;
 

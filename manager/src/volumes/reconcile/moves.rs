@@ -1,4 +1,4 @@
-//! Takes volume moves from one phase to the next, and stops their tasks (ADR 61).
+//! Takes volume moves from one phase to the next, and stops their tasks.
 
 use std::collections::BTreeSet;
 
@@ -256,7 +256,7 @@ fn take_over(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     Some(next)
 }
 
-/// Activates a standby copy once nothing writes on its lost source (ADR 119).
+/// Activates a standby copy once nothing writes on its lost source.
 fn continue_promotion(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     let Some(standby) = state.standby_of_move(current) else {
         return Some(current.failed("the volume no longer has a standby".into()));

@@ -1,5 +1,4 @@
-//! Gives each group of volumes with `x-orca-standby` a copy on another node, and starts the moves that use it
-//! (ADR 119).
+//! Gives each group of volumes with `x-orca-standby` a copy on another node, and starts the moves that use it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! This node's part in standby copies (ADR 119).
+//! This node's part in standby copies.
 //!
 //! - `source`: captures the volumes for their standby node
 //! - `backoff`: spaces out captures that exceed their pause

@@ -110,7 +110,7 @@ impl ConvergenceTracker {
 
         let tasks = view.service_tasks(id);
         let is_converged = if scales_stable {
-            // A task of the target keeps its slot only if it serves, or has started on the slot's storage (ADR 83).
+            // A task of the target keeps its slot only if it serves, or has started on the slot's storage.
             let stays = |task: &&Task| {
                 task.spec_version == service.stable_version()
                     || task.status.is_serving()

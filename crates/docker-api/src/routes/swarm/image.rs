@@ -1,7 +1,7 @@
 //! Makes the image of a service available to all nodes.
 //!
 //! The managers store the registry credentials of a request. This node also pulls a private image immediately, because
-//! they may expire before a task needs them (ADR 101).
+//! they may expire before a task needs them.
 
 use api::image::{Credentials, PinMode, PullOrigin, PullRequest};
 use axum::http::HeaderMap;

@@ -1,5 +1,4 @@
-//! Projects the states of tasks and updates into Swarm's terms, so that Docker's clients draw true conclusions
-//! (ADR 100).
+//! Projects the states of tasks and updates into Swarm's terms, so that Docker's clients draw true conclusions.
 //!
 //! Docker's CLI and the Terraform provider wait in the same way. They stop if the update is completed or paused.
 //! Otherwise they take the least advanced task of each slot, and are done when as many run as there are replicas.

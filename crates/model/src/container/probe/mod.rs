@@ -1,4 +1,4 @@
-//! Startup, readiness and liveness probes (ADR 130). The defaults are those of Kubernetes.
+//! Startup, readiness and liveness probes. The defaults are those of Kubernetes.
 
 #[cfg(test)]
 mod tests;

@@ -38,7 +38,7 @@ pub enum Outage {
     Isolated,
 }
 
-/// How TLS connections pass from nodes without a host's key to nodes that have it (ADR 95).
+/// How TLS connections pass from nodes without a host's key to nodes that have it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelayConfig {

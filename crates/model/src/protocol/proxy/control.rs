@@ -1,4 +1,4 @@
-//! The control protocol between the agent and a proxy process, and the files that they share (ADR 68).
+//! The control protocol between the agent and a proxy process, and the files that they share.
 //!
 //! Each Unix socket connection carries one [`Request`] and one [`Reply`]. A message is the [`VERSION`] byte, to which
 //! any file descriptors are attached, followed by JSON until the sender shuts down its side of the connection.

@@ -27,7 +27,7 @@ pub struct RouteStats {
     pub counts: RequestCounts,
 }
 
-/// The requests that one proxy forwarded during a canary release, classified by how they ended (ADR 81).
+/// The requests that one proxy forwarded during a canary release, classified by how they ended.
 ///
 /// A failed connection or an aborted body counts as 5xx, even if a retry succeeded. An abandoned or overdue request
 /// counts as 4xx. Neither is counted if the task's node is unreachable.

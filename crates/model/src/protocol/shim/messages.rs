@@ -4,7 +4,7 @@
 //! [`Request::Exec`] and [`Request::Attach`] turn the connection into a stream. Output frames then arrive until
 //! [`Reply::ExecExit`] or [`Reply::Exit`], and `Kill`, `Resize` and `CloseStdin` apply to that stream's process.
 //!
-//! The hello may carry two file descriptors: the input and output pipes for this connection's exec (ADR 39).
+//! The hello may carry two file descriptors: the input and output pipes for this connection's exec.
 
 use std::time::Duration;
 

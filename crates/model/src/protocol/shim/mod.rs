@@ -126,7 +126,7 @@ pub struct ShimSpec {
     pub scope: Option<ContainerScope>,
 }
 
-/// The systemd scope of one run of a container (ADR 88).
+/// The systemd scope of one run of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerScope {
     /// The unit's name, including `.scope`.

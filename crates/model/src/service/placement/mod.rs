@@ -220,7 +220,7 @@ impl PartialEq for Constraint {
 }
 
 impl Constraint {
-    /// The node label with the constraints that the node meets in place of a lost one, separated by `;` (ADR 122).
+    /// The node label with the constraints that the node meets in place of a lost one, separated by `;`.
     pub const MET_LABEL: &str = "io.orca.meets";
 
     /// Returns the attribute that the constraint compares.

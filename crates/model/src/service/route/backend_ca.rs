@@ -1,4 +1,4 @@
-//! The CAs that vouch for the tasks of a revision (ADR 83).
+//! The CAs that vouch for the tasks of a revision.
 
 use std::collections::BTreeSet;
 

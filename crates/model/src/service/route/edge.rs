@@ -1,4 +1,4 @@
-//! The cluster's settings for the proxy: its ports, and the CDN or load balancer in front of it (ADR 112).
+//! The cluster's settings for the proxy: its ports, and the CDN or load balancer in front of it.
 
 use std::net::IpAddr;
 use std::time::Duration;

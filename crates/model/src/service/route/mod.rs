@@ -134,7 +134,7 @@ impl RouteTls {
 
 impl RouteSpec {
     /// The last segment of a path that matches exactly. Such a route is named like a child of the prefix route, so no
-    /// rule that compares names takes it to cover another path (ADR 111).
+    /// rule that compares names takes it to cover another path.
     pub const EXACT_SUFFIX: &'static str = "/=";
 
     /// Returns the path as it appears in requests, without [`EXACT_SUFFIX`](Self::EXACT_SUFFIX).
@@ -266,7 +266,7 @@ impl ServiceSpec {
         self.routes.iter().find_map(RouteSpec::auth_check)
     }
 
-    /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes (ADR 59). A
+    /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes. A
     /// container of a Compose project has none, because no earlier revision serves in its place.
     ///
     /// As in Kubernetes, a readiness probe alone decides for the targets of endpoints. It cannot test a `backend_ca`.

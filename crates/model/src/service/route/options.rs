@@ -1,4 +1,4 @@
-//! The optional steps that the proxy adds to a route's requests and responses (ADR 111).
+//! The optional steps that the proxy adds to a route's requests and responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -43,12 +43,12 @@ pub struct RouteState {
     /// Set for a new service, and during an update or a rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_checks: Option<TlsChecks>,
-    /// The revision whose tasks must listen on a published port, because it has yet to succeed (ADR 59).
+    /// The revision whose tasks must listen on a published port, because it has yet to succeed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port_test: Option<u64>,
 }
 
-/// The TLS handshakes that each task of a new target or a new service must complete before it serves (ADR 59).
+/// The TLS handshakes that each task of a new target or a new service must complete before it serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TlsChecks {

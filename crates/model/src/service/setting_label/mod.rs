@@ -1,4 +1,4 @@
-//! The service labels that hold Orca's own settings, for clients that know only Docker's format (ADR 100).
+//! The service labels that hold Orca's own settings, for clients that know only Docker's format.
 //!
 //! Front ends copy the labels' settings into the spec, so the managers check them like any other setting.
 

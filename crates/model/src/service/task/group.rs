@@ -1,4 +1,4 @@
-//! Task groups: the init steps and sidecars that run with a task's main container (ADR 129).
+//! Task groups: the init steps and sidecars that run with a task's main container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How the tasks of a service may be replaced: in which order, and how many may be unavailable (ADR 83).
+//! How the tasks of a service may be replaced: in which order, and how many may be unavailable.
 
 use crate::{
     AttachmentSpec, Mount, MountSource, NetworkMode, PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder,
@@ -14,7 +14,7 @@ impl ServiceSpec {
             || self.network.attachments().iter().any(is_static)
     }
 
-    /// Returns the order of updates and rollbacks that specify none (ADR 109).
+    /// Returns the order of updates and rollbacks that specify none.
     pub fn default_order(&self) -> UpdateOrder {
         if self.routes.is_empty() { UpdateOrder::StopFirst } else { self.order_for_routes() }
     }

@@ -1,4 +1,4 @@
-//! The volumes in which a service keeps data, and which of them allow only one writer (ADR 80).
+//! The volumes in which a service keeps data, and which of them allow only one writer.
 
 mod coverage;
 mod policies;

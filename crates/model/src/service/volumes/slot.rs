@@ -1,4 +1,4 @@
-//! The volumes that tie a slot of a service to a node (ADR 60).
+//! The volumes that tie a slot of a service to a node.
 
 use crate::{
     ClusterVolume, Mount, MountSource, Node, SINGLE_COPY_LABEL, Service, ServiceSpec, Task, TemplateContext,

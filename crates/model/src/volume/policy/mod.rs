@@ -118,7 +118,7 @@ pub enum Failover {
     /// An operator, with `orca volume promote`.
     #[default]
     Manual,
-    /// The leader, once the lease of the lost node has expired (ADR 25).
+    /// The leader, once the lease of the lost node has expired.
     Auto,
 }
 

@@ -1,4 +1,4 @@
-//! Creates and removes the TXT records of DNS-01 challenges (ADR 113). Errors are messages for the user.
+//! Creates and removes the TXT records of DNS-01 challenges. Errors are messages for the user.
 //!
 //! - `query`: exchanges messages with chosen servers, without a cache
 //! - `update`: dynamic updates with TSIG

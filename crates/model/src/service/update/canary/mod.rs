@@ -1,4 +1,4 @@
-//! Canary releases, in which a new version runs alongside the stable one before it replaces it (ADR 71).
+//! Canary releases, in which a new version runs alongside the stable one before it replaces it.
 
 mod config;
 mod status;
