@@ -11,7 +11,7 @@ use api::convert::encoding::{
     Time, messages,
 };
 use api::types;
-use model::{Assignments, AssignmentsDiff, LocalNetwork, Task, TaskGroup};
+use model::{Assignments, AssignmentsDiff, LocalNetwork, Task, TaskGroup, Timestamp};
 use prost::Message as _;
 use volume::{VolumeOwner, VolumeRecord};
 
@@ -159,18 +159,6 @@ messages! {
     Round => wire::Round as "round" { number, passed: Count }
 
     Exit => wire::Exit as "exit" { code, oom_killed, started_at: Time, finished_at: Time }
-
-    VolumeRecord => wire::VolumeRecord as "volume" {
-        name,
-        spec: Required,
-        created_at: Time,
-        anonymous,
-        owner: Optional<Message>;
-        format = RECORD_FORMAT,
-        encrypted_options = Vec::new(),
-    }
-
-    VolumeOwner => wire::VolumeOwner as "volume_owner" { service: Text, slot, member, target, spec_version }
 }
 
 /// A set of ports. Numbers that are not ports are skipped.
@@ -263,8 +251,41 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
     Ok(wire.try_into()?)
 }
 
+/// Encodes a volume. `messages!` cannot, because both types belong to other crates.
 pub fn volume(record: &VolumeRecord, encrypted_options: Vec<u8>) -> Vec<u8> {
-    wire::VolumeRecord { encrypted_options, ..record.clone().into() }.encode_to_vec()
+    let VolumeRecord { name, spec, created_at, anonymous, owner } = record.clone();
+    let owner = owner.map(|VolumeOwner { service, slot, member, target, spec_version }| wire::VolumeOwner {
+        service: service.to_string(),
+        slot,
+        member,
+        target,
+        spec_version,
+    });
+
+    let spec = Some(spec.into());
+    let created_at = created_at.0;
+    wire::VolumeRecord { format: RECORD_FORMAT, name, spec, created_at, anonymous, encrypted_options, owner }
+        .encode_to_vec()
+}
+
+pub fn read_volume(wire: wire::VolumeRecord) -> DecodeResult<VolumeRecord> {
+    let read_owner = |wire::VolumeOwner { service, slot, member, target, spec_version }| {
+        Text::decode("volume_owner.service", service).map(|service| VolumeOwner {
+            service,
+            slot,
+            member,
+            target,
+            spec_version,
+        })
+    };
+
+    Ok(VolumeRecord {
+        name: wire.name,
+        spec: Required::decode("volume.spec", wire.spec)?,
+        created_at: Timestamp(wire.created_at),
+        anonymous: wire.anonymous,
+        owner: wire.owner.map(read_owner).transpose()?,
+    })
 }
 
 pub fn local_network(network: &LocalNetwork) -> Vec<u8> {

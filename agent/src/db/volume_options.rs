@@ -52,7 +52,7 @@ impl VolumeCodec {
     /// Reads the row of a volume.
     pub fn decode(&self, mut row: api::agent::VolumeRecord) -> std::result::Result<VolumeRecord, DecodeError> {
         let encrypted = std::mem::take(&mut row.encrypted_options);
-        let mut record = VolumeRecord::try_from(row)?;
+        let mut record = codec::read_volume(row)?;
         if encrypted.is_empty() {
             return Ok(record);
         }

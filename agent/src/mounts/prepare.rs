@@ -12,7 +12,7 @@ use model::{Assignments, FileTarget, Propagation, SecretData, TemplateContext};
 use rustix::fs::Mode;
 use template::Budget;
 
-use super::context::{MountContext, bind};
+use super::context::{MountContext, bind, relabel_shared};
 use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, unpack_directory, write_payload};
 use super::{fs_group, relabel, scratch, spec_mounts, templated, user_database};

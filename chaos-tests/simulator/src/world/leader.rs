@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use manager::assignment::{AssignmentTracker, Changes};
 use manager::nodes::assignment::{AffectedNodes, DrainBarrier, SharedTables};
+use manager::nodes::assignment::{AssignmentTracker, Changes};
 use manager::nodes::liveness::{self, Down, Liveness};
 use manager::nodes::orphaned;
 use manager::rules::apply::apply;

@@ -1,6 +1,7 @@
 //! Reads the lifecycle rules of a bucket. Pure.
 
 use super::element;
+
 /// Returns whether a rule in the configuration `xml` removes all old versions of the files below `directory`.
 pub fn expires_old_versions(xml: &str, directory: &str) -> bool {
     let directory = format!("{directory}/");
@@ -26,10 +27,6 @@ pub fn expires_current_files(xml: &str, directory: &str) -> bool {
         // Orca's files have no tags.
         is_by_age && overlaps && element(rule, "Status") != Some("Disabled") && !rule.contains("<Tag>")
     })
-}
-
-pub fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split('<').next()
 }
 
 #[cfg(test)]

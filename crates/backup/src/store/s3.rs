@@ -14,7 +14,6 @@ use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::time::Instant;
 use url::Url;
 
-use super::lifecycle::element;
 use super::{
     Entry, MAX_FILE_BYTES, Store, blocking, check_count, check_directory, check_name, check_size, compare_existing,
     element, join, lifecycle, relative,

@@ -147,12 +147,3 @@ pub fn read_xattrs(node: &OwnedFd, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<A
         is_wanted,
     )
 }
-
-/// Returns the target of a symlink opened with `O_PATH`, or `None` if the file is not a symlink.
-pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
-    let stat: Stat = rustix::fs::fstat(node)?;
-    if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
-        return Ok(None);
-    }
-    rustix::fs::readlinkat(node, c"", Vec::new()).map(|target| Some(target.into_bytes()))
-}

@@ -12,7 +12,6 @@ use image_io::tree::node::{Node, link_target};
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use super::node::link_target;
 use crate::error::{Error, Result};
 use crate::snapshot::{c_string, components, remove_at};
 use crate::symlink;
