@@ -66,7 +66,7 @@ LEDGER = Ledger()
 
 class Standby(NamedTuple):
     source: str
-    holder: str
+    standby_node: str
     # The stated Unix time of the copy.
     time: float
     bytes: int
@@ -87,8 +87,8 @@ def standby(manager, after=0):
     copies = [row for row in rows if row[3] and unix_time(row[3]) > after]
     require(copies, f"there is no new copy: {rows}")
 
-    _, source, holder, at, size, pause, error = copies[0]
-    return Standby(source, holder, unix_time(at), int(size), int(pause.removesuffix("ms")), error)
+    _, source, standby_node, at, size, pause, error = copies[0]
+    return Standby(source, standby_node, unix_time(at), int(size), int(pause.removesuffix("ms")), error)
 
 
 def wait_for_standby(manager, after):

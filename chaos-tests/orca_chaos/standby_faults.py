@@ -56,7 +56,7 @@ def fail_over(trial, client, victim, manager):
         # The node may be lost at any step of the next transfer.
         sleep(trial.random.uniform(0, INTERVAL))
         require(load.is_running(), "pgbench has exited")
-        trial.note(f"{victim}, with a standby on {copy.holder}")
+        trial.note(f"{victim}, with a standby on {copy.standby_node}")
         victim.destroy()
 
     lost_at = time.time()

@@ -91,7 +91,7 @@ pub enum Mutant {
     WaitsForLostTarget,
     /// A move waits for a source that was lost after the verification. Only [`crate::standby`] detects this.
     WaitsForLostSource,
-    /// A holder gives its standby copy a new date without new data. Only [`crate::standby`] detects this.
+    /// A standby node gives its standby copy a new date without new data. Only [`crate::standby`] detects this.
     SkipsTransfers,
     /// A node keeps the copy that a failover has replaced. Only [`crate::standby`] detects this.
     KeepsReplacedCopy,

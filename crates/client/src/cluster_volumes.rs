@@ -91,7 +91,7 @@ impl ClusterVolumes {
 
     /// Describes the node and age of a standby copy for a table, such as `node3 (12s old)`.
     pub fn describe_standby(&self, standby: &Standby) -> String {
-        let Some(holder) = standby.holder().map(|id| self.node_name(id)) else { return "none".into() };
+        let Some(holder) = standby.standby_node().map(|id| self.node_name(id)) else { return "none".into() };
         let Some(age) = standby.age(self.now) else { return format!("{holder} (incomplete)") };
 
         let age = model::duration::format(age.as_secs().cast_signed().saturating_mul(1_000_000_000));

@@ -85,7 +85,7 @@ fn is_part_of_node_alert(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
         // An operator who reads that a node is down expects an automatic failover to happen.
         Target::Standby(it) if !it.waiting.is_empty() => !it.settings.is_automatic && is_on_lost(it.source),
         Target::Standby(it) => {
-            is_on_lost(it.source) || it.holder().is_some_and(is_on_lost) && !it.is_stale(snapshot.now)
+            is_on_lost(it.source) || it.standby_node().is_some_and(is_on_lost) && !it.is_stale(snapshot.now)
         }
         Target::Repository(it) => {
             it.owner != BackupOwner::Cluster

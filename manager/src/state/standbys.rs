@@ -58,13 +58,13 @@ impl State {
 
     /// Returns whether a member of the cluster other than `node` has a complete copy for `standby`.
     pub fn has_copy_elsewhere(&self, standby: &Standby, node: NodeId) -> bool {
-        let mut others = standby.live_copies().filter(|copy| copy.holder != node && standby.is_complete(copy));
-        others.any(|copy| self.nodes.get(&copy.holder).is_some_and(|holder| !self.has_left(holder)))
+        let mut others = standby.live_copies().filter(|copy| copy.node != node && standby.is_complete(copy));
+        others.any(|copy| self.nodes.get(&copy.node).is_some_and(|other| !self.has_left(other)))
     }
 
     /// Returns whether the source of `standby` is lost, and the copy on `node` may be all that is left of its data.
     pub fn has_last_copy(&self, standby: &Standby, node: NodeId) -> bool {
-        standby.live_copies().any(|copy| copy.holder == node && copy.report.as_of.is_set())
+        standby.live_copies().any(|copy| copy.node == node && copy.report.as_of.is_set())
             && self.available_source(standby).is_err()
             && !self.has_copy_elsewhere(standby, node)
     }

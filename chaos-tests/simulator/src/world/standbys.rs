@@ -45,7 +45,7 @@ impl World {
 
     fn schedule_transfer(&mut self, node: usize) {
         let Node { id, daemon, incarnation, .. } = &mut self.nodes[node];
-        let interval = daemon.standbys.iter().filter(|it| it.holder == *id).map(|it| it.interval).min();
+        let interval = daemon.standbys.iter().filter(|it| it.standby_node == *id).map(|it| it.interval).min();
         if let Some(interval) = interval.filter(|_| !daemon.transfer_due) {
             daemon.transfer_due = true;
             self.queue.after(interval, Event::CopyStandbys { node, incarnation: *incarnation });
@@ -56,7 +56,7 @@ impl World {
     pub(super) fn work_on_standbys(&mut self, node: usize) {
         let id = self.nodes[node].id;
         let mut reports = Vec::new();
-        for assigned in self.nodes[node].daemon.standbys.clone().into_iter().filter(|it| it.holder == id) {
+        for assigned in self.nodes[node].daemon.standbys.clone().into_iter().filter(|it| it.standby_node == id) {
             let mut report = StandbyReport::new(assigned.id);
             match assigned.mode {
                 StandbyMode::Refresh => self.transfer(node, &assigned),
@@ -81,20 +81,20 @@ impl World {
         self.schedule_transfer(node);
     }
 
-    fn transfer(&mut self, holder: usize, assigned: &StandbyAssignment) {
+    fn transfer(&mut self, standby_node: usize, assigned: &StandbyAssignment) {
         let source = &self.nodes[self.indexes[&assigned.source]];
         let is_served = source.daemon.standbys.iter().any(|it| {
             let has_data = it.volumes.iter().all(|(name, id)| source.volume_ids.get(name) == id.as_ref());
             it.id == assigned.id && it.mode == StandbyMode::Refresh && has_data
         });
-        if !is_served || source.partitioned || self.nodes[holder].partitioned {
+        if !is_served || source.partitioned || self.nodes[standby_node].partitioned {
             return;
         }
 
         let count = |name: &String| (name.clone(), source.volume_writes.get(name).copied().unwrap_or_default());
         let writes = assigned.volumes.keys().map(count).collect();
         let as_of = self.leader_wall_time();
-        let files = self.nodes[holder].standby_files.entry(assigned.id).or_default();
+        let files = self.nodes[standby_node].standby_files.entry(assigned.id).or_default();
         if !files.as_of.is_set() || self.mutant != Some(Mutant::SkipsTransfers) {
             files.writes = writes;
         }

@@ -162,7 +162,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             "Standby": standby.map(|it| cluster.describe_standby(it)).unwrap_or_default(),
             "StandbyBytes": newest.map(|it| it.bytes.to_string()).unwrap_or_default(),
             "StandbyError": error.unwrap_or_default(),
-            "StandbyNode": standby.and_then(|it| it.holder()).map(|id| cluster.node_name(id)).unwrap_or_default(),
+            "StandbyNode": standby.and_then(|it| it.standby_node()).map(|id| cluster.node_name(id)).unwrap_or_default(),
             "StandbyPause": newest.map(|it| format!("{}ms", it.pause.as_millis())).unwrap_or_default(),
             "StandbyTime": newest.map(|it| it.as_of.to_rfc3339()).unwrap_or_default(),
             "Status": status,

@@ -34,7 +34,7 @@ messages! {
     }
 
     StandbyCopy as "standby_copy" {
-        holder: Text,
+        node as holder: Text,
         report: Required,
         reported_at: Time,
         failing_since: Time,
@@ -61,7 +61,7 @@ messages! {
     StandbyAssignment as "standby_assignment" {
         id: Text,
         source: Text,
-        holder: Text,
+        standby_node as holder: Text,
         volumes: Map<Same, Claim>,
         mode: Enum,
         interval: Nanos,

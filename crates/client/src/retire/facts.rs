@@ -162,7 +162,7 @@ impl Facts {
         request: &Request,
     ) -> Result<(), Status> {
         let is_lost = |id| cluster.nodes.get(&id).is_none_or(|node| node.state == NodeState::Down);
-        let held = cluster.standbys.iter().filter(|it| it.holder() == Some(self.node.id) && is_lost(it.source));
+        let held = cluster.standbys.iter().filter(|it| it.standby_node() == Some(self.node.id) && is_lost(it.source));
         self.last_standbys = held.flat_map(|standby| standby.volumes.keys().cloned()).collect();
 
         let mounted = self.mounted_names();

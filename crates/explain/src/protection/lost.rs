@@ -40,7 +40,8 @@ pub fn describe_node(state: &ClusterState, node: &Node, now: Timestamp) -> Vec<S
         lines.push(format!("For its other volumes, run `orca why VOLUME`: {}.", list(more)));
     }
 
-    let held = BTreeSet::from_iter(state.standbys().filter(|it| it.holder() == Some(node.id)).map(Standby::names));
+    let held =
+        BTreeSet::from_iter(state.standbys().filter(|it| it.standby_node() == Some(node.id)).map(Standby::names));
     if !held.is_empty() {
         lines.push(format!("Its standby copies are no longer updated: {}.", list(held)));
     }

@@ -68,12 +68,12 @@ pub(super) fn describe_failover(standby: &Standby) -> Option<String> {
 
 fn describe_copy(snapshot: &Snapshot, standby: &Standby) -> String {
     let names = standby.names();
-    let holder = standby.holder().map(|id| snapshot.node(id).map_or_else(|| id.to_string(), Node::name));
-    match (holder, standby.newest().map(|copy| copy.report.as_of)) {
+    let node = standby.standby_node().map(|id| snapshot.node(id).map_or_else(|| id.to_string(), Node::name));
+    match (node, standby.newest().map(|copy| copy.report.as_of)) {
         (None, _) => format!("Volume {names} has no standby copy."),
-        (Some(holder), None) => format!("Volume {names} has no complete standby copy on {holder} yet."),
-        (Some(holder), Some(at)) => {
-            format!("Volume {names} has a standby copy on {holder} from {} ({}).", ago(at, snapshot.now), utc(at))
+        (Some(node), None) => format!("Volume {names} has no complete standby copy on {node} yet."),
+        (Some(node), Some(at)) => {
+            format!("Volume {names} has a standby copy on {node} from {} ({}).", ago(at, snapshot.now), utc(at))
         }
     }
 }

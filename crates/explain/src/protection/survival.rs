@@ -62,8 +62,8 @@ impl Survivor {
             Some(Self::Backup { target: target.name.clone(), at: last.at })
         });
         let standby = data.standby.filter(|_| loss != Loss::AllNodes).and_then(|standby| {
-            let copy = standby.newest().filter(|copy| !is_down(copy.holder))?;
-            Some(Self::Standby { node: snapshot.node(copy.holder)?.name(), at: copy.report.as_of })
+            let copy = standby.newest().filter(|copy| !is_down(copy.node))?;
+            Some(Self::Standby { node: snapshot.node(copy.node)?.name(), at: copy.report.as_of })
         });
         backups.chain(standby).max_by_key(Self::time).unwrap_or(Self::Nothing)
     }

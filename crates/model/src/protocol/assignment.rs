@@ -39,7 +39,7 @@ pub struct Assignments {
     pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
     /// The moves of volumes from or to this node.
     pub moves: Vec<VolumeMove>,
-    /// The standby copies of which this node is the source or the holder. Like moves, a node does not store them.
+    /// The standby copies of which this node is the source or the standby node. Like moves, a node does not store them.
     pub standbys: Vec<crate::StandbyAssignment>,
     /// The volumes that services are bound to, by name.
     pub volumes: BTreeMap<String, VolumeBinding>,

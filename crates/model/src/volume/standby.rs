@@ -9,7 +9,7 @@ use crate::{MoveId, NodeId, StandbyId, StandbyReport, TaskNeeds, Timestamp, Volu
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standby {
     pub id: StandbyId,
-    /// The number of changes so far, apart from the holders' reports.
+    /// The number of changes so far, apart from the standby nodes' reports.
     pub revision: u64,
     /// The node on which the services use the volumes.
     pub source: NodeId,
@@ -18,7 +18,7 @@ pub struct Standby {
     pub services: BTreeSet<String>,
     pub settings: StandbySettings,
     pub needs: TaskNeeds,
-    /// One copy, or more while a holder is being replaced, oldest first.
+    /// One copy, or more while a standby node is being replaced, oldest first.
     pub copies: Vec<StandbyCopy>,
     /// When the volumes got a standby, or last changed nodes.
     pub since: Timestamp,
@@ -51,17 +51,17 @@ pub struct StandbySettings {
 /// The copy of a [`Standby`] on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyCopy {
-    pub holder: NodeId,
-    /// The holder's last report, which has the ID of the copy.
+    pub node: NodeId,
+    /// The standby node's last report, which has the ID of the copy.
     pub report: StandbyReport,
     pub reported_at: Timestamp,
-    /// Since when the holder has been unsuitable or has reported errors, or [`Timestamp::NEVER`].
+    /// Since when the standby node has been unsuitable or has reported errors, or [`Timestamp::NEVER`].
     pub failing_since: Timestamp,
-    /// When the holder last came back. If it has made no copy since, the same outage may have hit the source.
+    /// When the standby node last came back. If it has made no copy since, the same outage may have hit the source.
     pub returned_at: Timestamp,
     /// Whether it had rebooted.
     pub has_rebooted: bool,
-    /// Whether the holder must delete the copy.
+    /// Whether the standby node must delete the copy.
     pub is_retired: bool,
 }
 
@@ -69,10 +69,10 @@ impl StandbyCopy {
     /// The most copies that one node holds.
     pub const MAX_PER_NODE: usize = 64;
 
-    /// Creates the record of a copy that `holder` has yet to make.
-    pub fn new(id: StandbyId, holder: NodeId) -> Self {
+    /// Creates the record of a copy that `node` has yet to make.
+    pub fn new(id: StandbyId, node: NodeId) -> Self {
         Self {
-            holder,
+            node,
             report: StandbyReport::new(id),
             reported_at: Timestamp::NEVER,
             failing_since: Timestamp::NEVER,
@@ -151,8 +151,8 @@ impl Standby {
     }
 
     /// Returns the node with the newest copy, or else the one that is making the first.
-    pub fn holder(&self) -> Option<NodeId> {
-        self.newest().or(self.live_copies().next_back()).map(|copy| copy.holder)
+    pub fn standby_node(&self) -> Option<NodeId> {
+        self.newest().or(self.live_copies().next_back()).map(|copy| copy.node)
     }
 
     /// Returns the age of the newest copy. `now` should come from a manager's clock.
@@ -165,7 +165,7 @@ impl Standby {
         self.is_wanted() && self.age(now).unwrap_or(now.since(self.since)) > self.settings.max_loss
     }
 
-    /// Returns the most important thing that is wrong, according to the managers or a holder.
+    /// Returns the most important thing that is wrong, according to the managers or a standby node.
     pub fn error(&self) -> Option<&str> {
         let reported = self.live_copies().rev().flat_map(|copy| [&copy.report.error, &copy.report.obstacle]);
         [&self.waiting, &self.problem].into_iter().chain(reported).map(String::as_str).find(|text| !text.is_empty())

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use crate::{NodeId, PortSpec, StandbyId, Timestamp, VolumeClaims};
 
-/// One standby copy of a group of volumes, as its source and its holder receive it.
+/// One standby copy of a group of volumes, as its source and its standby node receive it.
 ///
-/// The copy is not a volume: the holder does not list it among its volumes, and no container can mount it. All fields
-/// except `id` and `holder` can change. A transfer continues unless `source`, `volumes` or `mode` does, or
+/// The copy is not a volume: the standby node does not list it among its volumes, and no container can mount it. All
+/// fields except `id` and `standby_node` can change. A transfer continues unless `source`, `volumes` or `mode` does, or
 /// `replaced_at` increases.
 ///
-/// A holder deletes a complete copy only in [`StandbyMode::Discard`]. If the managers assign a copy neither here nor in
-/// a move, or the node has left the cluster, it may be the last one. The holder then [sets it aside](aside_name), or
-/// keeps it as a [`crate::SurvivingVolume`] if no manager is left to promote it.
+/// A standby node deletes a complete copy only in [`StandbyMode::Discard`]. If the managers assign a copy neither here
+/// nor in a move, or the node has left the cluster, it may be the last one. The standby node then [sets it
+/// aside](aside_name), or keeps it as a [`crate::SurvivingVolume`] if no manager is left to promote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyAssignment {
     pub id: StandbyId,
     pub source: NodeId,
-    pub holder: NodeId,
+    pub standby_node: NodeId,
     /// The volumes, which the source captures in one moment. It refuses if one is missing or has another identity. The
-    /// holder receives no identities, because it could use them to claim a newer copy.
+    /// standby node receives no identities, because it could use them to claim a newer copy.
     pub volumes: VolumeClaims,
     pub mode: StandbyMode,
     /// The time between the starts of two transfers.
@@ -30,25 +30,26 @@ pub struct StandbyAssignment {
     pub needs: TaskNeeds,
     /// [`crate::Standby::replaced_at`]. When it increases, a new transfer is due immediately.
     pub replaced_at: Timestamp,
-    /// The leader's clock when it sent this. Whenever the value changes, the holder makes a new [`LeaderClock`].
+    /// The leader's clock when it sent this. Whenever the value changes, the standby node makes a new [`LeaderClock`].
     pub leader_time: Timestamp,
 }
 
 /// What the nodes do with a standby copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StandbyMode {
-    /// The holder pulls a capture immediately and then in every interval, and retries after a failure. It replaces the
-    /// copy of all volumes atomically, once the new one is on disk. The source serves only the holder, only in this
-    /// mode, and limits how often the holder can make it pause the containers.
+    /// The standby node pulls a capture immediately and then in every interval, and retries after a failure. It
+    /// replaces the copy of all volumes atomically, once the new one is on disk. The source serves only the standby
+    /// node, only in this mode, and limits how often that node can make it pause the containers.
     Refresh,
-    /// The holder ends any transfer and keeps its copy, because the source is unavailable or the volumes are moving.
+    /// The standby node ends any transfer and keeps its copy, because the source is unavailable or the volumes are
+    /// moving.
     Keep,
-    /// The holder deletes whatever it has of the copy, and then reports [`StandbyReport::is_discarded`].
+    /// The standby node deletes whatever it has of the copy, and then reports [`StandbyReport::is_discarded`].
     Discard,
 }
 
-/// What the tasks need on the holder, as in a [`crate::VolumeMove`]. In [`StandbyMode::Refresh`] and
-/// [`StandbyMode::Keep`], the holder fetches the missing images and checks the rest, after each change and
+/// What the tasks need on the standby node, as in a [`crate::VolumeMove`]. In [`StandbyMode::Refresh`] and
+/// [`StandbyMode::Keep`], the standby node fetches the missing images and checks the rest, after each change and
 /// periodically. This never holds up a transfer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskNeeds {
@@ -58,14 +59,15 @@ pub struct TaskNeeds {
     pub host_ports: Vec<PortSpec>,
 }
 
-/// What a holder knows about an assigned copy. It has no progress, so it changes about once per transfer.
+/// What a standby node knows about an assigned copy. It has no progress, so it changes about once per transfer.
 ///
-/// A missing report changes nothing. A holder sends none until it has read the copy's state from its disk.
+/// A missing report changes nothing. A standby node sends none until it has read the copy's state from its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyReport {
     pub id: StandbyId,
     /// The complete copy has every write from before this time: the [date](LeaderClock::date) of the moment before the
-    /// holder requested the capture. It is stored with the copy. [`Timestamp::NEVER`] if there is no complete copy.
+    /// standby node requested the capture. It is stored with the copy. [`Timestamp::NEVER`] if there is no complete
+    /// copy.
     pub as_of: Timestamp,
     /// The volumes in the complete copy.
     pub volumes: BTreeSet<String>,
@@ -75,14 +77,14 @@ pub struct StandbyReport {
     pub pause: Duration,
     /// Why the last transfer failed, on either node. Empty once one has succeeded.
     pub error: String,
-    /// Why the tasks could not start on the holder: one of the [`TaskNeeds`] is not met. Otherwise empty.
+    /// Why the tasks could not start on the standby node: one of the [`TaskNeeds`] is not met. Otherwise empty.
     pub obstacle: String,
-    /// Whether the holder has completed [`StandbyMode::Discard`].
+    /// Whether the standby node has completed [`StandbyMode::Discard`].
     pub is_discarded: bool,
 }
 
 impl StandbyReport {
-    /// Creates the report of a holder that has no copy yet.
+    /// Creates the report of a standby node that has no copy yet.
     pub fn new(id: StandbyId) -> Self {
         Self {
             id,
@@ -97,12 +99,12 @@ impl StandbyReport {
     }
 }
 
-/// Converts a holder's monotonic time to the leader's wall clock. A delayed message only makes a copy look older.
+/// Converts a standby node's monotonic time to the leader's wall clock. A delayed message only makes a copy look older.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderClock {
     /// [`StandbyAssignment::leader_time`].
     pub leader_time: Timestamp,
-    /// The holder's monotonic time when it first saw that value.
+    /// The standby node's monotonic time when it first saw that value.
     pub received: Duration,
 }
 
@@ -110,14 +112,14 @@ impl LeaderClock {
     /// The difference from which a copy gets a new date. Each report brings a new clock, so it must exceed jitter.
     const TOLERANCE: Duration = Duration::from_secs(2);
 
-    /// Returns the leader's time at the holder's monotonic time `at`.
+    /// Returns the leader's time at the standby node's monotonic time `at`.
     pub fn date(self, at: Duration) -> Timestamp {
         let earlier = i64::try_from(self.received.saturating_sub(at).as_nanos()).unwrap_or(i64::MAX);
         Timestamp(self.leader_time.0.saturating_sub(earlier)).plus(at.saturating_sub(self.received))
     }
 
     /// Returns the date to report for a copy that was requested at the monotonic time `at`, and reported with `as_of`.
-    /// The holder calls it with each new clock if it still knows `at`, because a new leader's clock may differ.
+    /// The standby node calls it with each new clock if it still knows `at`, because a new leader's clock may differ.
     pub fn redate(self, at: Duration, as_of: Timestamp) -> Timestamp {
         let date = self.date(at);
         if date.since(as_of).max(as_of.since(date)) > Self::TOLERANCE { date } else { as_of }

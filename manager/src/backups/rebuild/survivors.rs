@@ -40,9 +40,9 @@ pub(super) fn keep(
     plan.note("This node's copies of these volumes are older than their backups, or later than --at", doubtful);
 
     let unused = saved.standbys.values().filter_map(|standby| {
-        let holder = saved.nodes.get(&standby.holder()?).map(Node::name)?;
+        let standby_node = saved.nodes.get(&standby.standby_node()?).map(Node::name)?;
         let is_unused = standby.volumes.keys().all(|name| !surviving.contains_key(name));
-        is_unused.then(|| format!("{} (on {holder})", standby.names()))
+        is_unused.then(|| format!("{} (on {standby_node})", standby.names()))
     });
     plan.note(
         "These volumes had standby copies. If such a node has survived, rebuild on it, because its data is newer",
@@ -59,7 +59,7 @@ fn original<'a>(saved: &State, state: &'a State, name: &'a str, volume: &Survivi
 
     let copies = Vec::from_iter(state.volumes.named(name));
     let was_held = |copy: &&ClusterVolume| {
-        saved.standby_of(name, copy.node).is_some_and(|it| it.live_copies().any(|held| held.holder == volume.node))
+        saved.standby_of(name, copy.node).is_some_and(|it| it.live_copies().any(|held| held.node == volume.node))
     };
 
     let own = copies.iter().copied().find(|copy| copy.node == volume.node);

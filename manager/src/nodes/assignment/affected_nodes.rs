@@ -189,7 +189,7 @@ impl AffectedNodes {
     }
 
     fn add_standby(&mut self, standby: &model::Standby) {
-        self.direct.extend(standby.copies.iter().map(|copy| copy.holder).chain([standby.source]));
+        self.direct.extend(standby.copies.iter().map(|copy| copy.node).chain([standby.source]));
         self.changes.standbys = true;
     }
 

@@ -82,25 +82,29 @@ pub fn tasks<'a>(state: &'a State, standby: &Standby) -> Vec<&'a Task> {
 pub fn needs(state: &State, standby: &Standby) -> TaskNeeds {
     let services = services(state, standby);
     let tasks = tasks(state, standby);
-    let holder = standby.live_copies().next_back().and_then(|copy| state.nodes.get(&copy.holder));
+    let standby_node = standby.live_copies().next_back().and_then(|copy| state.nodes.get(&copy.node));
 
     TaskNeeds {
         images: services.iter().flat_map(|it| it.stable_spec().images()).map(String::from).collect(),
         confined_stacks: services.iter().filter_map(|it| it.confined_to()).map(String::from).collect(),
-        bind_sources: tasks.iter().filter_map(|task| Some(bind_sources(state, task, holder?))).flatten().collect(),
+        bind_sources: tasks
+            .iter()
+            .filter_map(|task| Some(bind_sources(state, task, standby_node?)))
+            .flatten()
+            .collect(),
         host_ports: tasks.iter().flat_map(|task| host_ports(state, task)).collect(),
     }
 }
 
-/// Checks that all tasks of `standby` could run on `holder`.
+/// Checks that all tasks of `standby` could run on `standby_node`.
 ///
 /// # Errors
 /// Returns the reason why they could not.
-pub fn check_standby_node(state: &State, standby: &Standby, holder: &Node) -> Result<(), String> {
-    check_target(state, &standby.volumes, &source(state, standby), holder)?;
+pub fn check_standby_node(state: &State, standby: &Standby, standby_node: &Node) -> Result<(), String> {
+    check_target(state, &standby.volumes, &source(state, standby), standby_node)?;
 
     // A service may have no task at the moment, and its data must still stay on the nodes that it allows.
-    let excluded = services(state, standby).into_iter().find(|service| !service.may_run_on(holder));
+    let excluded = services(state, standby).into_iter().find(|service| !service.may_run_on(standby_node));
     excluded.map_or(Ok(()), |service| Err(format!("service {} may not run there", service.spec.name)))
 }
 
@@ -111,11 +115,11 @@ pub fn check_standby_node(state: &State, standby: &Standby, holder: &Node) -> Re
 pub fn choose_standby_node(state: &State, standby: &Standby) -> Result<NodeId, String> {
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for copy in state.standbys.values().flat_map(|it| &it.copies) {
-        *counts.entry(copy.holder).or_default() += 1;
+        *counts.entry(copy.node).or_default() += 1;
     }
     let count = |node: NodeId| counts.get(&node).copied().unwrap_or_default();
 
-    let is_other = |node: &&Node| node.id != standby.source && standby.copies.iter().all(|it| it.holder != node.id);
+    let is_other = |node: &&Node| node.id != standby.source && standby.copies.iter().all(|it| it.node != node.id);
     let mut candidates = Vec::from_iter(state.nodes.values().filter(is_other));
 
     // Anti-affinity only ranks, because it must prevent neither a copy nor a failover.
@@ -159,17 +163,17 @@ pub fn promotable<'a>(state: &State, standby: &'a Standby) -> Result<&'a Standby
 
     let mut reasons = Vec::new();
     for copy in copies {
-        let Some(holder) = state.nodes.get(&copy.holder) else { continue };
-        if state.has_left(holder) {
-            reasons.push(format!("the standby node {} has left the cluster with its copy", holder.name()));
+        let Some(standby_node) = state.nodes.get(&copy.node) else { continue };
+        if state.has_left(standby_node) {
+            reasons.push(format!("the standby node {} has left the cluster with its copy", standby_node.name()));
             continue;
         }
 
         let missing = standby.volumes.keys().find(|name| !copy.report.volumes.contains(*name));
-        reasons.push(match (missing, check_standby_node(&without, standby, holder)) {
+        reasons.push(match (missing, check_standby_node(&without, standby, standby_node)) {
             (None, Ok(())) => return Ok(copy),
-            (None, Err(reason)) => format!("the standby node {} is not suitable: {reason}", holder.name()),
-            (Some(name), _) => format!("the standby copy on {} lacks the new volume {name}", holder.name()),
+            (None, Err(reason)) => format!("the standby node {} is not suitable: {reason}", standby_node.name()),
+            (Some(name), _) => format!("the standby copy on {} lacks the new volume {name}", standby_node.name()),
         });
     }
     Err(if reasons.is_empty() { "there is no complete standby copy".into() } else { reasons.join("; ") })
@@ -187,7 +191,7 @@ pub fn promotion(standby: &Standby, id: MoveId, target: NodeId, promotion: Stand
         confined_stacks,
         bind_sources,
         host_ports,
-        standby: standby.live_copies().find(|copy| copy.holder == target).map(|copy| copy.report.id),
+        standby: standby.live_copies().find(|copy| copy.node == target).map(|copy| copy.report.id),
         promotion: Some(promotion),
         phase: MovePhase::Stopping,
         step: 0,

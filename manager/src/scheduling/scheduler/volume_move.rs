@@ -13,7 +13,7 @@ use super::filter::rejection_reason;
 use super::node_info::AvailableResources;
 use crate::state::State;
 
-/// Builds a move of the volume `name` away from `source`. Without a `target`, it chooses the holder of the standby
+/// Builds a move of the volume `name` away from `source`. Without a `target`, it chooses the node of the standby
 /// copy, or else the suitable node with the fewest tasks, and avoids nodes with conditions.
 ///
 /// # Errors
@@ -55,7 +55,7 @@ pub fn prepare(
     }
 
     let standby = volumes.keys().find_map(|name| state.standby_of(name, source.id));
-    let copy_on = |node: NodeId| standby?.live_copies().find(|it| it.holder == node && it.report.as_of.is_set());
+    let copy_on = |node: NodeId| standby?.live_copies().find(|it| it.node == node && it.report.as_of.is_set());
 
     let neighbours = Vec::from_iter(tasks(state, &volumes, source).map(|task| (task, Neighbours::of(state, task))));
     let is_wanted = |node: &&Node| node.id != source.id && target.is_none_or(|target| target == node.id);

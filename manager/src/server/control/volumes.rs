@@ -109,9 +109,9 @@ pub fn requested_promotion(
     let copy = promotable(state, standby).map_err(refused)?;
     let id = MoveId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
     let new = if is_lost {
-        promotion(standby, id, copy.holder, StandbyPromotion { is_automatic: false, is_source_off })
+        promotion(standby, id, copy.node, StandbyPromotion { is_automatic: false, is_source_off })
     } else {
-        prepare(state, id, &name, source, Some(copy.holder)).map_err(refused)?
+        prepare(state, id, &name, source, Some(copy.node)).map_err(refused)?
     };
 
     let mut loss = describe_loss(state, standby, copy.report.as_of).unwrap_or_default();
@@ -123,7 +123,7 @@ pub fn requested_promotion(
         loss += ". The copy still has the files from before a restore or an import";
     }
     if is_lost {
-        loss.extend(other_volumes(state, standby, copy.holder));
+        loss.extend(other_volumes(state, standby, copy.node));
     }
 
     let is_unfenced = state.is_unfenced(standby);
@@ -149,7 +149,7 @@ fn confirmation(state: &State, standby: &Standby) -> String {
 }
 
 /// Describes the volumes that share a replica with those of `standby`, and are no longer on its source.
-fn other_volumes(state: &State, standby: &Standby, holder: model::NodeId) -> std::collections::BTreeSet<String> {
+fn other_volumes(state: &State, standby: &Standby, standby_node: model::NodeId) -> std::collections::BTreeSet<String> {
     let promoted = standby.volumes.keys().filter_map(|name| state.volumes.get(name, standby.source));
     let of_user = promoted.flat_map(|it| &it.users).flat_map(|user| {
         state.volumes.of_service(&user.service).filter(move |it| it.node != standby.source && it.users.contains(user))
@@ -158,7 +158,7 @@ fn other_volumes(state: &State, standby: &Standby, holder: model::NodeId) -> std
     let describe = |other: &model::ClusterVolume| {
         let name = &other.name;
         let text = format!(". Its service also uses volume {name}, whose files are from another moment");
-        match state.nodes.get(&holder).filter(|_| other.node != holder) {
+        match state.nodes.get(&standby_node).filter(|_| other.node != standby_node) {
             Some(node) => format!("{text}, and starts only after `orca volume move --to {} {name}`", node.name()),
             None => text,
         }

@@ -270,7 +270,7 @@ impl Inbound<'_> {
 
 /// Returns the reports that say something new about a copy that `node` holds.
 fn unrecorded(state: &State, node: NodeId, reports: &[StandbyReport]) -> Vec<StandbyReport> {
-    let held = state.standbys.values().flat_map(|standby| &standby.copies).filter(|copy| copy.holder == node);
+    let held = state.standbys.values().flat_map(|standby| &standby.copies).filter(|copy| copy.node == node);
     held.filter_map(|copy| reports.iter().find(|it| it.id == copy.report.id && **it != copy.report)).cloned().collect()
 }
 

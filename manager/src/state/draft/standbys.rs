@@ -43,8 +43,8 @@ pub(super) fn observe_standby_node(draft: &mut Draft, node: &Node) {
         return;
     }
 
-    for mut standby in standbys_where(&draft.state, |it| it.copies.iter().any(|copy| copy.holder == node.id)) {
-        for copy in standby.copies.iter_mut().filter(|copy| copy.holder == node.id) {
+    for mut standby in standbys_where(&draft.state, |it| it.copies.iter().any(|copy| copy.node == node.id)) {
+        for copy in standby.copies.iter_mut().filter(|copy| copy.node == node.id) {
             copy.has_rebooted = has_rebooted || copy.has_rebooted && copy.returned_at > copy.report.as_of;
             copy.returned_at = draft.now;
         }

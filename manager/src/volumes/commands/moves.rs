@@ -13,20 +13,20 @@ const HISTORY: usize = 32;
 
 /// Returns the node and the identity that a move after the restored backup has given `volume`.
 ///
-/// The recorded holder must name that node, directly or through later holders, so no other node can claim the volume.
-/// A description from the backup proves nothing, because its node may have used the copy since.
+/// The node in the volume's record must name that node, directly or through later handovers, so no other node can claim
+/// the volume. A description from the backup proves nothing, because its node may have used the copy since.
 fn handed_to(state: &State, volume: &ClusterVolume) -> Option<(NodeId, VolumeId)> {
     let reported = |id: &NodeId| {
         state.nodes.get(id).filter(|node| !state.has_left(node) && !state.restore.unreported.contains(&node.id))
     };
 
-    let mut holder = reported(&volume.node)?;
+    let mut current = reported(&volume.node)?;
     let mut seen = BTreeSet::new();
-    while seen.insert(holder.id) {
-        if let Some(&id) = holder.description.volume_ids.get(&volume.name) {
-            return state.volumes.has_newer_copy(holder, volume).then_some((holder.id, id));
+    while seen.insert(current.id) {
+        if let Some(&id) = current.description.volume_ids.get(&volume.name) {
+            return state.volumes.has_newer_copy(current, volume).then_some((current.id, id));
         }
-        holder = reported(holder.description.handovers.get(&volume.name)?)?;
+        current = reported(current.description.handovers.get(&volume.name)?)?;
     }
     None
 }

@@ -43,7 +43,7 @@ pub(crate) fn put_standby(draft: &mut Draft, next: &Standby) -> Result<(), Apply
 
 /// Stores a report, unless it is about the copy of another node.
 pub(crate) fn report_standby(draft: &mut Draft, node: NodeId, report: &StandbyReport) {
-    let is_own = |copy: &StandbyCopy| copy.holder == node && copy.report.id == report.id;
+    let is_own = |copy: &StandbyCopy| copy.node == node && copy.report.id == report.id;
     let Some(mut standby) = standbys_where(&draft.state, |it| it.copies.iter().any(is_own)).pop() else { return };
 
     // Activation uses up the copy, whose date is still needed for the record of the failover.
@@ -113,7 +113,7 @@ fn give_up_unleased_tasks(draft: &mut Draft, standby: &Standby) {
 
 /// Makes the target of a move the new source.
 fn follow_move(draft: &mut Draft, mut standby: Standby, moved: &VolumeMove) {
-    let used = standby.copies.iter().find(|copy| copy.holder == moved.target);
+    let used = standby.copies.iter().find(|copy| copy.node == moved.target);
     if let Some(promotion) = moved.promotion {
         standby.last_failover = Some(FailoverRecord {
             id: moved.id,
@@ -127,7 +127,7 @@ fn follow_move(draft: &mut Draft, mut standby: Standby, moved: &VolumeMove) {
         });
     }
 
-    standby.copies.iter_mut().for_each(|copy| copy.is_retired |= copy.holder == moved.target);
+    standby.copies.iter_mut().for_each(|copy| copy.is_retired |= copy.node == moved.target);
     standby.volumes.iter_mut().for_each(|(name, id)| *id = moved.volumes.get(name).copied().flatten());
     store_standby(
         draft,
@@ -156,7 +156,7 @@ fn undo_promotion(draft: &mut Draft, mut standby: Standby, failed: &VolumeMove) 
         rebind(draft, name, failed.target, failed.source, *id);
     }
 
-    for copy in standby.copies.iter_mut().filter(|copy| copy.holder == failed.target) {
+    for copy in standby.copies.iter_mut().filter(|copy| copy.node == failed.target) {
         if failed.promotion.is_some_and(|it| it.is_automatic) {
             // The standby node may have a damaged copy, which an operator can still promote.
             copy.report.obstacle = format!("the automatic failover was refused: {}", failed.error);

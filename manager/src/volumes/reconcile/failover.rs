@@ -13,7 +13,7 @@ const OUTAGE_GRACE: Duration = Duration::from_secs(600);
 /// How long a source may take to return after a standby node that was cut off at the same time.
 const RECONNECT_GRACE: Duration = Duration::from_secs(15);
 
-/// Returns the holder whose copy is to be promoted now. Returns `None` while leases expire, or no task needs the data.
+/// Returns the standby node to promote now. Returns `None` while leases expire, or no task needs the data.
 ///
 /// # Errors
 /// Returns why there is no failover, and what an operator can do.
@@ -30,7 +30,7 @@ pub(super) fn decide(
     }
 
     let has_lease = state.source_tasks(standby).any(|task| task.fencing_token.is_some());
-    Ok((!has_lease && !tasks(state, standby).is_empty()).then_some(copy.holder))
+    Ok((!has_lease && !tasks(state, standby).is_empty()).then_some(copy.node))
 }
 
 fn objection(

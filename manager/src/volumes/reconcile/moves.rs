@@ -223,7 +223,8 @@ fn clean_target(returning: &VolumeMove, ids: &mut IdSource) -> VolumeMove {
     }
 }
 
-/// Returns whether volumes with a standby must stop waiting for their target, which is down or was replaced as holder.
+/// Returns whether volumes with a standby must stop waiting for their target, which is down or no longer the standby
+/// node.
 fn has_lost_target(state: &State, current: &VolumeMove) -> bool {
     let Some(standby) = state.standby_of_move(current) else { return false };
     let is_replaced = current.standby.is_some_and(|id| standby.live_copies().all(|copy| copy.report.id != id));

@@ -103,7 +103,7 @@ impl Round<'_> {
         let state = &self.state;
         // The last copy stays on record after its standby node has left, so that `node rm` can refuse that node.
         let is_kept = |node: &Node| !state.has_left(node) || state.has_last_copy(standby, node.id);
-        let kept = standby.copies.iter().filter(|copy| state.nodes.get(&copy.holder).is_some_and(is_kept));
+        let kept = standby.copies.iter().filter(|copy| state.nodes.get(&copy.node).is_some_and(is_kept));
         standby.copies = kept.cloned().collect();
         standby.copies.retain(|copy| !(copy.is_retired && copy.report.is_discarded));
 
@@ -127,7 +127,7 @@ impl Round<'_> {
 
         let Some(phase) = moving.map(|it| it.phase) else { return self.maintain(standby) };
         if phase == MovePhase::Copying {
-            standby.problem = self.replace_holders(standby).unwrap_or_default();
+            standby.problem = self.replace_standby_nodes(standby).unwrap_or_default();
         }
         None
     }
@@ -148,8 +148,8 @@ impl Round<'_> {
             Err(reason) => format!("node {} {loss}, and {reason}", self.state.source_name(standby)),
         };
 
-        let holder = decision.ok().flatten()?;
-        Some(placement::promotion(standby, MoveId::from_random(self.ids.next_id()), holder, AUTOMATIC))
+        let standby_node = decision.ok().flatten()?;
+        Some(placement::promotion(standby, MoveId::from_random(self.ids.next_id()), standby_node, AUTOMATIC))
     }
 
     /// Follows the services' specs while the source is available. Only then may a copy be deleted.
@@ -164,7 +164,7 @@ impl Round<'_> {
         standby.services = group.services;
         standby.settings = group.settings;
 
-        let problem = self.replace_holders(standby).or_else(|| missing_lease(&self.state, standby));
+        let problem = self.replace_standby_nodes(standby).or_else(|| missing_lease(&self.state, standby));
         standby.problem = problem.unwrap_or_default();
         standby.needs = placement::needs(&self.state, standby);
 
@@ -175,32 +175,32 @@ impl Round<'_> {
         leaving.or_else(|| self.rename_outdated_copy(standby))
     }
 
-    /// Adds a holder if none works, and retires the others once one does. Returns what is wrong, if anything.
-    fn replace_holders(&mut self, standby: &mut Standby) -> Option<String> {
+    /// Adds a standby node if none works, and retires the others once one does. Returns what is wrong, if anything.
+    fn replace_standby_nodes(&mut self, standby: &mut Standby) -> Option<String> {
         let before = standby.clone();
         let latest = before.live_copies().map(|copy| copy.report.as_of).max().filter(|at| at.is_set());
         let mut problems = Vec::new();
         let mut needs_node = true;
 
         for copy in standby.copies.iter_mut().filter(|copy| !copy.is_retired) {
-            let Some(holder) = self.state.nodes.get(&copy.holder) else { continue };
-            let unsuitable = standby_node_problem(&self.state, &before, holder);
-            let is_overdue = is_overdue(copy, holder, unsuitable.is_some(), self.now, &mut self.timers);
+            let Some(standby_node) = self.state.nodes.get(&copy.node) else { continue };
+            let unsuitable = standby_node_problem(&self.state, &before, standby_node);
+            let is_overdue = is_overdue(copy, standby_node, unsuitable.is_some(), self.now, &mut self.timers);
 
             needs_node &= is_overdue;
             copy.is_retired = is_overdue && unsuitable.is_some() && Some(copy.report.as_of) != latest;
             problems.extend(
-                unsuitable.map(|reason| format!("the standby node {} is not suitable: {reason}", holder.name())),
+                unsuitable.map(|reason| format!("the standby node {} is not suitable: {reason}", standby_node.name())),
             );
         }
 
-        if let Some(working) = standby.newest().filter(|copy| !copy.failing_since.is_set()).map(|copy| copy.holder) {
-            standby.copies.iter_mut().for_each(|copy| copy.is_retired |= copy.holder != working);
+        if let Some(working) = standby.newest().filter(|copy| !copy.failing_since.is_set()).map(|copy| copy.node) {
+            standby.copies.iter_mut().for_each(|copy| copy.is_retired |= copy.node != working);
         } else if needs_node && standby.live_copies().count() < MAX_COPIES {
             match placement::choose_standby_node(&self.state, standby) {
-                Ok(holder) => standby.copies.push(StandbyCopy::new(StandbyId::from_random(self.ids.next_id()), holder)),
+                Ok(node) => standby.copies.push(StandbyCopy::new(StandbyId::from_random(self.ids.next_id()), node)),
                 // The standby node's own error says more.
-                Err(_) if problems.is_empty() && standby.holder().is_some() => {}
+                Err(_) if problems.is_empty() && standby.standby_node().is_some() => {}
                 Err(reason) => problems.push(format!("cannot place a standby copy: {reason}")),
             }
         }
@@ -247,17 +247,17 @@ impl Round<'_> {
     }
 }
 
-/// Returns why `holder` is unsuitable. A move's target does not refresh its copy, so the move must make progress.
-fn standby_node_problem(state: &State, standby: &Standby, holder: &Node) -> Option<String> {
-    let Some(moving) = state.move_of_standby(standby).filter(|it| it.target == holder.id) else {
-        return placement::check_standby_node(state, standby, holder).err();
+/// Returns why `standby_node` is unsuitable. A move's target does not refresh its copy, so the move must make progress.
+fn standby_node_problem(state: &State, standby: &Standby, standby_node: &Node) -> Option<String> {
+    let Some(moving) = state.move_of_standby(standby).filter(|it| it.target == standby_node.id) else {
+        return placement::check_standby_node(state, standby, standby_node).err();
     };
-    let is_retrying = moving.report_of(holder).is_some_and(|it| it.outcome == MoveOutcome::Retrying);
+    let is_retrying = moving.report_of(standby_node).is_some_and(|it| it.outcome == MoveOutcome::Retrying);
     is_retrying.then(|| "the move to it was interrupted".into())
 }
 
 /// Updates since when a copy has been failing, and returns whether another node should take over.
-fn is_overdue(copy: &mut StandbyCopy, holder: &Node, is_unsuitable: bool, now: Timestamp, timers: &mut Plan) -> bool {
+fn is_overdue(copy: &mut StandbyCopy, node: &Node, is_unsuitable: bool, now: Timestamp, timers: &mut Plan) -> bool {
     if !is_unsuitable && copy.report.error.is_empty() && copy.report.obstacle.is_empty() {
         copy.failing_since = Timestamp::NEVER;
         return false;
@@ -267,7 +267,7 @@ fn is_overdue(copy: &mut StandbyCopy, holder: &Node, is_unsuitable: bool, now: T
         copy.failing_since = now;
     }
     let grace = if is_unsuitable { UNSUITABLE_GRACE } else { ERROR_GRACE };
-    holder.spec.availability == Availability::Drain || timers.has_elapsed(copy.failing_since, grace, now)
+    node.spec.availability == Availability::Drain || timers.has_elapsed(copy.failing_since, grace, now)
 }
 
 /// Follows the records of the volumes to another node, and drops the volumes whose data was given up.

@@ -34,8 +34,8 @@ fn standby(world: &TestCluster) -> &Standby {
     world.state.standbys.values().next().unwrap()
 }
 
-fn holders(world: &TestCluster) -> Vec<NodeId> {
-    standby(world).live_copies().map(|copy| copy.holder).collect()
+fn standby_nodes(world: &TestCluster) -> Vec<NodeId> {
+    standby(world).live_copies().map(|copy| copy.node).collect()
 }
 
 fn modes(world: &TestCluster, number: u128) -> Vec<StandbyMode> {
@@ -96,7 +96,7 @@ fn whole_group_fails_over_and_gets_a_new_standby() {
     assert_eq!(["db", "archiver"].map(|key| nodes(&world, key)).concat(), [Some(node(2)); 2]);
     assert!(standby(&world).volumes["data"].unwrap().supersedes(old));
     assert_eq!(standby(&world).last_failover.as_ref().unwrap().from, "n1");
-    assert_eq!(holders(&world), [node(3)]);
+    assert_eq!(standby_nodes(&world), [node(3)]);
     assert_eq!(decode_state(&encode_state(&world.state)).unwrap().standbys, world.state.standbys);
 
     // The machine joins again as another node.
@@ -206,7 +206,7 @@ fn failed_activation_keeps_the_slots_bound_to_the_source() {
 }
 
 #[test]
-fn operator_is_warned_and_can_promote_a_copy_that_its_holder_has_refused() {
+fn operator_is_warned_and_can_promote_a_copy_that_its_standby_node_has_refused() {
     let mut world = protected(Failover::Auto);
     set_state(&mut world, 1, NodeState::Down);
     activate(&mut world, MoveOutcome::Failed);
@@ -228,10 +228,10 @@ fn operator_is_warned_and_can_promote_a_copy_that_its_holder_has_refused() {
 }
 
 #[test]
-fn lost_holder_is_retired_only_when_its_successor_has_a_copy() {
+fn lost_standby_node_is_retired_only_when_its_replacement_has_a_copy() {
     let mut world = protected(Failover::Manual);
     set_state(&mut world, 2, NodeState::Down);
-    assert_eq!(holders(&world), [node(2), node(3)]);
+    assert_eq!(standby_nodes(&world), [node(2), node(3)]);
 
     transfer(&mut world, 3);
     assert_eq!(modes(&world, 2), [StandbyMode::Discard]);
@@ -264,7 +264,7 @@ fn drain_moves_the_volumes_to_their_standby() {
 }
 
 #[test]
-fn holder_learns_no_identity_and_reports_only_on_its_own_copy() {
+fn standby_node_learns_no_identity_and_reports_only_on_its_own_copy() {
     let mut world = protected(Failover::Manual);
     assert!(assignments(&world.state, node(2)).standbys[0].volumes.values().all(Option::is_none));
 
@@ -345,7 +345,7 @@ fn promotion_with_a_healthy_source_is_one_ordinary_move() {
 }
 
 #[test]
-fn holder_that_is_lost_during_a_move_is_replaced() {
+fn standby_node_that_is_lost_during_a_move_is_replaced() {
     let mut world = protected(Failover::Manual);
     request_promotion(&mut world);
     set_state(&mut world, 2, NodeState::Down);
@@ -373,7 +373,7 @@ fn restored_state_keeps_the_copy_and_does_not_fail_over() {
 }
 
 #[test]
-fn images_of_a_holder_stay_needed_while_the_source_is_lost() {
+fn images_of_a_standby_node_stay_needed_while_the_source_is_lost() {
     let mut world = protected(Failover::Manual);
     set_state(&mut world, 1, NodeState::Down);
 
@@ -388,7 +388,7 @@ fn removal(number: u128, volumes: NodeVolumes) -> [Command; 1] {
 }
 
 #[test]
-fn holder_of_the_last_copy_is_protected_even_after_it_has_left() {
+fn standby_node_of_the_last_copy_is_protected_even_after_it_has_left() {
     let mut world = swarm();
     world.update("db", |spec| protect(spec, Failover::Manual));
     world.finish();
@@ -439,7 +439,7 @@ fn warnings_of(world: &mut TestCluster, change: impl FnOnce(&mut TestCluster)) -
 }
 
 #[test]
-fn only_the_loss_of_the_last_possible_holder_warns() {
+fn only_the_loss_of_the_last_possible_standby_node_warns() {
     let changes: [fn(&mut TestCluster); 2] = [
         |world| set_availability(world, 2, Availability::Drain),
         |world| run(world, Command::NodeLeft { node: node(2) }),

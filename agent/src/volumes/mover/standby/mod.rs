@@ -74,7 +74,7 @@ impl Assigned {
 
     /// Returns the assignment if this node is its standby node.
     fn held(&self, id: StandbyId) -> Option<&StandbyAssignment> {
-        self.standby(id).filter(|standby| Some(standby.holder) == self.node)
+        self.standby(id).filter(|standby| Some(standby.standby_node) == self.node)
     }
 
     /// Returns the assignment if this node has to refresh its copy.
@@ -90,7 +90,7 @@ impl Assigned {
     /// Returns the assignment if `peer` may pull captures for it from this node.
     fn served(&self, id: StandbyId, peer: NodeId) -> Option<&StandbyAssignment> {
         self.standby(id)
-            .filter(|it| it.holder == peer && Some(it.source) == self.node && it.mode == StandbyMode::Refresh)
+            .filter(|it| it.standby_node == peer && Some(it.source) == self.node && it.mode == StandbyMode::Refresh)
     }
 
     fn duty(&self, id: StandbyId) -> Duty {

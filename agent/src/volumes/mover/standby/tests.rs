@@ -317,7 +317,7 @@ fn assignment(mode: StandbyMode) -> StandbyAssignment {
     StandbyAssignment {
         id: ID,
         source: SOURCE,
-        holder: STANDBY_NODE,
+        standby_node: STANDBY_NODE,
         volumes: [("data".to_owned(), None)].into(),
         mode,
         interval: Duration::from_secs(30),

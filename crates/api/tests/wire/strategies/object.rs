@@ -482,7 +482,7 @@ fn standby_assignment(like: &model::VolumeMove) -> model::StandbyAssignment {
     model::StandbyAssignment {
         id: model::StandbyId::from_random(like.id.bits()),
         source: like.source,
-        holder: like.target,
+        standby_node: like.target,
         volumes: like.volumes.clone(),
         mode: model::StandbyMode::Refresh,
         interval: std::time::Duration::from_secs(30),
