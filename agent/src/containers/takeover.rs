@@ -46,7 +46,7 @@ fn replaced_volumes(state: &State, record: &ContainerRecord, has_slot: impl Fn(u
         state.service_containers(record, record.service()?).map(|it| &it.record).partition(|it| it.task.is_some());
     let taken: BTreeSet<&String> = replicas.into_iter().flat_map(|it| &it.volumes).map(|it| &it.name).collect();
 
-    let candidates = standalone.into_iter().filter(|old| is_set_aside_for(old, record)).filter_map(|old| {
+    let candidates = standalone.into_iter().filter(|old| is_renamed_for(old, record)).filter_map(|old| {
         // `up` has already decided that this is a replica, whichever of Compose's labels it lacks.
         let number = old.spec.labels.get(compose_label::CONTAINER_NUMBER).and_then(|it| it.parse::<u32>().ok());
         let number = number.or(Some(1)).filter(|it| *it == slot || !has_slot(*it))?;
@@ -59,7 +59,7 @@ fn replaced_volumes(state: &State, record: &ContainerRecord, has_slot: impl Fn(u
 }
 
 /// Returns whether `up` has put the short ID of `old` before its name, and both containers are equally confined.
-fn is_set_aside_for(old: &ContainerRecord, new: &ContainerRecord) -> bool {
+fn is_renamed_for(old: &ContainerRecord, new: &ContainerRecord) -> bool {
     let is_short_id = |prefix: &str| prefix.len() == 12 && old.id.to_string().starts_with(prefix);
     old.name.split_once('_').is_some_and(|(prefix, _)| is_short_id(prefix))
         && old.spec.labels.get(CONFINED_LABEL) == new.spec.labels.get(CONFINED_LABEL)
@@ -94,7 +94,7 @@ mod tests {
         let other = insert(&mut state, 3, in_slot(4));
 
         state.entries.get_mut(&old).unwrap().record.volumes.clone_from(&data);
-        assert_eq!(replaced_volumes(&state, &same, |_| true), None, "the replica is not set aside");
+        assert_eq!(replaced_volumes(&state, &same, |_| true), None, "the replica is not renamed");
 
         let id = old.to_string();
         state.entries.get_mut(&old).unwrap().record.name = format!("{id:.12}_old");

@@ -145,7 +145,7 @@ fn recover(world: &mut World, id: NodeId, lost: &str) -> Result<(), String> {
     world.run_until(world.now() + DOWNTIME);
     converge(world, |world| {
         let copies = world.nodes.iter().filter(|node| node.volumes.contains(WATCHED)).count();
-        (copies != 1).then(|| format!("the copy of the lost {lost} was not set aside"))
+        (copies != 1).then(|| format!("the copy of the lost {lost} was not preserved"))
     })
 }
 

@@ -274,7 +274,7 @@ fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
         (Mutant::IgnoresLeases, "has two writers"),
         (Mutant::OutlivesLease, "has two writers"),
         (Mutant::SkipsTransfers, "before its stated time"),
-        (Mutant::KeepsReplacedCopy, "was not set aside"),
+        (Mutant::KeepsReplacedCopy, "was not preserved"),
         (Mutant::WaitsForLostTarget, "waits for the lost target"),
         (Mutant::WaitsForLostSource, "waits for the lost source"),
         (Mutant::HidesRestore, "a restore has caused a failover"),

@@ -257,8 +257,7 @@ impl Restore {
                 old.hostname
             ));
             if has_standby_copy(state, old) {
-                self.notes
-                    .push(format!("The standby copy of {name} may be newer. Its node sets it aside as a volume."));
+                self.notes.push(format!("The standby copy of {name} may be newer. Its node preserves it as a volume."));
             }
         }
 

@@ -17,7 +17,7 @@ use crate::volumes::capture::{Capture, Request, VolumeHooks};
 use crate::{Error, clock};
 
 /// How long a shadow copy waits for a scheduled backup that is late.
-const SHADOW_MARGIN: Duration = model::BackupRepository::OVERDUE_AFTER;
+const SHADOW_COPY_MARGIN: Duration = model::BackupRepository::OVERDUE_AFTER;
 
 /// Writes one snapshot to the repository of each volume.
 pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Status> {
@@ -94,7 +94,9 @@ fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Statu
         hooks,
         live,
         exclusions,
-        keep_for: next.filter(|_| order.is_scheduled).map_or(Duration::ZERO, |next| next.since(now) + SHADOW_MARGIN),
+        keep_for: next
+            .filter(|_| order.is_scheduled)
+            .map_or(Duration::ZERO, |next| next.since(now) + SHADOW_COPY_MARGIN),
     })
 }
 
@@ -156,6 +158,6 @@ mod tests {
         assert_eq!(request.keep_for, Duration::ZERO);
 
         let request = capture_request(&BackupOrder { is_scheduled: true, ..manual }, now).unwrap();
-        assert_eq!(request.keep_for, Duration::from_secs(3000) + SHADOW_MARGIN);
+        assert_eq!(request.keep_for, Duration::from_secs(3000) + SHADOW_COPY_MARGIN);
     }
 }

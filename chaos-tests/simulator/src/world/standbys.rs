@@ -101,7 +101,7 @@ impl World {
         files.as_of = as_of;
     }
 
-    /// Activates a standby copy, or sets aside the copy that it has replaced.
+    /// Activates a standby copy, or preserves the copy that it has replaced.
     pub(super) fn take_promotion_step(&mut self, node: usize, step: &VolumeMove) -> MoveOutcome {
         let agent = &mut self.nodes[node];
         for (name, id) in &step.volumes {

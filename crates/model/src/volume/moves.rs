@@ -32,9 +32,9 @@ pub struct VolumeMove {
     /// - `Activating`: the target turns its complete copy of `volumes` into volumes with those identities. It reports
     ///   `Failed` only if it has no such copy and has activated nothing. The source changes nothing yet.
     /// - `Cleaning`: whenever the source returns, it stops all containers that mount its volumes of those names, and
-    ///   [sets the volumes aside](crate::aside_name). It skips a volume that is missing, or that has the identity in
+    ///   [preserves](crate::preserved_name) the volumes. It skips a volume that is missing, or that has the identity in
     ///   `volumes` or a later one, because restored managers may repeat the step. For a source that has joined again as
-    ///   another node, a move has only this phase, and no `standby`. So has the move that sets aside the copy
+    ///   another node, a move has only this phase, and no `standby`. So has the move that preserves the copy
     ///   of a lost target after `Returning`.
     pub promotion: Option<StandbyPromotion>,
     pub phase: MovePhase,

@@ -12,8 +12,8 @@ use crate::{NodeId, PortSpec, StandbyId, Timestamp, VolumeClaims};
 /// `replaced_at` increases.
 ///
 /// A standby node deletes a complete copy only in [`StandbyMode::Discard`]. If the managers assign a copy neither here
-/// nor in a move, or the node has left the cluster, it may be the last one. The standby node then [sets it
-/// aside](aside_name), or keeps it as a [`crate::SurvivingVolume`] if no manager is left to promote it.
+/// nor in a move, or the node has left the cluster, it may be the last one. The standby node then
+/// [preserves](preserved_name) it, or keeps it as a [`crate::SurvivingVolume`] if no manager is left to promote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyAssignment {
     pub id: StandbyId,
@@ -126,9 +126,9 @@ impl LeaderClock {
     }
 }
 
-/// Returns the name under which a node sets a copy of `volume` aside, as an ordinary volume with its labels and without
+/// Returns the name under which a node preserves a copy of `volume`, as an ordinary volume with its labels and without
 /// an identity. `id` has the bits of the ID of the move or standby copy that is the reason.
-pub fn aside_name(volume: &str, id: u128) -> String {
+pub fn preserved_name(volume: &str, id: u128) -> String {
     format!("{volume}-aside-{:08x}", id >> 96)
 }
 

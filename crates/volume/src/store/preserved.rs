@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use model::{VolumeSpec, aside_name};
+use model::{VolumeSpec, preserved_name};
 
 use super::Volumes;
 use crate::error::{Error, Result};
@@ -38,7 +38,7 @@ impl Volumes {
         }
 
         loop {
-            let preserved = aside_name(&format!("{name:.240}"), reason);
+            let preserved = preserved_name(&format!("{name:.240}"), reason);
             if self.get(&preserved).is_none() && !self.home(&preserved).exists() {
                 return self.install(VolumeRecord::new(&preserved, spec), dir).map(|()| preserved);
             }
@@ -62,7 +62,7 @@ mod tests {
             volumes.local_data(name).unwrap()
         };
         // A user's own volume is not replaced.
-        create(&aside_name("data", 0));
+        create(&preserved_name("data", 0));
 
         let mut names = Vec::new();
         for number in 0..5 {

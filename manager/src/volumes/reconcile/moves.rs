@@ -207,7 +207,7 @@ fn finish_return(current: &VolumeMove, returned: VolumeClaims) -> VolumeMove {
     VolumeMove { volumes, ..current.failed("the target was lost after the verification".into()) }
 }
 
-/// Builds the move that makes a lost target set its copy aside whenever it comes back.
+/// Builds the move that makes a lost target preserve its copy whenever it comes back.
 fn clean_target(returning: &VolumeMove, ids: &mut IdSource) -> VolumeMove {
     VolumeMove {
         id: MoveId::from_random(ids.next_id()),

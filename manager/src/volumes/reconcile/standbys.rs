@@ -233,7 +233,7 @@ impl Round<'_> {
         prepare(state, MoveId::from_random(self.ids.next_id()), name, standby.source, None).map(Some)
     }
 
-    /// Makes a former source that has joined again as another node set its outdated copies aside.
+    /// Makes a former source that has joined again as another node preserve its outdated copies.
     fn rename_outdated_copy(&mut self, standby: &Standby) -> Option<VolumeMove> {
         let state = &self.state;
         standby.last_failover.as_ref()?;
@@ -284,7 +284,7 @@ fn follow_data(state: &State, standby: &mut Standby) {
     match source {
         Some(source) => standby.source = source,
         None => {
-            // A standby node sets a copy aside that is no longer assigned to it.
+            // A standby node preserves a copy that is no longer assigned to it.
             standby.copies.retain(|copy| copy.is_retired);
             standby.services.clear();
         }

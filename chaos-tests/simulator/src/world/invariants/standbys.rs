@@ -1,4 +1,4 @@
-//! A promoted copy has every write from before its stated time, and the copy that it replaces is set aside.
+//! A promoted copy has every write from before its stated time, and the copy that it replaces is preserved.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ impl Standbys {
                 return Err(format!("the promoted copy of volume {name} lacks a write from before its stated time"));
             }
             if moved.phase == MovePhase::Complete && world.state().nodes.contains_key(&source.id) {
-                return Err(format!("the replaced copy of volume {name} was not set aside"));
+                return Err(format!("the replaced copy of volume {name} was not preserved"));
             }
         }
         Ok(())
