@@ -68,7 +68,7 @@ fn rebuild_waits_for_restores_and_for_the_confirmation() {
     for (mutant, reason) in [
         (Mutant::ForgetsLostVolumes, "assigned before"),
         (Mutant::NoHold, "expired before"),
-        (Mutant::KeepsPlace, "no restore"),
+        (Mutant::KeepsDownReplacement, "no restore"),
     ] {
         let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());
         assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");

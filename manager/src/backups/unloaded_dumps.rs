@@ -119,10 +119,10 @@ pub fn of_rebuild(state: &State) -> Vec<LostVolumeStatus> {
     let statuses = created.filter_map(|((name, node), backup)| {
         let (repository, backup) = (*backup)?;
         let repository = state.backups.repositories.get(&repository)?;
-        let place = rebuild.places.iter().find(|place| place.node.id == *node)?;
+        let old = rebuild.old_nodes.iter().find(|it| it.node.id == *node)?;
         Some(LostVolumeStatus {
             name: name.clone(),
-            hostname: place.node.name(),
+            hostname: old.node.name(),
             saved_at: repository.backups.iter().find(|it| it.id == backup).map(|it| it.at.0),
             reason: describe(state, repository)?,
             awaits_dump: true,

@@ -40,7 +40,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     public_paths::check_entry(before, &draft.state, &entry.commands)?;
     storage_changes::check_entry(before, &draft.state, &entry.commands)?;
     jobs::keep_completed_tasks(&mut draft, before);
-    replacements::settle_places(&mut draft);
+    replacements::match_nodes(&mut draft);
     grants::inherit_hosts(&mut draft, before);
     revisions::forget_revisions(&mut draft, before);
     traffic::divide_traffic(&mut draft, before);

@@ -28,12 +28,12 @@ pub struct Rebuild {
     /// The name of the target that had the backup.
     pub target: String,
     /// Managers first, and otherwise in the order in which they had joined.
-    pub places: Vec<Place>,
+    pub old_nodes: Vec<OldNode>,
     /// The lost copies by name and old node, each with the backup to restore.
     pub volumes: BTreeMap<(String, NodeId), Option<(RepositoryId, BackupId)>>,
-    /// The hostnames of the servers that will join. No other node takes their places.
+    /// The hostnames of the servers that will join. No other node replaces the old nodes with these names.
     pub hostnames: Vec<String>,
-    /// How many nodes must have joined before tasks start. They then share the vacant places, and this becomes 0.
+    /// How many nodes must have joined before tasks start. They then share the remaining old nodes, and this becomes 0.
     pub awaited_nodes: u32,
     /// What the operator should know.
     pub notes: Vec<String>,
@@ -77,16 +77,16 @@ impl Rebuild {
     }
 
     pub(crate) fn is_replacement(&self, node: NodeId) -> bool {
-        self.places.iter().any(|place| place.successor == Some(node))
+        self.old_nodes.iter().any(|it| it.replacement == Some(node))
     }
 }
 
 /// A node of the old cluster.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Place {
+pub struct OldNode {
     pub node: Node,
     /// The new node that stands in for it.
-    pub successor: Option<NodeId>,
+    pub replacement: Option<NodeId>,
 }
 
 /// Returns whether `repository` has the backups of `copy`.
@@ -120,18 +120,18 @@ impl State {
         keys.filter_map(|(name, node)| self.volumes.get(name, *node))
     }
 
-    /// Returns whether nodes may still take the places of lost ones.
+    /// Returns whether nodes may still replace the old ones.
     pub(crate) fn has_open_rebuild(&self) -> bool {
         self.is_unconfirmed() || self.lost_volumes().next().is_some()
     }
 
-    fn place_of(&self, copy: &ClusterVolume) -> Option<&Place> {
-        self.backups.rebuild.as_ref()?.places.iter().find(|place| place.node.id == copy.node)
+    fn old_node_of(&self, copy: &ClusterVolume) -> Option<&OldNode> {
+        self.backups.rebuild.as_ref()?.old_nodes.iter().find(|it| it.node.id == copy.node)
     }
 
-    /// Returns the node that has taken the place of a lost copy's node.
+    /// Returns the node that replaces a lost copy's node.
     pub fn replacement_node_of(&self, copy: &ClusterVolume) -> Option<NodeId> {
-        self.place_of(copy)?.successor
+        self.old_node_of(copy)?.replacement
     }
 
     /// Returns the repository from which a lost copy is restored, with only the chosen backup.
@@ -155,7 +155,7 @@ impl State {
     /// Returns the name that a lost copy needs on `node`. It differs if the volume is named after its node.
     pub fn name_after_rebuild(&self, copy: &ClusterVolume, node: &Node) -> String {
         let renamed = |service: &Service| {
-            let old = &self.place_of(copy)?.node;
+            let old = &self.old_node_of(copy)?.node;
             let slot = copy.users.iter().find(|user| user.service == service.spec.name).map_or(0, |user| user.slot);
             let spec = service.stable_spec();
             let mut templates = data_volumes(spec).filter(|name| name.contains("{{"));
@@ -177,10 +177,11 @@ impl State {
 
         let service = self.services.get(&task.service)?;
         let is_needed = |copy: &&ClusterVolume| match task.pinned_node.or(service.spec.placement.node) {
-            Some(node) => self.place_of(copy).is_some_and(|place| {
-                // A node without a place may yet take this one, so it must not create an empty volume.
-                let may_take = !rebuild.is_replacement(node) && self.backup_of_lost(copy).is_some();
-                (may_take || place.successor == Some(node)) && pinned_volumes(service, &place.node).contains(&copy.name)
+            Some(node) => self.old_node_of(copy).is_some_and(|old| {
+                // A spare node may yet replace this one, so it must not create an empty volume.
+                let may_replace = !rebuild.is_replacement(node) && self.backup_of_lost(copy).is_some();
+                (may_replace || old.replacement == Some(node))
+                    && pinned_volumes(service, &old.node).contains(&copy.name)
             }),
             None => SlotVolume::of_task(service, task).any(|it| copy.users.contains(&it.user()) && it.matches(copy)),
         };
@@ -190,10 +191,10 @@ impl State {
     /// Says what a lost copy waits for. Viewers read this, so it quotes no error.
     pub fn describe_lost(&self, copy: &ClusterVolume) -> String {
         let ClusterVolume { name, hostname, .. } = copy;
-        let successor = self.replacement_node_of(copy).and_then(|id| self.nodes.get(&id));
-        let holder = successor.filter(|node| node.description.volumes.contains(name));
-        let holder =
-            holder.or_else(|| self.nodes.values().find(|node| self.volumes.is_spare(name, node))).map(Node::name);
+        let replacement = self.replacement_node_of(copy).and_then(|id| self.nodes.get(&id));
+        let owner = replacement.filter(|node| node.description.volumes.contains(name));
+        let owner =
+            owner.or_else(|| self.nodes.values().find(|node| self.volumes.is_spare(name, node))).map(Node::name);
         let has_backup = || self.backups.all().any(|it| is_backup_of(it, copy) && it.last_good().is_some());
 
         match self.backup_of_lost(copy) {
@@ -204,9 +205,9 @@ impl State {
                 earlier.short_id(),
                 newest.short_id()
             ),
-            None if let Some(holder) = holder.as_ref().filter(|_| has_backup()) => format!(
-                "volume {name} of {hostname} is not restored, because {holder} has its own: replace that with \
-                 `orca backup restore --backup ID --node {holder} {name}`, or keep it with \
+            None if let Some(owner) = owner.as_ref().filter(|_| has_backup()) => format!(
+                "volume {name} of {hostname} is not restored, because {owner} has its own: replace that with \
+                 `orca backup restore --backup ID --node {owner} {name}`, or keep it with \
                  `orca volume rm --cluster --accept-data-loss --node {hostname} {name}`"
             ),
             None => format!(

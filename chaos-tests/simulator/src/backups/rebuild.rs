@@ -1,7 +1,7 @@
 //! A simulation of a rebuild, with the real scheduler and restore planner. Its invariants:
 //!
 //! - no task is assigned before its lost volume is restored, and one is assigned afterwards
-//! - a replacement gets the volume of a successor that is lost before the restore
+//! - a spare node gets the volume of a replacement that is lost before the restore
 //! - nothing expires or is pruned before the confirmation, and backups expire afterwards
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +28,8 @@ pub enum Mutant {
     ForgetsLostVolumes,
     /// The rebuilt cluster does not wait for a confirmation.
     NoHold,
-    /// A successor keeps its place when it is down.
-    KeepsPlace,
+    /// No spare node takes over from a replacement that is down.
+    KeepsDownReplacement,
 }
 
 /// Runs the simulation for one seed.
@@ -45,7 +45,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
     match mutant {
         Some(Mutant::ForgetsLostVolumes) => world.state.volumes = Default::default(),
         Some(Mutant::NoHold) => world.confirm()?,
-        Some(Mutant::KeepsPlace) | None => {}
+        Some(Mutant::KeepsDownReplacement) | None => {}
     }
 
     if seed.is_multiple_of(2) {
@@ -81,7 +81,7 @@ impl Simulation {
             history: String::new(),
             saved_at: self.now,
             target: "offsite".into(),
-            places: Vec::new(),
+            old_nodes: Vec::new(),
             volumes: BTreeMap::new(),
             hostnames: Vec::new(),
             awaited_nodes: 0,
@@ -100,7 +100,7 @@ impl Simulation {
         self.commit(Command::RegisterNode { node: self.node, description: NodeDescription::default() })
     }
 
-    /// Loses the successor. Its replacement joins before or after the leader notices.
+    /// Loses the replacement. The next one joins before or after the leader notices.
     fn replace_node(&mut self, mutant: Option<Mutant>) -> Result<(), String> {
         let plan = self.state.backups.rebuild.clone();
         let lost = std::mem::replace(&mut self.node, NodeId::from_random(7));
@@ -119,7 +119,7 @@ impl Simulation {
             }
         }
 
-        if mutant == Some(Mutant::KeepsPlace) {
+        if mutant == Some(Mutant::KeepsDownReplacement) {
             self.state.backups.rebuild = plan;
         }
         Ok(())

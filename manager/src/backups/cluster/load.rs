@@ -195,7 +195,7 @@ impl SavedCluster {
             history: self.history.clone(),
             saved_at: self.metadata.created_at,
             target: self.target.clone(),
-            places: Vec::new(),
+            old_nodes: Vec::new(),
             volumes: BTreeMap::new(),
             hostnames: request.hostnames.clone(),
             awaited_nodes: request.nodes,

@@ -215,12 +215,13 @@ pub fn destinations<'a>(
     all
 }
 
-/// Chooses the node for a group: the successor of its old node if that suits, or else the one with the fewest volumes.
+/// Chooses the node for a group: the replacement of its old node if that suits, or else the one with the fewest
+/// volumes.
 fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<NodeId> {
     let tasks = forecast.tasks(group);
     let state = &forecast.state;
 
-    let successor = state.replacement_node_of(group.first()?);
+    let replacement = state.replacement_node_of(group.first()?);
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
     let suitable = ready.filter(|node| group.iter().all(|copy| suits(state, copy, node)));
     let with_room = suitable.filter(|node| check_room(state, tasks.iter(), node).is_ok());
@@ -229,7 +230,7 @@ fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<Node
     let is_too_close = |id| anti_affinity::check(state, tasks.iter(), id).is_err();
     with_room
         .map(|node| node.id)
-        .min_by_key(|id| (is_too_close(*id), Some(*id) != successor, state.volumes.on(*id).count()))
+        .min_by_key(|id| (is_too_close(*id), Some(*id) != replacement, state.volumes.on(*id).count()))
 }
 
 /// Returns whether `other` is used only by higher slots of the services that use `copy`.

@@ -8,7 +8,7 @@ use model::{BackupOperation, ClusterVolume, Mount, MountSource, Node, NodeRole, 
 use super::plan::destinations;
 use crate::backups::unloaded_dumps;
 use crate::state::State;
-use crate::state::rebuild::{Place, Rebuild};
+use crate::state::rebuild::{OldNode, Rebuild};
 
 /// The number of failed attempts after which a client stops waiting for a restore.
 const ATTEMPTS: u32 = 3;
@@ -16,11 +16,11 @@ const ATTEMPTS: u32 = 3;
 /// Returns the progress of the rebuild, or `None` if the cluster was not rebuilt.
 pub fn status(state: &State) -> Option<RebuildStatus> {
     let rebuild = state.backups.rebuild.as_ref()?;
-    let place = |place: &Place| PlaceStatus {
-        hostname: place.node.name(),
-        is_manager: place.node.spec.role == NodeRole::Manager,
-        successor: place
-            .successor
+    let node_status = |old: &OldNode| PlaceStatus {
+        hostname: old.node.name(),
+        is_manager: old.node.spec.role == NodeRole::Manager,
+        successor: old
+            .replacement
             .map(|id| state.nodes.get(&id).map_or_else(|| id.to_string(), |node| label(state, node))),
     };
 
@@ -44,7 +44,7 @@ pub fn status(state: &State) -> Option<RebuildStatus> {
         is_held: state.is_unconfirmed(),
         is_swarm: state.cluster.as_ref()?.identity.is_some(),
         services: BTreeSet::from_iter(services).into_iter().collect(),
-        places: rebuild.places.iter().map(place).collect(),
+        places: rebuild.old_nodes.iter().map(node_status).collect(),
         volumes,
         skipped: skipped(state, rebuild),
         notes,
@@ -59,13 +59,13 @@ fn skipped(state: &State, rebuild: &Rebuild) -> Vec<LostVolumeStatus> {
         .iter()
         .filter(|((name, node), backup)| state.volumes.get(name, *node).is_none() && backup.is_none());
     let statuses = given_up.filter_map(|((name, node), _)| {
-        let place = rebuild.places.iter().find(|place| place.node.id == *node)?;
-        Some(LostVolumeStatus { name: name.clone(), hostname: place.node.name(), ..LostVolumeStatus::default() })
+        let old = rebuild.old_nodes.iter().find(|it| it.node.id == *node)?;
+        Some(LostVolumeStatus { name: name.clone(), hostname: old.node.name(), ..LostVolumeStatus::default() })
     });
     statuses.collect()
 }
 
-/// Names a successor, with its address if other nodes have the same hostname.
+/// Names a replacement, with its address if other nodes have the same hostname.
 fn label(state: &State, node: &Node) -> String {
     let name = node.name();
     let is_ambiguous = state.nodes.values().any(|it| it.id != node.id && it.description.hostname == name);
@@ -86,8 +86,8 @@ fn keeps_failing(state: &State, copy: &ClusterVolume) -> bool {
 }
 
 fn volume_status(state: &State, copy: &ClusterVolume, has_destination: bool) -> LostVolumeStatus {
-    let successor = state.replacement_node_of(copy).and_then(|id| state.nodes.get(&id));
-    let down = successor.filter(|node| !has_destination && node.state == NodeState::Down);
+    let replacement = state.replacement_node_of(copy).and_then(|id| state.nodes.get(&id));
+    let down = replacement.filter(|node| !has_destination && node.state == NodeState::Down);
 
     let chosen = state.backup_of_lost(copy);
     let failure = chosen.as_ref().and_then(|it| it.failure(BackupOperation::Restore));

@@ -12,7 +12,7 @@ use super::{lost_migrations, survivors};
 use crate::nodes::commands::membership;
 use crate::services::commands::{one_off, runs, task_writes};
 use crate::state::backups::StoredTarget;
-use crate::state::rebuild::{Place, Rebuild, is_backup_of, pinned_volumes};
+use crate::state::rebuild::{OldNode, Rebuild, is_backup_of, pinned_volumes};
 use crate::state::{ApplyError, Draft, State};
 
 /// The arguments of [`rebuild`].
@@ -26,12 +26,12 @@ pub struct NewCluster {
     pub surviving: SurvivingVolumes,
     /// Later backups of volumes are not restored.
     pub until: Timestamp,
-    /// The plan, without places and volumes.
+    /// The plan, without old nodes and volumes.
     pub plan: Rebuild,
 }
 
-/// Returns `saved` without its nodes, and with a plan for their successors. A swarm still needs its first manager from
-/// [`restore`](super::restore()).
+/// Returns `saved` without its nodes, and with a plan for their replacements. A swarm still needs its first manager
+/// from [`restore`](super::restore()).
 ///
 /// # Errors
 /// Fails if `saved` has no cluster, or has the new node.
@@ -60,7 +60,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
 
     let mut state = State {
         version: draft.version,
-        // This keeps the firewall rules of the old nodes for their successors.
+        // This keeps the firewall rules of the old nodes for their replacements.
         cluster: Some(Arc::new(Cluster { id, identity, removed: BTreeMap::new(), ..cluster.clone() })),
         volumes: Default::default(),
         moves: Default::default(),
@@ -77,12 +77,12 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
     lost_migrations::repeat(saved, &mut state, &mut plan, &surviving);
     note_former_members(saved, &mut plan);
 
-    plan.places = places(saved);
+    plan.old_nodes = old_nodes(saved);
     state.backups.rebuild = Some(Arc::new(plan));
     Ok(state)
 }
 
-/// Names the backups that are not restored because their node has no place.
+/// Names the backups that are not restored because their node gets no replacement.
 fn note_former_members(saved: &State, plan: &mut Rebuild) {
     let is_orphan = |it: &&BackupRepository| {
         matches!(it.owner, BackupOwner::Node(_))
@@ -141,15 +141,15 @@ fn inherit_backups(state: &mut State, now: Timestamp) {
     }
 }
 
-fn places(saved: &State) -> Vec<Place> {
+fn old_nodes(saved: &State) -> Vec<OldNode> {
     let members = saved.nodes.values().filter(|node| !saved.has_left(node));
     // The backup may be that of an unfinished rebuild.
-    let earlier = saved.backups.rebuild.iter().flat_map(|it| &it.places).filter(|it| it.successor.is_none());
+    let earlier = saved.backups.rebuild.iter().flat_map(|it| &it.old_nodes).filter(|it| it.replacement.is_none());
     let earlier = earlier.map(|it| &it.node).filter(|node| saved.volumes.on(node.id).next().is_some());
 
     let mut nodes = Vec::from_iter(members.chain(earlier));
     nodes.sort_by_key(|node| (node.spec.role != NodeRole::Manager, node.meta.created_at));
-    nodes.into_iter().map(|node| Place { node: node.clone(), successor: None }).collect()
+    nodes.into_iter().map(|node| OldNode { node: node.clone(), replacement: None }).collect()
 }
 
 fn record_lost_copies(saved: &State, state: &mut State, plan: &mut Rebuild, until: Timestamp) {
@@ -161,7 +161,7 @@ fn record_lost_copies(saved: &State, state: &mut State, plan: &mut Rebuild, unti
             continue;
         }
 
-        // The copies of an unfinished rebuild that no slot is bound to follow their place.
+        // The copies of an unfinished rebuild that no slot is bound to follow their node's replacement.
         copy.node = saved.replacement_node_of(&copy).filter(|_| copy.users.is_empty()).unwrap_or(copy.node);
         plan.volumes.insert((copy.name.clone(), copy.node), backup);
         state.volumes.insert(ClusterVolume { id: None, released_id: None, may_have_data: true, ..copy });

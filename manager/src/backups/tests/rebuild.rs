@@ -43,7 +43,7 @@ fn rebuild_with(world: &mut TestCluster, awaited_nodes: u32, surviving: Survivin
         history: String::new(),
         saved_at: world.now,
         target: "offsite".into(),
-        places: Vec::new(),
+        old_nodes: Vec::new(),
         volumes: Default::default(),
         hostnames: Vec::new(),
         awaited_nodes,
@@ -182,9 +182,9 @@ fn completed_jobs_do_not_run_again() {
     }
 }
 
-fn successor(world: &TestCluster, old: u128) -> Option<NodeId> {
-    let places = &world.state.backups.rebuild.as_ref().unwrap().places;
-    places.iter().find(|place| place.node.id == node(old)).unwrap().successor
+fn replacement(world: &TestCluster, old: u128) -> Option<NodeId> {
+    let old_nodes = &world.state.backups.rebuild.as_ref().unwrap().old_nodes;
+    old_nodes.iter().find(|it| it.node.id == node(old)).unwrap().replacement
 }
 
 #[test]
@@ -238,12 +238,12 @@ fn volume_of_an_idle_service_goes_to_a_node_on_which_it_can_wake() {
 }
 
 #[test]
-fn lowest_slot_is_restored_whichever_place_the_node_takes() {
+fn lowest_slot_is_restored_whichever_old_node_is_replaced() {
     for (awaited, rotation) in [(0, 0), (0, 1), (1, 1), (1, 2)] {
         let mut world = deployed(ServiceSpec { mode: replicas(3), ..database(&["data"]) });
         back_up_all(&mut world);
         lose_all_nodes(&mut world, awaited);
-        Arc::make_mut(world.state.backups.rebuild.as_mut().unwrap()).places.rotate_left(rotation);
+        Arc::make_mut(world.state.backups.rebuild.as_mut().unwrap()).old_nodes.rotate_left(rotation);
         join(&mut world, 11);
 
         assert_eq!(restore_all(&mut world), ["data"]);
@@ -252,17 +252,17 @@ fn lowest_slot_is_restored_whichever_place_the_node_takes() {
 }
 
 #[test]
-fn place_of_a_removed_successor_goes_to_the_next_node() {
+fn next_node_takes_over_from_a_removed_replacement() {
     let mut world = deployed(database(&["data"]));
     lose_all_nodes(&mut world, 0);
     join(&mut world, 11);
     join(&mut world, 12);
-    assert_eq!(successor(&world, 2), Some(node(12)));
+    assert_eq!(replacement(&world, 2), Some(node(12)));
 
     world.state.nodes.modify(node(12), |it| it.spec.role = model::NodeRole::Worker);
     world.apply([Command::RemoveNode { node: node(12), force: true, volumes: NodeVolumes::Protect }]);
     join(&mut world, 13);
-    assert_eq!(successor(&world, 2), Some(node(13)));
+    assert_eq!(replacement(&world, 2), Some(node(13)));
 }
 
 /// Returns a cluster in which the nodes 11 to 13 await the volumes of a global service.
@@ -282,7 +282,7 @@ fn mark_down(world: &mut TestCluster, number: u128) {
 }
 
 #[test]
-fn forcing_a_new_cluster_vacates_the_places_of_the_other_managers() {
+fn forcing_a_new_cluster_unassigns_the_other_managers() {
     let mut world = half_rebuilt();
     world.state.cluster_mut().identity = TestCluster::joined().state.cluster_mut().identity.take();
     world.state.nodes.modify(node(12), |it| it.spec.role = model::NodeRole::Manager);
@@ -290,36 +290,36 @@ fn forcing_a_new_cluster_vacates_the_places_of_the_other_managers() {
     let manager = model::RaftMember { raft: 1, address: String::new() };
     let seed = state::ForceNewCluster { node: node(11), key: vec![1], manager, address: String::new() };
     world.apply([Command::ForceNewCluster(Box::new(seed))]);
-    assert_eq!([1, 2].map(|old| successor(&world, old)), [Some(node(11)), None]);
+    assert_eq!([1, 2].map(|old| replacement(&world, old)), [Some(node(11)), None]);
 }
 
 #[test]
-fn early_replacement_waits_and_then_gets_the_place_and_its_data() {
+fn early_replacement_waits_and_then_takes_over_with_the_data() {
     for lose in [mark_down, remove] {
         let mut world = half_rebuilt();
         join(&mut world, 14);
         assert!(nodes_with_tasks(&world).is_empty());
 
         lose(&mut world, 12);
-        assert_eq!(successor(&world, 2), Some(node(14)));
+        assert_eq!(replacement(&world, 2), Some(node(14)));
         assert_eq!(restore_all(&mut world).len(), 3);
         assert_eq!(nodes_with_tasks(&world), BTreeSet::from([11, 13, 14].map(node)));
     }
 }
 
 #[test]
-fn down_successor_with_data_keeps_its_place() {
+fn down_replacement_with_data_stays_assigned() {
     let mut world = half_rebuilt();
     join(&mut world, 14);
     restore_all(&mut world);
     assert!(nodes_with_tasks(&world).contains(&node(14)));
 
     mark_down(&mut world, 12);
-    assert_eq!(successor(&world, 2), Some(node(12)));
+    assert_eq!(replacement(&world, 2), Some(node(12)));
 }
 
 #[test]
-fn down_successor_that_blocks_a_restore_is_an_error() {
+fn down_replacement_that_blocks_a_restore_is_an_error() {
     let mut world = half_rebuilt();
     mark_down(&mut world, 12);
     restore_all(&mut world);
@@ -329,7 +329,7 @@ fn down_successor_that_blocks_a_restore_is_an_error() {
 }
 
 #[test]
-fn awaited_node_gets_the_place_with_its_hostname_although_it_joins_last() {
+fn awaited_node_replaces_its_namesake_although_it_joins_last() {
     let mut world = deployed(database(&["data"]));
     world.state.nodes.modify(node(1), |it| it.description.hostname = "new13".into());
     lose_all_nodes(&mut world, 3);
@@ -337,7 +337,7 @@ fn awaited_node_gets_the_place_with_its_hostname_although_it_joins_last() {
         join(&mut world, number);
     }
 
-    assert_eq!([1, 2, 3].map(|old| successor(&world, old)), [13, 11, 12].map(|new| Some(node(new))));
+    assert_eq!([1, 2, 3].map(|old| replacement(&world, old)), [13, 11, 12].map(|new| Some(node(new))));
 }
 
 #[test]

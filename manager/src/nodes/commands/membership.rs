@@ -163,8 +163,8 @@ pub(crate) fn remove_node(draft: &mut Draft, id: NodeId, force: bool) -> Result<
         draft.put_network(network);
     }
 
-    // This returns the node's firewall rules to its place before they are deleted.
-    replacements::vacate_places(draft, id);
+    // This returns the node's firewall rules to the old node that it replaces, before they are deleted.
+    replacements::unassign(draft, id);
     draft.state.nodes.remove(&id);
     draft.events.insert(Event::Node(id));
     let mut cluster = draft.cluster()?;

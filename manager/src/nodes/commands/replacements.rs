@@ -1,4 +1,4 @@
-//! Lets the nodes of a rebuilt cluster take the places and the volumes of the lost ones.
+//! Lets the nodes of a rebuilt cluster replace the old ones and take their volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use model::{
 };
 
 use crate::services::commands::task_writes;
-use crate::state::rebuild::{Place, Rebuild, is_backup_of};
+use crate::state::rebuild::{OldNode, Rebuild, is_backup_of};
 use crate::state::{ApplyError, Draft, Event, State};
 use crate::volumes::commands::{backups, records};
 
@@ -20,33 +20,34 @@ pub(super) fn change_rebuild(draft: &mut Draft, change: impl FnOnce(&mut Rebuild
     }
 }
 
-/// Matches the places to the nodes as they are now, if this entry has changed a node.
-pub(crate) fn settle_places(draft: &mut Draft) {
+/// Matches the old nodes to the current ones, if this entry has changed a node.
+pub(crate) fn match_nodes(draft: &mut Draft) {
     let Some(rebuild) = draft.state.backups.rebuild.clone() else { return };
     let has_changed = draft.events.iter().any(|event| matches!(event, Event::Node(_)));
     if !has_changed || rebuild.awaited_nodes == 0 && !draft.state.has_open_rebuild() {
         return;
     }
 
-    for id in rebuild.places.iter().filter_map(|place| place.successor) {
+    for id in rebuild.old_nodes.iter().filter_map(|it| it.replacement) {
         if draft.state.nodes.get(&id).is_none_or(|node| draft.state.has_left(node)) {
-            vacate_places(draft, id);
+            unassign(draft, id);
         }
     }
 
-    // Unless the hostnames are known, any awaited node may have that of a vacant place.
+    // Unless the hostnames are known, any awaited node may have that of an old node without a replacement.
     let needs_hostname = rebuild.awaited_nodes > 0 && rebuild.hostnames.is_empty();
     for id in spare_nodes(&draft.state) {
-        choose_place(draft, id, needs_hostname);
+        choose_old_node(draft, id, needs_hostname);
     }
-    share_vacant_places(draft);
+    share_remaining_nodes(draft);
 
     for down in Vec::from_iter(draft.state.nodes.down().cloned()) {
-        replace_successor(draft, down);
+        take_over_from(draft, down);
     }
 }
 
-/// Returns the ready nodes without a place: managers first, and otherwise in the order in which they have joined.
+/// Returns the ready nodes that replace no old one: managers first, and otherwise in the order in which they have
+/// joined.
 fn spare_nodes(state: &State) -> Vec<NodeId> {
     let Some(rebuild) = &state.backups.rebuild else { return Vec::new() };
     let ready = state.nodes.values().filter(|node| node.state == NodeState::Ready);
@@ -55,8 +56,8 @@ fn spare_nodes(state: &State) -> Vec<NodeId> {
     spare.into_iter().map(|node| node.id).collect()
 }
 
-/// Passes the places of a node that is `down` to a spare one, unless it has begun to fill them.
-fn replace_successor(draft: &mut Draft, mut down: Node) {
+/// Lets a spare node take over from a replacement that is `down`, unless that one has begun its work.
+fn take_over_from(draft: &mut Draft, mut down: Node) {
     let id = down.id;
     let Some(rebuild) = draft.state.backups.rebuild.clone() else { return };
     if rebuild.awaited_nodes > 0 || !rebuild.is_replacement(id) || !is_replaceable(draft, &down) {
@@ -69,11 +70,11 @@ fn replace_successor(draft: &mut Draft, mut down: Node) {
 
     inherit_settings(draft, id, next);
     inherit_completed_jobs(draft, id, next);
-    for Place { node: old, .. } in rebuild.places.iter().filter(|place| place.successor == Some(id)) {
-        // If the node returns, it must not attract the tasks of its former place.
+    for OldNode { node: old, .. } in rebuild.old_nodes.iter().filter(|it| it.replacement == Some(id)) {
+        // If the node returns, it must not attract the tasks of the old node.
         down.spec.labels.retain(|key, _| key != Constraint::MET_LABEL && !old.spec.labels.contains_key(key));
         if let Some(node) = draft.state.nodes.get(&next).cloned() {
-            take_place(draft, old, node);
+            assign(draft, old, node);
         }
     }
     draft.put_node(down);
@@ -92,53 +93,53 @@ fn is_replaceable(draft: &Draft, node: &Node) -> bool {
     !has_data && (blocks_restore || state.tasks_on(node.id).next().is_none())
 }
 
-/// Makes the places of a node vacant again, unless the rebuild is over.
-pub(super) fn vacate_places(draft: &mut Draft, id: NodeId) {
+/// Makes the old nodes that `id` replaces wait for a replacement again, unless the rebuild is over.
+pub(super) fn unassign(draft: &mut Draft, id: NodeId) {
     let Some(rebuild) = draft.state.backups.rebuild.clone().filter(|_| draft.state.has_open_rebuild()) else {
         return;
     };
-    let Some(first) = rebuild.places.iter().find(|place| place.successor == Some(id)) else { return };
+    let Some(first) = rebuild.old_nodes.iter().find(|it| it.replacement == Some(id)) else { return };
 
     inherit_settings(draft, id, first.node.id);
     change_rebuild(draft, |rebuild| {
-        for place in rebuild.places.iter_mut().filter(|place| place.successor == Some(id)) {
-            place.successor = None;
-            rebuild.hostnames.retain(|name| *name != place.node.name());
+        for entry in rebuild.old_nodes.iter_mut().filter(|it| it.replacement == Some(id)) {
+            entry.replacement = None;
+            rebuild.hostnames.retain(|name| *name != entry.node.name());
         }
     });
 }
 
-/// Gives a node the place with its hostname or, unless it `needs_hostname`, the next one.
-fn choose_place(draft: &mut Draft, id: NodeId, needs_hostname: bool) {
+/// Lets a node replace the old node with its hostname or, unless it `needs_hostname`, the next one.
+fn choose_old_node(draft: &mut Draft, id: NodeId, needs_hostname: bool) {
     let Some(rebuild) = draft.state.backups.rebuild.clone() else { return };
     let Some(node) = draft.state.nodes.get(&id).cloned() else { return };
     let is_open = draft.state.has_open_rebuild();
 
-    let vacant = || rebuild.places.iter().filter(|it| is_open && it.successor.is_none()).map(|it| &it.node);
-    let unreserved = vacant().filter(|old| !needs_hostname && !rebuild.hostnames.contains(&old.name()));
-    let namesake = vacant().find(|old| old.name() == node.name());
+    let remaining = || rebuild.old_nodes.iter().filter(|it| is_open && it.replacement.is_none()).map(|it| &it.node);
+    let unreserved = remaining().filter(|old| !needs_hostname && !rebuild.hostnames.contains(&old.name()));
+    let namesake = remaining().find(|old| old.name() == node.name());
     if let Some(old) = namesake.or_else(|| unreserved.min_by_key(|old| old.spec.role != node.spec.role)) {
         let mut next = node.clone();
         // With fewer nodes, those that were drained may have to run tasks.
-        if rebuild.awaited_nodes as usize >= rebuild.places.len() {
+        if rebuild.awaited_nodes as usize >= rebuild.old_nodes.len() {
             next.spec.availability = old.spec.availability;
         }
-        take_place(draft, old, next);
+        assign(draft, old, next);
     }
 }
 
-/// Sets how many nodes the cluster gets, unless all places are taken and tasks may start.
+/// Sets how many nodes the cluster gets, unless all old nodes are replaced and tasks may start.
 pub(super) fn await_nodes(draft: &mut Draft, count: u32) {
     change_rebuild(draft, |rebuild| {
-        if rebuild.awaited_nodes > 0 || rebuild.places.iter().any(|place| place.successor.is_none()) {
+        if rebuild.awaited_nodes > 0 || rebuild.old_nodes.iter().any(|it| it.replacement.is_none()) {
             rebuild.awaited_nodes = count;
         }
     });
-    share_vacant_places(draft);
+    share_remaining_nodes(draft);
 }
 
-/// Once all awaited nodes are ready, gives each vacant place to one of them.
-fn share_vacant_places(draft: &mut Draft) {
+/// Once all awaited nodes are ready, lets one of them replace each remaining old node.
+fn share_remaining_nodes(draft: &mut Draft) {
     let Some(rebuild) = draft.state.backups.rebuild.clone().filter(|it| it.awaited_nodes > 0) else { return };
     let is_ready = |node: &&Node| node.state == NodeState::Ready;
     if draft.state.nodes.values().filter(is_ready).count() < rebuild.awaited_nodes as usize {
@@ -146,24 +147,24 @@ fn share_vacant_places(draft: &mut Draft) {
     }
 
     for id in spare_nodes(&draft.state) {
-        choose_place(draft, id, false);
+        choose_old_node(draft, id, false);
     }
 
     let Some(rebuild) = draft.state.backups.rebuild.clone() else { return };
-    for Place { node: old, .. } in rebuild.places.iter().filter(|place| place.successor.is_none()) {
+    for OldNode { node: old, .. } in rebuild.old_nodes.iter().filter(|it| it.replacement.is_none()) {
         let rank = |node: &&Node| {
-            let places = draft.state.backups.rebuild.iter().flat_map(|it| &it.places);
-            (node.spec.role != old.spec.role, places.filter(|place| place.successor == Some(node.id)).count())
+            let old_nodes = draft.state.backups.rebuild.iter().flat_map(|it| &it.old_nodes);
+            (node.spec.role != old.spec.role, old_nodes.filter(|it| it.replacement == Some(node.id)).count())
         };
         if let Some(node) = draft.state.nodes.values().filter(is_ready).min_by_key(rank).cloned() {
             drop_second_copies(draft, old, &node);
-            take_place(draft, old, node);
+            assign(draft, old, node);
         }
     }
     change_rebuild(draft, |rebuild| rebuild.awaited_nodes = 0);
 }
 
-/// Keeps one copy of each name that could only go to `node`, which is about to take the place of `old`. A volume
+/// Keeps one copy of each name that could only go to `node`, which is about to replace `old`. A volume
 /// that `node` has already, or that a slot needs there, stays. Otherwise the newest backup wins.
 fn drop_second_copies(draft: &mut Draft, old: &Node, node: &Node) {
     let state = draft.state.clone();
@@ -195,15 +196,15 @@ fn drop_second_copies(draft: &mut Draft, old: &Node, node: &Node) {
     });
 }
 
-fn take_place(draft: &mut Draft, old: &Node, mut node: Node) {
+fn assign(draft: &mut Draft, old: &Node, mut node: Node) {
     // A server that has survived has newer data than any backup.
-    let is_first_place = !draft.state.backups.rebuild.iter().any(|it| it.is_replacement(node.id));
+    let is_first = !draft.state.backups.rebuild.iter().any(|it| it.is_replacement(node.id));
     let is_present = |copy: &&ClusterVolume| {
         // A copy that is bound to another slot has only the name in common.
         let is_free = draft.state.volumes.get(&copy.name, node.id).is_none();
         // The server may have held the standby of another node's copy.
         let is_original = copy.node == old.id || draft.state.volumes.named(&copy.name).count() == 1;
-        is_first_place && is_free && is_original && node.description.volumes.contains(&copy.name)
+        is_first && is_free && is_original && node.description.volumes.contains(&copy.name)
     };
 
     let present = Vec::from_iter(draft.state.lost_volumes().filter(is_present).map(|it| (it.name.clone(), it.node)));
@@ -211,8 +212,8 @@ fn take_place(draft: &mut Draft, old: &Node, mut node: Node) {
         rebuild.volumes.extend(present.iter().map(|copy| (copy.clone(), None)));
         let text = format!("{} has joined with these volumes, so they are not restored", node.name());
         rebuild.note(&text, present.into_iter().map(|(name, _)| name));
-        for place in rebuild.places.iter_mut().filter(|place| place.node.id == old.id) {
-            place.successor = Some(node.id);
+        for entry in rebuild.old_nodes.iter_mut().filter(|it| it.node.id == old.id) {
+            entry.replacement = Some(node.id);
         }
     });
 
@@ -278,7 +279,7 @@ fn inherit_completed_jobs(draft: &mut Draft, old: NodeId, new: NodeId) {
     }
 }
 
-/// Lets the volume `name`, which was restored from `repository` on `node`, take the place of its lost copy.
+/// Lets the volume `name`, which was restored from `repository` on `node`, replace its lost copy.
 pub(super) fn replace_lost_copy(
     draft: &mut Draft,
     repository: RepositoryId,

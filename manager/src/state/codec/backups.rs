@@ -7,7 +7,7 @@ use model::{BackupId, NodeId, RepositoryId};
 
 use crate::state::Restore;
 use crate::state::backups::StoredTarget;
-use crate::state::rebuild::{Place, Rebuild};
+use crate::state::rebuild::{OldNode, Rebuild};
 
 messages! {
     StoredTarget => wire::StoredTarget as "stored_target" {
@@ -25,14 +25,14 @@ messages! {
         history,
         saved_at: Time,
         target,
-        places: List<Message>,
+        old_nodes as places: List<Message>,
         volumes: List<LostVolume>,
         hostnames,
         awaited_nodes,
         notes,
     }
 
-    Place => wire::Place as "place" { node: Required, successor: Optional<Text> }
+    OldNode => wire::Place as "place" { node: Required, replacement as successor: Optional<Text> }
 
     Restore => log::Restore as "restore" {
         at: Time,
