@@ -75,7 +75,7 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
     let new = cluster.host(3);
     fails(new, &rebuild.replace("/password", "/compose.yml"), "password");
     let report = ok(new, &rebuild);
-    assert!(report.contains("The place of host2 is vacant"), "{report}");
+    assert!(report.contains("Node host2 has no replacement"), "{report}");
     assert!(report.contains("Autolock is off"), "{report}");
 
     // The managers finish without the client, even after a crash.
@@ -86,7 +86,7 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
     wait_for_log(&cluster, 4, "tigertiger");
 
     let new = cluster.host(3);
-    assert!(ok(new, &rebuild).contains("host4 takes the place of host2"));
+    assert!(ok(new, &rebuild).contains("host4 replaces host2"));
     fails(new, &rebuild.replace("/copy", "/typo"), "other arguments: the URL");
     assert_eq!(ok(new, "backup target ls --format {{.Location}},{{.Retention}}"), format!("{path}/copy,held\n"));
     ok(new, "backup target confirm disk");

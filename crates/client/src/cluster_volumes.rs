@@ -172,7 +172,7 @@ impl ClusterVolumes {
 
         let phase = match current.phase {
             MovePhase::Stopping if is_promotion => format!("Waiting until no task can write on {source}"),
-            MovePhase::Cleaning if is_promotion => format!("Setting the copy on {source} aside"),
+            MovePhase::Cleaning if is_promotion => format!("Preserving the copy on {source}"),
             MovePhase::Copying => format!("Copying from {source} to {target}"),
             MovePhase::Stopping => "Stopping tasks".to_owned(),
             MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),

@@ -40,7 +40,7 @@ pub struct RebuildArgs {
     /// Accept the keys of the backup's users, including any that were revoked since
     #[arg(long)]
     keep_users: bool,
-    /// Start nothing until this many nodes have joined, and then let them share all places
+    /// Start nothing until this many nodes have joined, and then let them replace all old nodes
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
     /// Binary, tarball or release directory to install (default: this version of Orca)
@@ -198,11 +198,11 @@ fn summary(status: &RebuildStatus) -> String {
         if status.volumes.iter().any(|it| it.error.is_some() || it.awaits_dump) { "Partly rebuilt" } else { "Rebuilt" };
     let mut lines = vec![format!("{verb} cluster {} from its backup of {}.", status.source, date(status.saved_at))];
     lines.extend(status.places.iter().map(|place| match &place.successor {
-        Some(successor) => format!("{successor} takes the place of {}.", place.hostname),
+        Some(replacement) => format!("{replacement} replaces {}.", place.hostname),
         None if status.awaited_nodes > 0 => {
-            format!("The place of {} ({}) is taken when all nodes have joined.", place.hostname, role(place.is_manager))
+            format!("Node {} ({}) is replaced when all nodes have joined.", place.hostname, role(place.is_manager))
         }
-        None => format!("The place of {} is vacant: join a {} to take it.", place.hostname, role(place.is_manager)),
+        None => format!("Node {} has no replacement: join a {} to replace it.", place.hostname, role(place.is_manager)),
     }));
 
     if status.awaited_nodes > 0 {
