@@ -112,20 +112,18 @@ fn size(volumes: &Volumes, name: &str) -> Option<u64> {
 
 /// Returns whether an unused anonymous volume must be kept for the next container in its service slot.
 ///
-/// `places` lists the current service slots, but only accounts for volumes created up to the time `newest`. A newer
+/// `slots` lists the current service slots, but only accounts for volumes created up to the time `newest`. A newer
 /// volume, or any volume if `newest` is `None`, is assumed to be needed.
 fn is_reserved_for_slot(
     owner: &VolumeOwner,
     created_at: i64,
-    places: &[wire::VolumeSlots],
+    slots: &[wire::VolumeSlots],
     newest: Option<i64>,
 ) -> bool {
-    let matches_owner = |place: &wire::VolumeSlots| {
-        place.service == owner.service.to_string()
-            && owner.slot <= place.replicas
-            && owner.spec_version >= place.volumes_since
+    let matches_owner = |it: &wire::VolumeSlots| {
+        it.service == owner.service.to_string() && owner.slot <= it.replicas && owner.spec_version >= it.volumes_since
     };
-    newest.is_none_or(|newest| created_at > newest) || places.iter().any(matches_owner)
+    newest.is_none_or(|newest| created_at > newest) || slots.iter().any(matches_owner)
 }
 
 /// Removes unused anonymous volumes, or all unused volumes if `all` is set.

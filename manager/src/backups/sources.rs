@@ -120,7 +120,7 @@ fn common_stack<'a>(mut services: impl Iterator<Item = &'a Service>) -> Option<S
 
 /// Returns the copies that policies cover, in sets that are backed up at one moment. A set has one node and one target.
 pub fn sets(state: &State) -> Vec<Vec<Source>> {
-    let mut places: BTreeMap<(NodeId, String), BTreeMap<String, Source>> = BTreeMap::new();
+    let mut groups: BTreeMap<(NodeId, String), BTreeMap<String, Source>> = BTreeMap::new();
     let projects = of_projects(state);
     let mut services = of_services(state);
 
@@ -131,12 +131,12 @@ pub fn sets(state: &State) -> Vec<Vec<Source>> {
 
     // The first policy of a copy wins, so a worker cannot override that of a service.
     for source in services.into_iter().chain(projects).filter(|it| !it.awaits_restore(state)) {
-        let place = places.entry((source.node, source.policy.target.clone())).or_default();
+        let group = groups.entry((source.node, source.policy.target.clone())).or_default();
         let members = source.members.clone();
-        let known = place.entry(source.volume.clone()).or_insert(source);
+        let known = group.entry(source.volume.clone()).or_insert(source);
         known.members.extend(members);
     }
-    places.into_values().flat_map(|place| join_by_member(place.into_values())).collect()
+    groups.into_values().flat_map(|group| join_by_member(group.into_values())).collect()
 }
 
 fn join_by_member(sources: impl Iterator<Item = Source>) -> Vec<Vec<Source>> {

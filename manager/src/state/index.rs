@@ -140,8 +140,8 @@ pub fn uses_routing_mesh(service: &Service) -> bool {
 }
 
 /// Returns the index range that covers all tasks in a slot.
-pub fn slot_range(place: SlotKey) -> RangeInclusive<(SlotKey, TaskId)> {
-    (place, TaskId::from_random(0))..=(place, TaskId::from_random(u128::MAX))
+pub fn slot_range(slot: SlotKey) -> RangeInclusive<(SlotKey, TaskId)> {
+    (slot, TaskId::from_random(0))..=(slot, TaskId::from_random(u128::MAX))
 }
 
 impl Index {

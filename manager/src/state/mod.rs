@@ -174,9 +174,9 @@ impl State {
     }
 
     /// Returns the tasks in one slot of a service.
-    pub fn tasks_in_slot(&self, service: ServiceId, place: SlotKey) -> impl Iterator<Item = &Task> {
+    pub fn tasks_in_slot(&self, service: ServiceId, slot: SlotKey) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_service.get(&service).into_iter();
-        ids.flat_map(move |ids| ids.range(index::slot_range(place))).filter_map(|(_, id)| self.task(*id))
+        ids.flat_map(move |ids| ids.range(index::slot_range(slot))).filter_map(|(_, id)| self.task(*id))
     }
 
     /// Returns the tasks on a node, ordered by ID.

@@ -75,8 +75,8 @@ impl VolumeId {
         (self.bits() >> Self::GENERATION_SHIFT) as u16
     }
 
-    /// Returns an ID for the copy that takes the place of this one.
-    pub fn successor(self, random: u128) -> Self {
+    /// Returns an ID for the copy that replaces this one.
+    pub fn next_generation(self, random: u128) -> Self {
         let generation = u128::from(self.generation().wrapping_add(1)) << Self::GENERATION_SHIFT;
         let unique = random % (1 << Self::GENERATION_SHIFT);
         Self::from_random((self.lineage() << Self::LINEAGE_SHIFT) | generation | unique)
@@ -95,7 +95,7 @@ pub struct VolumeBinding {
     pub services: BTreeSet<String>,
     /// The identity that those services require.
     pub id: Option<VolumeId>,
-    /// The abandoned copy whose [successor](VolumeId::successor) this node's copy becomes.
+    /// The abandoned copy whose [next generation](VolumeId::next_generation) this node's copy becomes.
     pub replaces: Option<VolumeId>,
     /// An identity that an operator has given up, and that this node's copy must lose.
     pub abandoned: Option<VolumeId>,

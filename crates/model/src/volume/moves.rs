@@ -89,7 +89,7 @@ impl VolumeMove {
 
     /// Returns the volumes with identities that supersede their current ones.
     pub fn next_identities(&self) -> VolumeClaims {
-        self.volumes.iter().map(|(name, id)| (name.clone(), id.map(|id| id.successor(self.id.bits())))).collect()
+        self.volumes.iter().map(|(name, id)| (name.clone(), id.map(|id| id.next_generation(self.id.bits())))).collect()
     }
 
     /// Returns the name under which the source keeps its copy of `volume`, if the target's copy lacks something.

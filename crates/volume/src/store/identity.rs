@@ -141,7 +141,7 @@ impl Volumes {
             if self.record_disk(name)? && self.reload_id(name).is_none() {
                 let bits = u128::from_ne_bytes(random_bytes()?);
                 let replaces = self.binding(name).replaces;
-                self.set_id(name, replaces.map_or(VolumeId::from_random(bits), |old| old.successor(bits)))?;
+                self.set_id(name, replaces.map_or(VolumeId::from_random(bits), |old| old.next_generation(bits)))?;
             }
         }
         Ok(())

@@ -155,7 +155,7 @@ fn other_volume_is_a_replacement_but_a_moved_one_is_not() {
     for kind in [BackupKind::Scheduled, BackupKind::Manual] {
         let mut world = deployed(database(&["data"]));
         back_up_as(&mut world, kind, |id| id);
-        back_up_as(&mut world, kind, |id| id.successor(1));
+        back_up_as(&mut world, kind, |id| id.next_generation(1));
         assert!(!first(&world).replaced_at.is_set(), "{kind}");
 
         back_up_as(&mut world, kind, |_| VolumeId::from_random(u128::MAX / 3));
@@ -171,7 +171,7 @@ fn copy_that_follows_an_abandoned_one_is_a_replacement() {
 
     world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
     world.apply([Command::AbandonVolume { name: "data".into(), node: node(1) }]);
-    set[0].source.id = set[0].source.id.map(|id| id.successor(1));
+    set[0].source.id = set[0].source.id.map(|id| id.next_generation(1));
     complete(&mut world, set, FULL);
     assert!(first(&world).replaced_at.is_set());
 }

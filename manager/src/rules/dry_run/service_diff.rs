@@ -142,14 +142,14 @@ fn canary_release(service: &Service) -> Option<FieldDiff> {
 
 /// Returns the newest live task in each slot.
 fn newest_task_per_slot(state: &State, service: ServiceId) -> BTreeMap<SlotKey, &Task> {
-    let mut places: BTreeMap<SlotKey, &Task> = BTreeMap::new();
+    let mut slots: BTreeMap<SlotKey, &Task> = BTreeMap::new();
     for task in state.tasks_of(service).filter(|task| task.is_live() && !task.is_canary()) {
-        let newest = places.entry(task.slot_key()).or_insert(task);
+        let newest = slots.entry(task.slot_key()).or_insert(task);
         if (task.meta.created_at, task.id) > (newest.meta.created_at, newest.id) {
             *newest = task;
         }
     }
-    places
+    slots
 }
 
 /// Returns the action that turns a slot's `old` task into its `new` one, or `None` if nothing changes.

@@ -131,8 +131,8 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
     let attachments = service.spec.network.attachments().iter().filter(|on| !on.local && on.network != BRIDGE);
     let lacking = attachments.filter_map(|on| state.network_named(&on.network)).find(lacks)?;
     let is_new = || {
-        let place = state.tasks_of(service.id).next().map(Task::slot_key);
-        place.is_none_or(|place| state.tasks_in_slot(service.id, place).all(|task| task.node.is_none()))
+        let slot = state.tasks_of(service.id).next().map(Task::slot_key);
+        slot.is_none_or(|slot| state.tasks_in_slot(service.id, slot).all(|task| task.node.is_none()))
     };
     let is_spread = service.spec.placement.node.is_none();
     (is_spread && is_new()).then_some(lacking)

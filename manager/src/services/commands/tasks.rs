@@ -61,9 +61,9 @@ pub(crate) fn create_task(draft: &mut Draft, task: &Task, expected_version: u64)
     }
 
     // During a rolling update, a slot can hold both the old task and its replacement.
-    let place = task.slot_key();
+    let slot = task.slot_key();
     let most = usize::from(service.spec.is_swarm() && !service.spec.mode.is_job());
-    let taken = draft.state.tasks_in_slot(task.service, place).filter(|other| other.is_live());
+    let taken = draft.state.tasks_in_slot(task.service, slot).filter(|other| other.is_live());
     if taken.count() > most {
         let name = format!("{} in slot {}", service.spec.name, task.slot);
         return Err(ApplyError::AlreadyExists { kind: "task", name });
@@ -77,7 +77,7 @@ pub(crate) fn create_task(draft: &mut Draft, task: &Task, expected_version: u64)
     let before = newest.or_else(|| draft.state.last_task_creation(task.service).max(update));
 
     // The newer of two tasks in one slot takes precedence, so their creation times must differ.
-    let others = draft.state.tasks_in_slot(task.service, place).map(|other| other.meta.created_at);
+    let others = draft.state.tasks_in_slot(task.service, slot).map(|other| other.meta.created_at);
     let after_slot = others.max().map(|at| at.plus(Duration::from_nanos(1)));
     let new_meta = draft.new_meta();
     let meta = Meta { created_at: new_meta.created_at.max(before.max(after_slot).unwrap_or_default()), ..new_meta };

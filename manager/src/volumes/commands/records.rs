@@ -151,7 +151,7 @@ pub(crate) fn bind_restored_copy(
         stop_users(draft, &old);
         abandon_volume(draft, name, old.node)?;
         if draft.state.nodes.get(&old.node).is_some_and(|it| !draft.state.has_left(it)) {
-            moves::rename_outdated_copy(draft, &old, node, old.id.map(|id| id.successor(0)))?;
+            moves::rename_outdated_copy(draft, &old, node, old.id.map(|id| id.next_generation(0)))?;
         }
         users.extend(old.users);
     }

@@ -306,7 +306,7 @@ fn restored_record_of_a_replaced_copy_needs_a_choice() {
         let mut world = with_database();
         let mut description =
             NodeDescription { hostname: "n2".into(), ..world.state.nodes[&node(1)].description.clone() };
-        description.volume_ids.values_mut().for_each(|id| *id = id.successor(7));
+        description.volume_ids.values_mut().for_each(|id| *id = id.next_generation(7));
         run(&mut world, Command::RegisterNode { node: node(2), description });
         assert_eq!(nodes(&world, "db"), [None]);
         assert!(reason(&world).contains("the one on n2 is newer"), "{}", reason(&world));

@@ -233,7 +233,7 @@ fn restored_move_uses_its_target_once_the_source_has_reported_or_is_removed() {
 #[test]
 fn restored_return_yields_to_a_target_that_has_taken_over() {
     let mut world = restored_in(MovePhase::Returning);
-    let activated = current(&world).next_identities()["data"].map(|id| id.successor(ID.bits()));
+    let activated = current(&world).next_identities()["data"].map(|id| id.next_generation(ID.bits()));
     reconnect(&mut world, 1, None);
     assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Returning);
 
@@ -310,7 +310,7 @@ fn old_records_follow_a_moved_volume_unless_the_old_files_are_back() {
 fn restore_before_release(world: &mut TestCluster) -> Option<VolumeId> {
     world.state.restore.at = world.now;
     world.state.restore.unreported = [node(1), node(2)].into_iter().collect();
-    world.state.volumes.get("data", node(1)).unwrap().id.map(|id| id.successor(ID.bits()))
+    world.state.volumes.get("data", node(1)).unwrap().id.map(|id| id.next_generation(ID.bits()))
 }
 
 /// Returns a node's registration with a copy of `data` that has the identity `id`, or was handed to `target`.
@@ -409,7 +409,7 @@ fn handover_in_the_backup_does_not_count() {
 fn choice_after_an_unrecorded_move_names_a_node_without_a_hostname() {
     let mut world = with_database();
     let old = world.state.volumes.get("data", node(1)).unwrap().clone();
-    let moved = old.id.map(|id| id.successor(ID.bits()));
+    let moved = old.id.map(|id| id.next_generation(ID.bits()));
     world.state.volumes.insert(model::ClusterVolume { hostname: String::new(), ..old });
 
     reconnect(&mut world, 2, moved);

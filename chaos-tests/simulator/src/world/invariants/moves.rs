@@ -44,7 +44,7 @@ impl Invariant for Moves {
                 let moves = || world.state().moves.iter().filter(|it| it.promotion.is_none());
                 for moving in moves().filter(|it| it.phase == MovePhase::Activating) {
                     for ((name, old), writes) in self.writes.clone() {
-                        let new = old.successor(moving.id.bits());
+                        let new = old.next_generation(moving.id.bits());
                         if moving.volumes.get(&name) == Some(&Some(new)) {
                             self.inherit(name, new, writes);
                         }
@@ -55,7 +55,7 @@ impl Invariant for Moves {
                 for moving in moves().filter(|it| it.phase == MovePhase::Returning) {
                     for ((name, old), writes) in self.writes.clone() {
                         if moving.volumes.get(&name) == Some(&Some(old)) {
-                            self.inherit(name, old.successor(moving.id.bits()), writes);
+                            self.inherit(name, old.next_generation(moving.id.bits()), writes);
                         }
                     }
                 }

@@ -38,9 +38,9 @@ impl Invariant for Volumes {
             world.state().moves.iter().filter(|it| matches!(it.phase, MovePhase::Activating | MovePhase::Failed))
         {
             for ((.., name), data) in &mut self.written {
-                let next = data.current.successor(moving.id.bits());
+                let next = data.current.next_generation(moving.id.bits());
                 // An activation after `Returning` skips the generation of the source.
-                let allowed = [next, next.successor(moving.id.bits())];
+                let allowed = [next, next.next_generation(moving.id.bits())];
                 if let Some(id) = moving.volumes.get(name).copied().flatten().filter(|id| allowed.contains(id)) {
                     data.current = id;
                 }
