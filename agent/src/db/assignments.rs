@@ -8,16 +8,14 @@ use std::sync::Arc;
 
 use api::agent::AssignmentRecord;
 use model::{Assignments, AssignmentsDiff, Meta, Task, TaskId, TaskStatus};
-use redb::{Database, TableDefinition};
+use redb::Database;
 
 use super::codec::{self, AssignedRow};
-use super::rows;
 use super::secret_store::{KEY_FILE, SecretStore};
 use super::writer::{Change, Key};
+use super::{ASSIGNED, rows};
 use crate::Result;
 
-/// The table of assignments.
-pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
 /// The key of a marker row that shows that assignments have been stored. It distinguishes an empty set of tasks from no
 /// assignments.
 const COMPLETE: &str = "complete";

@@ -26,7 +26,7 @@ use volume::VolumeRecord;
 
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
-use assignments::{ASSIGNED, StoredAssignments};
+use assignments::StoredAssignments;
 use volume_options::VolumeCodec;
 use writer::{Change, Key, Writer};
 
@@ -47,6 +47,8 @@ pub(crate) const VOLUMES: TableDefinition<'static, &str, &[u8]> = TableDefinitio
 /// The table of local-scope networks.
 pub(crate) const LOCAL_NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("local_networks");
 pub(crate) const NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("networks");
+/// The table of assignments.
+pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
 
 /// The contents of the database at the time it was opened.
 #[derive(Debug, Default)]
