@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use docker_types::convert::human;
+use model::duration::format_duration;
 use model::{
-    AlertKind, Backup, BackupContent, BackupFailure, BackupKind, BackupOperation, BackupOwner, BackupRepository,
-    BackupTarget, Timestamp,
+    AlertKind, Backup, BackupContent, BackupFailure, BackupHeadroom, BackupKind, BackupOperation, BackupOwner,
+    BackupPolicy, BackupRepository, BackupTarget, Timestamp,
 };
 
-use super::growth;
 use crate::causes;
 use crate::finding::Severity::{self, Critical, Warning};
 use crate::finding::{Finding, Target};
@@ -90,13 +90,43 @@ fn faults(repository: &BackupRepository, now: Timestamp) -> Vec<String> {
         ));
     }
 
-    lines.extend(growth::describe(repository));
+    lines.extend(describe_growth(repository));
     if repository.failure(BackupOperation::Verify).is_none() && repository.backups.iter().any(|it| it.is_damaged) {
         lines.push(
             "Some backups are damaged: `orca backup ls` shows them, and `orca backup rm BACKUP` removes them.".into(),
         );
     }
     lines
+}
+
+/// Says which limits the last backup came close to, and what to do. Returns `None` once a backup has failed, because
+/// its error says more.
+fn describe_growth(repository: &BackupRepository) -> Option<String> {
+    if !repository.due_at.is_set() || repository.failure(BackupOperation::Backup).is_some() {
+        return None;
+    }
+
+    let BackupHeadroom { pause, max_pause, copy_bytes, spare_bytes } = repository.last_good()?.headroom;
+    let mut sentences = Vec::new();
+    if pause > max_pause / 2 {
+        let rounded = Duration::new(pause.as_secs(), pause.subsec_millis() * 1_000_000);
+        sentences.push(format!(
+            "The last backup paused the service for {}, and backups fail at {} (max_pause).",
+            format_duration(rounded),
+            format_duration(max_pause),
+        ));
+    }
+
+    // Growth takes space in the volume and in its copy, so this is a growth of a quarter.
+    if spare_bytes < copy_bytes / 2 {
+        sentences.push(format!(
+            "The last backup needed a shadow copy of {}, and backups fail once the node's disk holds another {}.",
+            human::total_size(copy_bytes),
+            human::total_size(spare_bytes),
+        ));
+    }
+
+    (!sentences.is_empty()).then(|| format!("{} To prevent that, {}.", sentences.join(" "), BackupPolicy::REMEDIES))
 }
 
 /// Describes the last good backup in `repository`.
@@ -169,7 +199,7 @@ fn repository<'a>(snapshot: &Snapshot, repository: &'a BackupRepository) -> Opti
     {
         (Warning, format!("The last backup of {} has no files", subject()))
     } else {
-        growth::describe(repository)?;
+        describe_growth(repository)?;
         (Warning, format!("Backups of {} will fail if it keeps growing", subject()))
     };
 

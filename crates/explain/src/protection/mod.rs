@@ -3,7 +3,7 @@
 //! - `data`: the volumes and host paths that services write to
 //! - `survival`: the newest copy that outlasts each [`Loss`]
 //! - `coverage`: data that should have copies, and has none
-//! - `backups`, `growth`, `standbys`: copies that fail, or hold the wrong data
+//! - `backups`, `standbys`: copies that fail, or hold the wrong data
 //! - `lost`: what to do about the volumes of a lost node
 //! - `report`, `fetch`: all of that for one stack, service or volume
 //!
@@ -14,7 +14,6 @@ pub(crate) mod backups;
 mod coverage;
 mod data;
 mod fetch;
-mod growth;
 pub(crate) mod lost;
 mod report;
 pub(crate) mod standbys;

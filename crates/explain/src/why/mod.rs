@@ -1,6 +1,5 @@
 //! Explains why a service, task, node or container is in its current state.
 
-mod autoscale;
 pub mod container;
 mod node;
 pub mod routes;

@@ -215,8 +215,7 @@ pub fn destinations<'a>(
     all
 }
 
-/// Chooses the node for a group: the replacement of its old node if that suits, or else the one with the fewest
-/// volumes.
+/// Chooses the node for a group: its old node's replacement if that suits, or else the one with the fewest volumes.
 fn destination(forecast: &mut Forecast, group: &[&ClusterVolume]) -> Option<NodeId> {
     let tasks = forecast.tasks(group);
     let state = &forecast.state;

@@ -1,7 +1,6 @@
 //! Computes each node's assignments from the cluster state, and decides when a node may be asked to stop a task. Pure.
 
 mod affected_nodes;
-mod canary;
 mod drain_barrier;
 mod images;
 mod shared;
@@ -400,7 +399,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
 
     let mut backends: Vec<Backend> =
         state.tasks_of(service.id).filter_map(|task| complete(task, Backend::from_task(task))).collect();
-    canary::isolate(state, service, &mut backends);
+    isolate_canaries(state, service, &mut backends);
 
     // A running task keeps its names while its successor is prepared.
     let running =
@@ -419,7 +418,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     avoid_down_nodes(state, &mut backends);
     avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::has_failed_disk));
     avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::is_stopping));
-    avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
+    avoid(&mut backends, |backend| is_switched_off(state, service, backend));
     ServiceEndpoint {
         networks,
         revisions: assignment::traffic_of_revisions(service),
@@ -436,6 +435,24 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         version,
         ..metadata
     }
+}
+
+/// Takes the canary tasks out of the VIPs, DNS records and published ports, unless they are promoted.
+fn isolate_canaries(state: &State, service: &Service, backends: &mut Vec<Backend>) {
+    backends.retain_mut(|backend| {
+        let Some(task) = state.tasks.get(&backend.task).filter(|task| task.is_canary()) else { return true };
+        let is_ready = backend.is_serving && task.spec_version == service.spec_version;
+        backend.is_canary = is_ready && service.is_in_canary();
+        backend.is_serving = is_ready && !service.is_in_canary();
+        // `tasks.SERVICE` would list a backend that is still starting.
+        task.status.is_serving()
+    });
+}
+
+/// Returns whether the backend runs the old version of a promoted blue-green release.
+fn is_switched_off(state: &State, service: &Service, backend: &Backend) -> bool {
+    service.has_switched()
+        && state.tasks.get(&backend.task).is_some_and(|task| task.spec_version != service.spec_version)
 }
 
 /// Stops routing to the tasks that wait for their down node to return, provided that the service has other backends.

@@ -4,8 +4,9 @@
 use model::confinement::metadata_prefixes;
 use model::file_tree::DIRECTORY_MODE;
 use model::{
-    CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, Limits, LogConfig, LogDriver, Mount,
-    MountSource, NamespaceMode, PidMode, Resources, SeccompProfile, SecurityOptions, UsernsMode, VolumeSpec,
+    CgroupnsMode, ContainerSpec, GroupMember, Hook, HostAddress, HostEntry, IpcMode, Limits, LogConfig, LogDriver,
+    Mount, MountSource, NamespaceMode, PidMode, Resources, SeccompProfile, SecurityOptions, TaskGroup, UsernsMode,
+    VolumeSpec,
 };
 
 use super::ownership::check_labels;
@@ -14,6 +15,31 @@ use super::{Forbidden, Verdict, forbid};
 /// The default capabilities that a hardened service may add back after it has dropped all capabilities.
 const RESTORABLE_CAPABILITIES: [&str; 8] =
     ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "SETGID", "SETUID"];
+
+/// Checks that the main container and the members of `group` stay within the default isolation. They may share
+/// namespaces, because there `service:KEY` can only name a container of the task. In `volumes_from` it can name others.
+pub fn check_group(main: &ContainerSpec, group: &TaskGroup, stack: &str) -> Verdict {
+    if group.is_empty() {
+        return check(main, stack);
+    }
+
+    check_each(main, group, |spec| {
+        let mut alone = spec.clone();
+        alone.stop_sharing_with(|_| true);
+        check(&ContainerSpec { mounts: spec.mounts.clone(), ..alone }, stack)
+    })
+}
+
+/// Applies `rule` to each container, and names the member that breaks it.
+pub fn check_each(main: &ContainerSpec, group: &TaskGroup, rule: impl Fn(&ContainerSpec) -> Verdict) -> Verdict {
+    rule(main)?;
+
+    let TaskGroup { before, after, awaits_main_health: _, stops_together: _ } = group;
+    before.iter().chain(after).try_for_each(|member| {
+        let GroupMember { container, name: _, role: _, is_health_awaited: _ } = member;
+        rule(container).map_err(|it| Forbidden { text: format!("{} in {}", it.text, member.describe()), ..it })
+    })
+}
 
 /// Checks that a container of `stack` stays within the default isolation.
 pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {

@@ -1,11 +1,13 @@
 //! Bounds how long a deployer's service makes an operator wait, and the load that quotas do not count.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::confinement::PIDS_MAX;
-use model::{ContainerSpec, Schedule, ServiceSpec, VolumePolicy};
+use model::{ContainerSpec, MountSource, Schedule, ServiceSpec, VolumePolicy};
 
-use super::{Verdict, forbid, group};
+use super::container::check_each;
+use super::{Verdict, forbid};
 
 /// The longest wait for a task to stop, and for its replacement. It is also the default progress deadline.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -17,10 +19,10 @@ const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Checks the durations and sizes of a service.
 pub fn check(spec: &ServiceSpec) -> Verdict {
     check_waits(spec)?;
-    super::scratch::check(spec)?;
+    check_scratch_volumes(spec)?;
     spec.volume_policies.values().try_for_each(check_volume_policy)?;
 
-    group::for_each(&spec.container, &spec.group, check_sizes)?;
+    check_each(&spec.container, &spec.group, check_sizes)?;
     forbid([(
         spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
         "deploy.x-orca-schedule",
@@ -41,6 +43,28 @@ fn check_sizes(container: &ContainerSpec) -> Verdict {
         ),
         (limits.memory_swap.is_some_and(adds_swap), "memswap_limit", "more swap than memory"),
         (buffer.is_some_and(|bytes| bytes > LOG_BUFFER_MAX_BYTES), "logging.options", "a log buffer above 8 MiB"),
+    ])
+}
+
+/// Checks the number and sizes of a task's scratch volumes in memory. Their files outlive the cgroup of the run that
+/// wrote them, so a container could evade its memory limit by restarting.
+fn check_scratch_volumes(spec: &ServiceSpec) -> Verdict {
+    let volumes = BTreeSet::from_iter(spec.mounts().filter_map(|mount| match &mount.source {
+        MountSource::Scratch { name, memory: true, size, .. } => Some((name, *size)),
+        _ => None,
+    }));
+    let total = volumes.iter().map(|(_, size)| size.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
+
+    let limit = |container: &ContainerSpec| container.resources.limits.memory.filter(|limit| *limit > 0);
+    let allowed = spec.peak(|container| limit(container).unwrap_or(u64::MAX));
+
+    forbid([
+        (volumes.len() > 8, "volumes", "more than 8 scratch volumes in memory"),
+        (
+            total > allowed,
+            "volumes",
+            "scratch volumes in memory that have no size, or that together exceed the memory limit",
+        ),
     ])
 }
 
@@ -110,5 +134,22 @@ mod tests {
         assert!(!is_allowed("* * * * * *", "10m", "10s"));
         assert!(!is_allowed("* * * * *", "11m", "10s"));
         assert!(!is_allowed("* * * * *", "10m", "9s"));
+    }
+
+    fn allows_scratch(volumes: &[(&str, Option<u64>)]) -> bool {
+        let mut spec = ContainerSpec::default();
+        spec.resources.limits.memory = Some(100);
+        for &(name, size) in volumes {
+            let source = MountSource::Scratch { name: name.into(), memory: true, size, subpath: None };
+            spec.mounts.push(model::Mount { target: "/a".into(), read_only: false, source });
+        }
+        check_scratch_volumes(&ServiceSpec { container: spec, ..ServiceSpec::default() }).is_ok()
+    }
+
+    #[test]
+    fn volumes_in_memory_must_fit_into_the_memory_limit() {
+        assert!(allows_scratch(&[("a", Some(60)), ("a", Some(60)), ("b", Some(40))]));
+        assert!(!allows_scratch(&[("a", Some(60)), ("b", Some(60))]));
+        assert!(!allows_scratch(&[("a", None)]));
     }
 }

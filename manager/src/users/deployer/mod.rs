@@ -5,14 +5,12 @@
 
 mod container;
 mod grants;
-mod group;
 mod identity;
 mod images;
 mod limits;
 mod network;
 mod ownership;
 mod quota;
-mod scratch;
 mod service;
 mod template;
 #[cfg(test)]
@@ -270,7 +268,7 @@ impl<'a> Change<'a> {
         let service = task.and_then(|task| self.after.services.get(&task.service));
         let (task, service) = task.zip(service).ok_or(Refusal::AdminOnly)?;
         let stack = self.scope.stack_of(&service.spec)?;
-        group::check(&task.spec.container, &task.spec.group, stack)
+        container::check_group(&task.spec.container, &task.spec.group, stack)
             .and_then(|()| network::check_mode(&task.spec.network))
             .map_err(|setting| Refusal::AdminService { object: service.spec.describe(), setting })
     }

@@ -3,8 +3,9 @@
 use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 
+use super::container::check_group;
 use super::ownership::{Object, check_labels, check_name};
-use super::{Forbidden, Refusal, Verdict, forbid, group, limits, network, template};
+use super::{Forbidden, Refusal, Verdict, forbid, limits, network, template};
 use crate::state::{BRIDGE, State};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
@@ -24,7 +25,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         labels, container, group, network, placement, kind,
     } = spec;
 
-    group::check(container, group, stack)?;
+    check_group(container, group, stack)?;
     network::check_mode(network)?;
     template::check(spec)?;
     limits::check(spec)?;

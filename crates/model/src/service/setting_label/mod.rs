@@ -2,7 +2,6 @@
 //!
 //! Front ends copy the labels' settings into the spec, so the managers check them like any other setting.
 
-mod probes;
 #[cfg(test)]
 mod tests;
 
@@ -10,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
 use crate::{
-    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, POLICIES_MAX, RouteSpec, SHARED_VOLUME_LABEL, Schedule,
-    ServiceSpec, StandbyPolicy, VolumeSettings,
+    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, POLICIES_MAX, ProbeKind, ProbeSpec, ProbeTest, Probes, RouteSpec,
+    SHARED_VOLUME_LABEL, Schedule, ServiceSpec, StandbyPolicy, VolumeSettings,
 };
 
 /// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.
@@ -102,12 +101,32 @@ fn add_policy<T>(policies: &mut Policies<T>, key: &str, volume: &str, policy: T)
     }
 }
 
+/// Adds the probe of one label to `probes`.
+fn add_probe(probes: &mut Probes, kind: &str, value: &str) -> Result<(), String> {
+    let kind: ProbeKind = kind.parse()?;
+    let probe = ProbeSpec::parse(kind, value)?;
+    if matches!(&probe.test, ProbeTest::Http(http) if !http.headers.is_empty()) {
+        return Err(format!("every viewer can read a label, so set headers with --probe-{kind} or x-orca-probes"));
+    }
+
+    probes.insert(kind, probe);
+    Ok(())
+}
+
+/// Checks that `actual` has the probes of the labels.
+fn check_probes(labelled: &Probes, actual: &Probes) -> Result<(), LabelError> {
+    match labelled.iter().find(|(kind, probe)| actual.get(*kind) != Some(*probe)) {
+        Some((kind, _)) => Err(contradiction(&format!("{PROBE}.{kind}"), &format!("the {kind} probe"))),
+        None => Ok(()),
+    }
+}
+
 /// The settings that the labels of a service hold.
 #[derive(Default)]
 struct Settings {
     /// Each route and the key of its label, by the route's name.
     routes: BTreeMap<String, (String, RouteSpec)>,
-    probes: crate::Probes,
+    probes: Probes,
     /// Each endpoint and the key of its label, by the endpoint's first name.
     endpoints: BTreeMap<String, (String, crate::NamedEndpoint)>,
     schedule: Option<Schedule>,
@@ -142,7 +161,7 @@ impl Settings {
                 return Err(format!("the label {other} also sets the route {}; remove one of them", route.name()));
             }
         } else if let Some(kind) = suffix(key, PROBE) {
-            probes::set(&mut self.probes, kind, value)?;
+            add_probe(&mut self.probes, kind, value)?;
         } else if belongs_to(key, ENDPOINT) {
             let endpoint = value.parse::<crate::NamedEndpoint>()?;
             if let Some((other, _)) = self.endpoints.insert(endpoint.name().to_owned(), (key.to_owned(), endpoint)) {
@@ -216,7 +235,7 @@ impl Settings {
     }
 
     fn check(&self, spec: &ServiceSpec) -> Result<(), LabelError> {
-        probes::check(&self.probes, &spec.container.probes)?;
+        check_probes(&self.probes, &spec.container.probes)?;
 
         let actual = BTreeMap::from_iter(spec.routes.iter().map(|route| (route.name(), route)));
         for (name, (key, route)) in &self.routes {
