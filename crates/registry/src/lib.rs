@@ -15,8 +15,8 @@ pub mod server;
 pub use client::{
     CopyEndpoint, Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState,
     NAMESPACE_PARAM, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Responder, Result,
-    SERVICE_PARAM, SINCE_PARAM, SearchResult, Settings, TransferResult, WebFile, artifact, credentials, endpoint,
-    login,
+    SERVICE_PARAM, SINCE_PARAM, SearchResult, Settings, TransferResult, WebFile, artifact, credentials, display_url,
+    endpoint, login,
 };
 #[cfg(feature = "store")]
 pub use client::{Peer, PullRequest, PushOptions, PushRequest};

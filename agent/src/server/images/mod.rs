@@ -69,7 +69,7 @@ pub async fn import_image(
 
     let upload: Box<dyn Read + Send> = match header.url.as_deref().map(remote::parse_url).transpose()? {
         Some(url) => {
-            options.source = ::registry::endpoint::display_url(&url);
+            options.source = ::registry::display_url(&url);
             let registries = service.node().image_sources.registries();
             Box::new(remote::download(registries, &url, &service.parts.data_dir).await?)
         }

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use url::Url;
 
 use super::challenge::{self, Challenge};
+use super::display::{authority, display_url};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo};
 use super::{Credentials, Error, Result, endpoint};
 
@@ -110,10 +111,8 @@ impl Auth {
                 let token = self.token(http, url, realm, service.as_deref(), &scope, offline_token).await?;
                 let lifetime = token.expires_in.map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs);
                 let expires_at = Instant::now().checked_add(lifetime.saturating_sub(TOKEN_MARGIN));
-                let protocol = || Error::Protocol {
-                    host: endpoint::authority(url),
-                    reason: "the token server returned no token".into(),
-                };
+                let protocol =
+                    || Error::Protocol { host: authority(url), reason: "the token server returned no token".into() };
                 let text = token
                     .token
                     .into_iter()
@@ -148,13 +147,13 @@ impl Auth {
         // Validate the token server's URL like a redirect: the registry chooses that URL, but credentials must not be
         // sent in cleartext.
         let realm = endpoint::redirect(url, realm, insecure(url));
-        let realm = realm.map_err(|reason| Error::Redirect { url: endpoint::display_url(url), reason })?;
+        let realm = realm.map_err(|reason| Error::Redirect { url: display_url(url), reason })?;
 
         // Even if the registry is insecure, reject a downgrade to plain HTTP on another host, unless that host is
         // configured as insecure too.
         let is_downgrade = url.scheme() == "https" && realm.url.scheme() == "http";
         if is_downgrade && realm.url.host() != url.host() && !insecure(&realm.url) {
-            return Err(Error::PlainRealm { host: endpoint::authority(url), realm: endpoint::display_url(&realm.url) });
+            return Err(Error::PlainRealm { host: authority(url), realm: display_url(&realm.url) });
         }
 
         let public = !realm.same_origin && http.check_redirect(url, &realm.url, false).await?;
@@ -196,10 +195,8 @@ impl Auth {
         }
 
         let bytes = http.read(&realm, response.into_body(), MAX_RESPONSE_BYTES, "the token").await?;
-        let invalid = |_| Error::Protocol {
-            host: endpoint::authority(&realm),
-            reason: "the token response is not valid JSON".into(),
-        };
+        let invalid =
+            |_| Error::Protocol { host: authority(&realm), reason: "the token response is not valid JSON".into() };
         serde_json::from_slice(&bytes).map_err(invalid)
     }
 }

@@ -12,7 +12,7 @@ use oci::Digest;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use super::endpoint::{authority, display_url};
+use super::display::{authority, display_url};
 use super::http::{HttpClient, HttpRequest};
 use super::retry::{retry_up_to, with_retries};
 use super::{Credentials, Error, Registries, RemoteRef, Result};

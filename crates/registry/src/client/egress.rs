@@ -8,7 +8,8 @@ use model::access::Scope;
 use model::confinement::CONFINED_LABEL;
 use url::Url;
 
-use super::endpoint::{self, Endpoint, authority};
+use super::display::authority;
+use super::endpoint::{self, Endpoint};
 
 /// The party on whose behalf a request is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

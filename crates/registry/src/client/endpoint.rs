@@ -6,6 +6,7 @@ use model::IpSubnet;
 use oci::reference::{DEFAULT_DOMAIN, Reference};
 use url::{Host, Url};
 
+use super::display::authority;
 use super::{Error, Result};
 
 /// The actual host of `docker.io`.
@@ -152,24 +153,6 @@ pub fn address(url: &Url) -> Option<IpAddr> {
     }
 }
 
-/// Returns `host[:port]`, omitting the scheme's default port.
-pub fn authority(url: &Url) -> String {
-    let host = url.host_str().unwrap_or_default();
-    url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
-}
-
-/// Formats a URL for messages and logs, without the parts that may hold a secret: user, password, query and fragment.
-pub fn display_url(url: &Url) -> String {
-    let mut url = url.clone();
-    // These calls fail only for a URL that cannot contain credentials.
-    let _ = (url.set_username(""), url.set_password(None));
-    url.set_query(None);
-    url.set_fragment(None);
-    // This fails only for URLs without a host, which have no credentials.
-    let _ = url.set_password(None).and_then(|()| url.set_username(""));
-    url.to_string()
-}
-
 /// Returns the URL of a resource in a repository, `v2/<path>/<rest>`.
 ///
 /// # Errors
@@ -220,6 +203,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::display_url;
 
     fn bases(domain: &str, mirrors: &[&str], insecure: &[&str]) -> Vec<(String, bool, bool)> {
         let mirrors: Vec<Url> = mirrors.iter().map(|text| parse_mirror(text).unwrap()).collect();

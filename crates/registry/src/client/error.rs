@@ -7,7 +7,7 @@ use oci::Digest;
 use oci::reference::Reference;
 use url::Url;
 
-use super::endpoint::authority;
+use super::display::authority;
 
 /// Shorthand for results of registry operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -17,8 +17,9 @@ use hyper::body::{Bytes, Frame, Incoming};
 use parking_lot::Mutex;
 use url::Url;
 
+use super::display::{authority, display_url};
 use super::egress::{Egress, is_listed};
-use super::endpoint::{authority, display_url, redirect};
+use super::endpoint::redirect;
 use super::peer_selection::MinimumRate;
 use super::throughput::RateMeter;
 use super::{Error, Responder, Result, Settings, backoff, endpoint, error_body, tls};

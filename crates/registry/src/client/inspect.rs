@@ -8,7 +8,7 @@ use oci::reference::{DEFAULT_DOMAIN, Reference};
 use serde::Deserialize;
 use url::Url;
 
-use super::endpoint::{authority, display_url};
+use super::display::{authority, display_url};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES};
 use super::repository::{Document, Repository};
 use super::retry::with_retries;

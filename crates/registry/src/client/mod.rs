@@ -3,6 +3,7 @@
 //! | module | kind | purpose |
 //! |---|---|---|
 //! | [`endpoint`] | pure | registry hosts, mirrors, insecure registries, redirect policy |
+//! | `display` | pure | hosts and URLs in messages |
 //! | [`challenge`], [`error_body`], [`range`] | pure | `WWW-Authenticate`, error bodies, `Content-Range` |
 //! | [`backoff`] | pure | retry delays |
 //! | [`credentials`] | pure | Docker's `config.json` |
@@ -34,6 +35,7 @@ mod cache;
 mod challenge;
 mod copy;
 pub mod credentials;
+mod display;
 mod documents;
 mod download;
 mod egress;
@@ -84,6 +86,7 @@ use url::Url;
 
 pub use copy::CopyEndpoint;
 pub use credentials::Credentials;
+pub use display::display_url;
 pub use download::WebFile;
 pub use egress::Requester;
 pub use endpoint::InsecureRegistry;

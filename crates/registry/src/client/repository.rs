@@ -26,8 +26,9 @@ use url::Url;
 
 use super::auth::{Auth, challenges, read_anonymously};
 use super::cache::ManifestCache;
+use super::display::{authority, display_url};
 use super::egress::is_listed;
-use super::endpoint::{self, Endpoint, authority, join, resource};
+use super::endpoint::{self, Endpoint, join, resource};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo, retry_after, timeout_message};
 use super::retry::{retry_up_to, with_retries};
 use super::{Credentials, Error, Responder, Result, backoff, range};
@@ -586,7 +587,7 @@ impl Repository {
             reason: "the upload response has no Location header".into(),
         })?;
         let next = endpoint::redirect(url, &location, self.endpoint.insecure);
-        Ok(next.map_err(|reason| Error::Redirect { url: endpoint::display_url(url), reason })?.url)
+        Ok(next.map_err(|reason| Error::Redirect { url: display_url(url), reason })?.url)
     }
 
     /// Cancels an upload. Errors are ignored, because registries that do not support cancellation expire uploads
