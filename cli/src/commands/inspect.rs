@@ -104,7 +104,7 @@ pub async fn find(client: &mut Client, kind: &'static str, name: &str, args: &In
         "network" => network::find(client, name).await,
         "volume" => volume::find(client, name).await,
         "service" => service::inspect::find(client, name).await,
-        "task" => service::task::find(client, name).await,
+        "task" => service::inspect::find_task(client, name).await,
         NODE => node::inspect::find(client, name).await,
         "secret" => secret::inspect::find(client, secret::Kind::Secret, name).await,
         _ => secret::inspect::find(client, secret::Kind::Config, name).await,

@@ -5,10 +5,9 @@
 
 mod pin_digest;
 mod progress;
-pub mod pull;
 mod pull_policy;
-mod push;
 pub mod remote;
+pub mod transfer;
 
 use api::image::Credentials;
 use oci::Reference;
@@ -21,10 +20,9 @@ use crate::error::{Error, Result};
 pub use build_client::registry_dialer;
 pub use pin_digest::{ResolveImage, credentials_to_store, pin_images, pull_private};
 pub use progress::ProgressBars;
-pub use pull::{pull_request, resolve_digest};
 pub use pull_policy::{PullFlags, create_container};
-pub use push::push_image;
 pub use registry::direct_client;
+pub use transfer::{pull_request, push_image, resolve_digest};
 
 impl From<registry::Error> for Error {
     fn from(error: registry::Error) -> Self {

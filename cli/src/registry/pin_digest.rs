@@ -9,7 +9,7 @@ use model::ServiceSpec;
 
 use super::credentials;
 use super::progress::ProgressBars;
-use super::pull::{pull_request, pull_with};
+use super::transfer::{pull_request, pull_with};
 use crate::client::Client;
 use crate::error::Result;
 use crate::output::options::warn;

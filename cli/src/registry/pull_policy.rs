@@ -5,7 +5,7 @@ use api::node::{CreateContainerRequest, CreateContainerResponse};
 use clap::{Args, ValueEnum};
 use client::images::find_image;
 
-use super::pull::pull_image;
+use super::transfer::pull_image;
 use crate::client::Client;
 use crate::error::{Error, Result};
 

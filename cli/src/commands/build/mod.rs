@@ -1,4 +1,4 @@
-//! `orca build`, and image builds for Compose files.
+//! `orca build`, `orca builder`, and image builds for Compose files.
 //!
 //! - [`args`]: command-line arguments
 //! - [`input`]: resolves the Dockerfile and the build context
@@ -10,7 +10,6 @@
 //! - [`remote_cache`]: cache import and export
 
 mod args;
-mod builder;
 pub mod cache;
 mod input;
 mod layer_progress;
@@ -23,8 +22,12 @@ mod session;
 mod ssh_agent;
 mod step_rows;
 
+use clap::Subcommand;
+
+use crate::client::DaemonTarget;
+use crate::error::Result;
+
 pub use args::{BuildArgs, build, source_date_epoch};
-pub use builder::{BuilderCommand, builder};
 pub use cache::{entries as cache_entries, kind as cache_kind, prune_cache};
 pub use input::{NamedContexts, resolve_sources};
 pub use output::Export;
@@ -33,3 +36,20 @@ pub use remote_cache::parse_caches;
 pub use session::{BuildJob, execute};
 pub use ssh_agent::SshAgent;
 pub use step_rows::ShownSteps;
+
+/// Subcommands of `orca builder`.
+#[derive(Debug, Subcommand)]
+pub enum BuilderCommand {
+    /// Build a Dockerfile into an image
+    Build(Box<BuildArgs>),
+    /// Remove build cache
+    Prune(prune::PruneArgs),
+}
+
+/// Runs an `orca builder` subcommand.
+pub async fn builder(host: &DaemonTarget, command: BuilderCommand) -> Result<()> {
+    match command {
+        BuilderCommand::Build(args) => build(host, *args).await,
+        BuilderCommand::Prune(args) => prune::prune(host, args).await,
+    }
+}

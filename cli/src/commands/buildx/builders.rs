@@ -1,13 +1,16 @@
-//! `orca buildx create|use|rm`. Scripts test whether a builder exists, so each name is stored as an empty file.
+//! `orca buildx create|inspect|use|rm`.
+//!
+//! Scripts test whether a builder exists, so each name is stored as an empty file.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
+use build_client::BUILDKIT_VERSION;
 use clap::Args;
 
-use crate::client::DaemonTarget;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::options::warn;
@@ -91,6 +94,22 @@ pub fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         write(CURRENT, &name)?;
     }
     format::write(&format!("{name}\n"))
+}
+
+/// Describes a builder. Starts the daemon as a build would, and fails if it is unreachable.
+pub async fn inspect(host: &DaemonTarget, args: NameArgs) -> Result<()> {
+    let name = args.resolve(host)?;
+    let platform = Client::connect_or_start(host).await?.platform().await?;
+
+    format::write(&format!(
+        "Name:   {name}\nDriver: docker\n\nNodes:\n\
+         Name:             {name}\n\
+         Endpoint:         {}\n\
+         Status:           running\n\
+         BuildKit version: {BUILDKIT_VERSION}\n\
+         Platforms:        {platform}\n",
+        host.address,
+    ))
 }
 
 /// Sets the current builder.

@@ -3,9 +3,7 @@
 mod bake;
 mod builders;
 mod du;
-mod inspect;
 mod list;
-pub mod version;
 
 use clap::Subcommand;
 
@@ -13,6 +11,10 @@ use crate::client::DaemonTarget;
 use crate::commands::build::{BuildArgs, build, prune};
 use crate::commands::manifest::imagetools;
 use crate::error::Result;
+use crate::output::format;
+
+/// The release of buildx whose flags Orca has. Docker's GitHub actions choose their flags by the first version printed.
+pub const BUILDX_VERSION: &str = "v0.20.0";
 
 /// Subcommands of `orca buildx`.
 #[derive(Debug, Subcommand)]
@@ -55,8 +57,8 @@ pub async fn buildx(host: &DaemonTarget, command: BuildxCommand) -> Result<()> {
         BuildxCommand::Build(args) => build(host, *args).await,
         BuildxCommand::Du(args) => du::usage(host, args).await,
         BuildxCommand::Prune(args) => prune::prune(host, args).await,
-        BuildxCommand::Version => version::version(),
-        BuildxCommand::Inspect(args) => inspect::inspect(host, args).await,
+        BuildxCommand::Version => version(),
+        BuildxCommand::Inspect(args) => builders::inspect(host, args).await,
         BuildxCommand::Ls(args) => list::list(host, args).await,
         BuildxCommand::Bake(args) => bake::bake(host, args).await,
         BuildxCommand::Imagetools(command) => imagetools::run(host, command).await,
@@ -66,4 +68,9 @@ pub async fn buildx(host: &DaemonTarget, command: BuildxCommand) -> Result<()> {
         BuildxCommand::Use(args) => builders::select(host, &args),
         BuildxCommand::Install => Ok(()),
     }
+}
+
+/// Prints the version of this binary, which has no separate build plugin.
+fn version() -> Result<()> {
+    format::write(&format!("orca {BUILDX_VERSION}+orca.{}\n", env!("CARGO_PKG_VERSION")))
 }

@@ -36,7 +36,6 @@ mod stats;
 mod stop;
 mod target;
 mod top;
-mod unpause;
 mod up;
 mod version;
 mod volumes;
@@ -208,7 +207,7 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
         Command::Start(args) => start::start(host, &project, args).await,
         Command::Restart(args) => restart::restart(host, &project, args).await,
         Command::Pause(args) => pause::pause(host, &project, args).await,
-        Command::Unpause(args) => unpause::unpause(host, &project, args).await,
+        Command::Unpause(args) => pause::unpause(host, &project, args).await,
         Command::Kill(args) => kill::kill(host, &project, args).await,
         Command::Top(args) => top::top(host, &project, args).await,
         Command::Stats(args) => stats::stats(host, &project, args).await,

@@ -21,14 +21,12 @@ mod reconnect;
 pub mod remove;
 pub mod rename;
 pub mod request;
-pub mod restart;
 pub mod run;
 mod security_flags;
 pub mod start;
 pub mod stats;
 pub mod stop;
 pub mod top;
-pub mod unpause;
 pub mod update;
 pub mod wait;
 
@@ -110,10 +108,10 @@ pub async fn run_container(host: &DaemonTarget, command: ContainerCommand) -> Re
         ContainerCommand::Prune(args) => prune::prune(host, args).await,
         ContainerCommand::Start(args) => start::start(host, args).await,
         ContainerCommand::Stop(args) => stop::stop(host, args).await,
-        ContainerCommand::Restart(args) => restart::restart(host, args).await,
+        ContainerCommand::Restart(args) => stop::restart(host, args).await,
         ContainerCommand::Kill(args) => kill::kill(host, args).await,
         ContainerCommand::Pause(args) => pause::pause(host, args).await,
-        ContainerCommand::Unpause(args) => unpause::unpause(host, args).await,
+        ContainerCommand::Unpause(args) => pause::unpause(host, args).await,
         ContainerCommand::Update(args) => update::update(host, args).await,
         ContainerCommand::Rename(args) => rename::rename(host, args).await,
         ContainerCommand::Port(args) => port::port(host, args).await,

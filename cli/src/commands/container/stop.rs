@@ -1,4 +1,4 @@
-//! `orca container stop`.
+//! `orca container stop|restart`.
 
 use clap::Args;
 use client::containers::lifecycle::{self, StopOptions};
@@ -26,6 +26,15 @@ pub async fn stop(host: &DaemonTarget, args: StopArgs) -> Result<()> {
     let options = StopOptions { timeout: args.timeout, signal: args.signal };
     for_each_container(host, &args.containers, "stop", MAX_CONCURRENT, async |client, container| {
         Ok(lifecycle::stop(client, &container, &options).await?)
+    })
+    .await
+}
+
+/// Runs `orca restart`.
+pub async fn restart(host: &DaemonTarget, args: StopArgs) -> Result<()> {
+    let options = StopOptions { timeout: args.timeout, signal: args.signal };
+    for_each_container(host, &args.containers, "restart", 1, async |client, container| {
+        Ok(lifecycle::restart(client, &container, &options).await?)
     })
     .await
 }

@@ -1,8 +1,7 @@
 //! `orca context`: manages named daemon endpoints.
 
+mod archive;
 mod create;
-mod export;
-mod import;
 mod inspect;
 mod list;
 mod remove;
@@ -16,9 +15,8 @@ use crate::context::resolve::ConnectionOptions;
 use crate::context::store::{Context, Store};
 use crate::error::Result;
 use crate::output::format;
+use archive::{ExportArgs, ImportArgs, export_context, import_context};
 use create::{CreateArgs, create};
-use export::{ExportArgs, export_context};
-use import::{ImportArgs, import_context};
 use inspect::{InspectArgs, inspect_contexts};
 use list::{ListArgs, list};
 use remove::{RemoveArgs, remove};

@@ -3,7 +3,6 @@
 mod config;
 mod host_setup;
 mod install;
-mod metrics;
 mod migration;
 mod networks;
 pub mod probe;
@@ -12,6 +11,7 @@ mod tcp;
 mod upgrade;
 mod user_service;
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::client::{DaemonTarget, autostart};
 use crate::error::{Error, Result};
 use crate::logging::{self, journal};
 use crate::opts::address_flags::AddressFlags;
-use crate::opts::{flags, service_flags};
+use crate::opts::{ValueError, flags, service_flags};
 use crate::rootless::UserDaemon;
 
 pub use config::import::{SettingsImport, restart_in_place};
@@ -39,6 +39,8 @@ const DEFAULT_RUN_DIR: &str = "/run/orca";
 
 /// The default log filter.
 const DEFAULT_LOG_FILTER: &str = "info";
+/// The default metrics port, as in Docker.
+const DEFAULT_METRICS_PORT: u16 = 9323;
 
 /// Arguments of `orca daemon`.
 #[derive(Debug, Args)]
@@ -120,7 +122,7 @@ pub struct DaemonArgs {
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
     /// Serve Prometheus metrics at /metrics on this address (plain HTTP, so use a private address)
-    #[arg(long, global = true, value_name = "ADDRESS[:PORT]", value_parser = metrics::parse_address)]
+    #[arg(long, global = true, value_name = "ADDRESS[:PORT]", value_parser = parse_metrics_address)]
     metrics_addr: Option<std::net::SocketAddr>,
     #[command(flatten)]
     addresses: AddressFlags,
@@ -253,6 +255,14 @@ pub async fn run_client_command(host: &DaemonTarget, args: DaemonArgs) -> Result
         Some(DaemonCommand::Upgrade(args)) => upgrade::upgrade(host, args).await,
         _ => run(args),
     }
+}
+
+/// Parses an IP address with an optional port.
+fn parse_metrics_address(text: &str) -> Result<SocketAddr, ValueError> {
+    let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_METRICS_PORT));
+    text.parse()
+        .or_else(|_| bare())
+        .map_err(|_| format!("expected an address of this machine, such as 127.0.0.1:{DEFAULT_METRICS_PORT}").into())
 }
 
 /// Parses an `--add-runtime` value in the form `NAME=PATH`. The binary need not exist yet.
@@ -407,5 +417,18 @@ pub fn print_formats() -> ExitCode {
     match crate::output::format::write(&daemon::upgrade::compat::report()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_port_is_optional() {
+        assert_eq!(parse_metrics_address("127.0.0.1").unwrap().to_string(), "127.0.0.1:9323");
+        assert_eq!(parse_metrics_address("[::1]").unwrap().to_string(), "[::1]:9323");
+        assert_eq!(parse_metrics_address("0.0.0.0:80").unwrap().to_string(), "0.0.0.0:80");
+        assert!(parse_metrics_address("localhost").unwrap_err().to_string().contains("127.0.0.1:9323"));
     }
 }

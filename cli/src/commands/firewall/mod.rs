@@ -1,13 +1,10 @@
 //! `orca firewall allow|deny|ls|rm`: controls which clients can reach published ports.
 
-mod allow;
-mod deny;
 mod list;
-mod remove;
 mod rule;
 
 use clap::Subcommand;
-use model::{Firewall, Node};
+use model::{Firewall, FirewallAction, Node};
 
 use self::list::ListArgs;
 use self::rule::RuleArgs;
@@ -32,9 +29,9 @@ pub enum FirewallCommand {
 /// Runs an `orca firewall` subcommand.
 pub async fn run(host: &DaemonTarget, command: FirewallCommand) -> Result<()> {
     match command {
-        FirewallCommand::Allow(rule) => allow::allow(host, rule).await,
-        FirewallCommand::Deny(rule) => deny::deny(host, rule).await,
-        FirewallCommand::Rm(rule) => remove::remove(host, rule).await,
+        FirewallCommand::Allow(args) => rule::set(host, args, Some(FirewallAction::Allow)).await,
+        FirewallCommand::Deny(args) => rule::set(host, args, Some(FirewallAction::Deny)).await,
+        FirewallCommand::Rm(args) => rule::set(host, args, None).await,
         FirewallCommand::Ls(args) => list::list(host, args).await,
     }
 }

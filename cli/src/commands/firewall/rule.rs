@@ -1,4 +1,4 @@
-//! The arguments and the request that `orca firewall allow`, `deny` and `rm` share.
+//! `orca firewall allow|deny|rm`.
 
 use api::swarm::GetSwarmRequest;
 use model::{FirewallAction, FirewallMatch, IpSubnet, Protocol};

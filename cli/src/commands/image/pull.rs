@@ -6,7 +6,7 @@ use clap::Args;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
-use crate::registry::pull::pull_with;
+use crate::registry::transfer::pull_with;
 use crate::registry::{ProgressBars, credentials, parse};
 
 /// Arguments of `orca pull`.

@@ -1,4 +1,4 @@
-//! `orca network connect`.
+//! `orca network connect|disconnect`.
 
 use docker_types::parse;
 use docker_types::types::{EndpointIpamConfig, EndpointSettings};
@@ -64,4 +64,22 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
 
     let mut client = Client::connect(host).await?;
     Ok(client::networks::connect(&mut client, &args.container, attachment).await?)
+}
+
+/// Arguments of `orca network disconnect`.
+#[derive(Debug, clap::Args)]
+pub struct DisconnectArgs {
+    /// Do not fail if the container is not connected
+    #[arg(short, long)]
+    force: bool,
+    /// Network to disconnect from
+    network: String,
+    /// Container to disconnect
+    container: String,
+}
+
+/// Disconnects a container from a network. For a running container, this takes effect immediately.
+pub async fn disconnect(host: &DaemonTarget, args: DisconnectArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    Ok(client::networks::disconnect(&mut client, &args.container, &args.network, args.force).await?)
 }

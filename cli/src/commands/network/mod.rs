@@ -2,7 +2,6 @@
 
 mod connect;
 mod create;
-mod disconnect;
 mod doctor;
 mod inspect;
 mod list;
@@ -37,7 +36,7 @@ pub enum Command {
     /// Add a container to a network
     Connect(connect::ConnectArgs),
     /// Take a container off a network
-    Disconnect(disconnect::DisconnectArgs),
+    Disconnect(connect::DisconnectArgs),
     /// Diagnose connectivity between containers and suggest fixes
     Doctor(doctor::Args),
 }
@@ -58,7 +57,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Prune(args) => prune::prune(host, args).await,
         Command::Connect(args) => connect::connect(host, args).await,
-        Command::Disconnect(args) => disconnect::disconnect(host, args).await,
+        Command::Disconnect(args) => connect::disconnect(host, args).await,
         Command::Doctor(args) => doctor::doctor(host, args).await,
     }
 }

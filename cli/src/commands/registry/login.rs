@@ -1,10 +1,11 @@
-//! `orca login`.
+//! `orca login` and `orca logout`.
 
 use std::io::{BufRead, Read};
 
 use clap::Args;
 use oci::reference::registry_host;
 use registry::Credentials;
+use registry::login::LogoutResult;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -74,8 +75,25 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
     format::write("Login Succeeded\n")
 }
 
+/// Arguments of `orca logout`.
+#[derive(Debug, Args)]
+pub struct LogoutArgs {
+    /// Registry server (default: docker.io)
+    server: Option<String>,
+}
+
+/// Removes the stored credentials of a registry.
+pub async fn logout(args: LogoutArgs) -> Result<()> {
+    let domain = domain(args.server.as_deref())?;
+    let logins = logins()?;
+    match logins.erase(&domain)? {
+        LogoutResult::Removed => format::write(&format!("Removing login credentials for {domain}\n")),
+        LogoutResult::NotLoggedIn => format::write(&format!("Not logged in to {domain}\n")),
+    }
+}
+
 /// Extracts the registry host from the `SERVER` argument, which may also be a URL.
-pub fn domain(server: Option<&str>) -> Result<String> {
+fn domain(server: Option<&str>) -> Result<String> {
     let server = server.unwrap_or_default();
     registry_host(server).ok_or_else(|| Error::Registry(format!("invalid registry {server:?}: expected HOST[:PORT]")))
 }

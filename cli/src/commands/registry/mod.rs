@@ -1,13 +1,11 @@
 //! `orca registry`, and the top-level commands `orca login`, `orca logout` and `orca search`.
 
 mod login;
-mod logout;
 mod search;
 #[cfg(feature = "daemon")]
 mod serve;
 
-pub use login::{LoginArgs, login};
-pub use logout::{LogoutArgs, logout};
+pub use login::{LoginArgs, LogoutArgs, login, logout};
 pub use search::{SearchArgs, search};
 #[cfg(feature = "daemon")]
 pub use serve::{RegistryCommand, run as run_registry};

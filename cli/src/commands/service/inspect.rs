@@ -1,7 +1,8 @@
-//! `orca service inspect`.
+//! `orca service inspect`, and the output of `orca inspect` for a service or a task.
 
-use client::services::fetch;
-use docker_types::convert;
+use api::control::ListTasksRequest;
+use client::services::{fetch, list_named};
+use docker_types::{convert, select};
 use serde_json::{Value as Json, json};
 
 use super::{members, pretty};
@@ -51,4 +52,18 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
 
 fn describe(service: &model::Service, networks: &[model::Network]) -> Json {
     members::add_to(json!(convert::service(service, networks)), &service.spec.group, None)
+}
+
+/// Looks up a task and returns its `inspect` object in Docker's format.
+pub async fn find_task(client: &mut Client, name: &str) -> Result<Json> {
+    let tasks = client.control.tasks(ListTasksRequest { prefix: Some(name.into()), ..Default::default() }).await?.tasks;
+    let task = select::task(&tasks, name)?.clone();
+    let owners = list_named(client, &[task.service]).await?;
+
+    let mut shown = convert::task(&task, &services::networks(client).await?);
+    shown.status.err = convert::task_error(&task);
+    if let Some(service) = owners.iter().find(|service| service.id == task.service) {
+        shown.desired_state = convert::desired_state(&task, service).to_string();
+    }
+    Ok(members::add_to(json!(shown), &task.spec.group, Some(&task)))
 }

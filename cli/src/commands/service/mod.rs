@@ -10,7 +10,6 @@ mod members;
 mod one_off;
 mod pretty;
 mod progress;
-mod promote;
 mod ps;
 mod rebalance;
 mod remove;
@@ -19,7 +18,6 @@ mod run_job;
 mod scale;
 mod schedule_flags;
 mod spec;
-pub mod task;
 mod update;
 mod update_spec;
 mod volume_flags;
@@ -48,7 +46,7 @@ pub enum Command {
     #[command(alias = "list")]
     Ls(list::Args),
     /// Promote the canary of a service, and update all replicas to its version
-    Promote(promote::Args),
+    Promote(rollback::PromoteArgs),
     /// List the tasks of services
     Ps(ps::Args),
     /// Move tasks to less loaded nodes
@@ -92,7 +90,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Inspect(args) => inspect::inspect(host, args).await,
         Command::Logs(args) => logs::logs(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
-        Command::Promote(args) => promote::promote(host, args).await,
+        Command::Promote(args) => rollback::promote(host, args).await,
         Command::Ps(args) => ps::list(host, args).await,
         Command::Rebalance(args) => rebalance::rebalance(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,

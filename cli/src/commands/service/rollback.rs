@@ -1,4 +1,4 @@
-//! `orca service rollback`.
+//! `orca service rollback|promote`.
 
 use api::control::UpdateServiceRequest;
 use client::services::{fetch_in_swarm, promote_request, rollback_request, update_unless_changed};
@@ -25,6 +25,21 @@ pub struct RollbackArgs {
 pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     decide(&mut client, &args.service, Operation::Rollback, args.allow_public, &args.wait).await
+}
+
+/// Arguments of `orca service promote`.
+#[derive(Debug, clap::Args)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    pub wait: WaitFlags,
+    /// Service name or ID
+    service: String,
+}
+
+/// Promotes a service's canary and waits for the rolling update that follows.
+pub async fn promote(host: &DaemonTarget, args: PromoteArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    decide(&mut client, &args.service, Operation::Promote, false, &args.wait).await
 }
 
 /// Requests a rollback or a promotion of the service's current version, and waits for the service to converge.

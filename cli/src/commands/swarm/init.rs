@@ -7,7 +7,7 @@ use model::{Availability, IpSubnet};
 
 use super::ca::wait_for_rotation;
 use super::external_ca::{self, ExternalCa};
-use super::unlock_key;
+use super::unlock;
 use super::update::{self, Settings};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -91,7 +91,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
 
     if args.autolock {
         let key = swarm::change_key(&mut client, UnlockKeyChange::On).await?;
-        format::write(&unlock_key::instructions(&key))?;
+        format::write(&unlock::instructions(&key))?;
     }
     rotated
 }

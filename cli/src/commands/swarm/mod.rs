@@ -11,7 +11,6 @@ mod leave;
 mod read_key;
 mod restore;
 mod unlock;
-mod unlock_key;
 mod update;
 mod upgrade;
 mod verify;
@@ -41,7 +40,7 @@ pub enum Command {
     /// Unlock the manager on this node
     Unlock,
     /// Manage the unlock key
-    UnlockKey(unlock_key::KeyArgs),
+    UnlockKey(unlock::KeyArgs),
     /// Write an encrypted backup of the swarm state to a file
     Backup(backup::BackupArgs),
     /// Restore a swarm from a backup, with this node as its only manager
@@ -77,7 +76,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Update(args) => update::update(host, args).await,
         Command::Upgrade(args) => upgrade::upgrade(host, args).await,
         Command::Unlock => unlock::unlock(host).await,
-        Command::UnlockKey(args) => unlock_key::unlock_key(host, args).await,
+        Command::UnlockKey(args) => unlock::unlock_key(host, args).await,
         Command::Backup(args) => backup::backup(host, args).await,
         Command::Restore(args) => restore::restore(host, args).await,
         Command::Verify => verify::verify(host).await,

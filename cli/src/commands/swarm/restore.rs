@@ -87,7 +87,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
 
     let key = client::swarm::change_key(&mut client, api::control::UnlockKeyChange::Keep).await?;
     if !key.is_empty() {
-        let instructions = super::unlock_key::instructions(&key);
+        let instructions = super::unlock::instructions(&key);
         format::write(&format!("\nAutolock is enabled, with the key from the time of the backup.\n{instructions}"))?;
     }
 

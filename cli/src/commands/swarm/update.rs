@@ -8,7 +8,7 @@ use model::{AddressPool, Cluster, ClusterSpec, EdgeSettings, IpSubnet, RouteErro
 
 use super::acme::AcmeFlags;
 use super::external_ca::{ExternalCa, rotation_request};
-use super::unlock_key;
+use super::unlock;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -172,7 +172,7 @@ pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
         None => String::new(),
     };
     format::write("Swarm updated.\n")?;
-    if key.is_empty() { Ok(()) } else { format::write(&unlock_key::instructions(&key)) }
+    if key.is_empty() { Ok(()) } else { format::write(&unlock::instructions(&key)) }
 }
 
 #[cfg(test)]

@@ -10,10 +10,9 @@ use docker_types::convert;
 use docker_types::types::{ClientInfo, ClientPlugin};
 use serde_json::{Value as Json, json};
 
-use super::swarm_info;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::commands::buildx::version::BUILDX_VERSION;
+use crate::commands::buildx::BUILDX_VERSION;
 use crate::error::Result;
 use crate::output::{format, human};
 
@@ -124,7 +123,7 @@ fn render_text(object: &Json) -> String {
     }
 
     list_section(&mut line, "CDI spec directories", &object["CDISpecDirs"]);
-    swarm_info::render_text(&object["Swarm"], &mut line);
+    render_swarm(&object["Swarm"], &mut line);
     line(
         " Runtimes: ",
         object["Runtimes"].as_object().into_iter().flat_map(|all| all.keys()).cloned().collect::<Vec<_>>().join(" "),
@@ -165,4 +164,37 @@ fn render_text(object: &Json) -> String {
     list_section(&mut line, "Registry Mirrors", &object["RegistryConfig"]["Mirrors"]);
     line(" Live Restore Enabled: ", get("/LiveRestoreEnabled"));
     text
+}
+
+/// Prints the Swarm section in human-readable form.
+fn render_swarm(swarm: &Json, line: &mut impl FnMut(&str, String)) {
+    let text = |key: &str| match &swarm[key] {
+        Json::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    line(" Swarm: ", text("LocalNodeState"));
+    if swarm["LocalNodeState"] == "inactive" {
+        return;
+    }
+    if swarm["LocalNodeState"] == "locked" {
+        line("  Unlock With: ", "orca swarm unlock".into());
+    }
+
+    line("  NodeID: ", text("NodeID"));
+    if swarm["Error"] != "" {
+        line("  Error: ", text("Error"));
+    }
+
+    line("  Is Manager: ", text("ControlAvailable"));
+    if let Some(id) = swarm.pointer("/Cluster/ID").and_then(Json::as_str) {
+        line("  ClusterID: ", id.to_owned());
+        line("  Managers: ", text("Managers"));
+        line("  Nodes: ", text("Nodes"));
+    }
+
+    line("  Node Address: ", text("NodeAddr"));
+    line("  Manager Addresses:", String::new());
+    for address in swarm["RemoteManagers"].as_array().into_iter().flatten() {
+        line("   ", address["Addr"].as_str().unwrap_or_default().to_owned());
+    }
 }

@@ -13,7 +13,6 @@ mod prune;
 mod reset;
 #[cfg(feature = "daemon")]
 mod stop;
-mod swarm_info;
 mod version;
 
 use clap::Subcommand;

@@ -1,6 +1,6 @@
-//! Pulls images through the daemon.
+//! Pulls and pushes images through the daemon.
 
-use api::image::{PullOrigin, PullRequest, ResolveRequest};
+use api::image::{PullOrigin, PullRequest, PushRequest, ResolveRequest};
 use docker_types::convert::pull_status;
 
 use super::progress::ProgressBars;
@@ -32,5 +32,14 @@ pub async fn pull_with(client: &mut Client, request: PullRequest, bars: &mut Pro
     let name = if request.all_tags { reference } else { reference.with_default_tag() };
     let done = bars.follow(client::images::pull(client, request).await?).await?;
     bars.print_message(&pull_status(&name.familiar(), done.iter().any(|tag| tag.changed)));
+    Ok(())
+}
+
+/// Pushes `image`, with progress on standard error.
+pub async fn push_image(client: &mut Client, image: &str, quiet: bool) -> Result<()> {
+    let credentials = credentials(&parse(image)?)?;
+    let request = PushRequest { reference: image.to_owned(), credentials, ..PushRequest::default() };
+    let mut bars = ProgressBars::stderr(quiet);
+    bars.follow(client::images::push(client, request).await?).await?;
     Ok(())
 }
