@@ -3,9 +3,7 @@
 mod consistency;
 mod graph;
 mod structure;
-mod unmounted;
 
-pub use consistency::{check_consistency, check_container_names};
+pub use consistency::{check_consistency, check_container_names, check_unmounted_volumes};
 pub use graph::{cyclic_dependency, dependency_order};
 pub use structure::check_structure;
-pub use unmounted::check_unmounted_volumes;

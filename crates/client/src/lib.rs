@@ -12,7 +12,6 @@ pub mod backups;
 pub mod binaries;
 pub mod clock;
 pub mod cluster_volumes;
-mod conflict;
 pub mod containers;
 pub mod convergence;
 pub mod declared_volumes;
@@ -53,8 +52,7 @@ pub mod volume_sources;
 pub mod volumes;
 pub mod websocket;
 
-pub use conflict::ConflictRetries;
 pub use error::{DETACHED_NOTICE, Error, Result};
 pub use reporter::Reporter;
-pub use retry::persistently;
+pub use retry::{ConflictRetries, persistently};
 pub use users::is_admin;

@@ -10,8 +10,8 @@ use model::{Config, ConfigSpec, Meta, Secret, SecretSpec};
 use serde_json::{Value as Json, json};
 use tonic::Status;
 
-use crate::conflict::ConflictRetries;
 use crate::error::Result;
+use crate::retry::ConflictRetries;
 
 /// The keys of the filters that [`SecretOrConfig::matches`] applies.
 pub const FILTER_KEYS: &[&str] = &["id", "label", "name", "names"];

@@ -11,9 +11,9 @@ use docker_types::select::{self, LookupError};
 use model::{Service, ServiceSpec};
 use tonic::Status;
 
-use crate::conflict::ConflictRetries;
 use crate::error::{Error, Result};
 use crate::private_images::RegistryCredentials;
+use crate::retry::ConflictRetries;
 
 /// Returns at least the services that `names` can refer to, or all services if there are no names.
 pub async fn list_named(client: &mut Connection, names: &[impl ToString]) -> Result<Vec<Service>> {

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use compose_spec::{FileError, Files, LoadOptions};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use compose_spec::{BASE64_ATTRIBUTE, FileError, Files, LoadOptions, WITHHELD_ATTRIBUTE};
 use model::{SecretData, job_label};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::diagnostic::{Diagnostic, Errors};
 use crate::document::Document;
@@ -159,6 +161,21 @@ impl Conversion {
             is_stack: true,
             ..LoadOptions::default()
         }
+    }
+
+    /// Formats the document as one file that refers to no others, with its binary configs embedded. Secrets are
+    /// withheld unless `shows_secrets` is set.
+    pub fn standalone_yaml(&self, shows_secrets: bool) -> String {
+        let mut document = self.document.clone();
+        for (path, data) in &self.files {
+            let Some((section, key)) = path.split_once('/') else { continue };
+            document[section][key] = if section == "configs" || shows_secrets {
+                json!({ BASE64_ATTRIBUTE: STANDARD.encode(data.reveal()) })
+            } else {
+                json!({ WITHHELD_ATTRIBUTE: true })
+            };
+        }
+        compose_spec::yaml(&document)
     }
 }
 

@@ -32,7 +32,6 @@ mod scaling;
 mod schema;
 mod selector;
 mod services;
-mod standalone;
 #[cfg(test)]
 mod tests;
 mod unread;

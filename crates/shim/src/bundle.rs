@@ -1,11 +1,15 @@
 //! The bundle directory, through which the agent and the shim exchange files.
 
+use std::fs;
 use std::io::{self, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use model::shim::{EXIT_FILE, ExitRecord, LOCK_FILE, SOCKET_FILE, SPEC_FILE, SPEC_VERSION, ShimSpec};
+use model::shim::{
+    API_SOCKET_FILE, ApiSocket, EXIT_FILE, ExitRecord, LOCK_FILE, SOCKET_FILE, SPEC_FILE, SPEC_VERSION, ShimSpec,
+};
 use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, Mode, OFlags, fallocate, openat, renameat, unlinkat};
 
 use crate::error::{Result, ShimError};
@@ -94,6 +98,22 @@ impl Bundle {
         rustix::process::umask(before);
         let listener = bound.map_err(ShimError::io("bind", &path))?;
         listener.set_nonblocking(true).map_err(ShimError::io("bind", &path))?;
+        Ok(listener)
+    }
+
+    /// Creates the container's API socket, replacing that of an earlier run. The shim only keeps it open, and each
+    /// daemon accepts the connections.
+    pub fn listen_for_api(&self, config: ApiSocket) -> Result<UnixListener> {
+        let path = self.path.join(API_SOCKET_FILE);
+        if let Some(dir) = path.parent() {
+            // Log collectors in group 0 may traverse the bundle, and must not reach the socket.
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(ShimError::io("create", dir))?;
+        }
+
+        let listener = self.listen(API_SOCKET_FILE)?;
+        chown(&path, None, Some(config.gid)).map_err(ShimError::io("set the group of", &path))?;
+        let mode = fs::Permissions::from_mode(config.mode);
+        fs::set_permissions(&path, mode).map_err(ShimError::io("set the mode of", &path))?;
         Ok(listener)
     }
 

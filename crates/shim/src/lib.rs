@@ -24,7 +24,6 @@
 //! - [`error`]: the error type
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod api_socket;
 mod binds;
 pub mod bundle;
 pub mod cgroup;

@@ -18,7 +18,7 @@ use crate::runtime::external::{self, External};
 use crate::runtime::process::ExecTemplate;
 use crate::runtime::{Launched, NewContainer, Runtime};
 use crate::serve::{Supervisor, SupervisorParts, create_stdio, send_report};
-use crate::{api_socket, binds, daemonize, namespaces, overlay, shared_namespaces, userns};
+use crate::{binds, daemonize, namespaces, overlay, shared_namespaces, userns};
 
 /// Runs the container in the bundle at `path` until it exits. Returns the shim's exit code: 0 if an exit record was
 /// written, otherwise Docker's code for the failure.
@@ -78,7 +78,7 @@ fn run_locked(bundle: Bundle, spec: ShimSpec) -> Result<()> {
 fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     // Bind the socket first, so that a daemon that starts in the meantime can connect and wait for a response.
     let listener = bundle.listen(SOCKET_FILE)?;
-    let api_socket = spec.api_socket.map(|config| api_socket::listen(&bundle, config)).transpose()?;
+    let api_socket = spec.api_socket.map(|config| bundle.listen_for_api(config)).transpose()?;
     let mut config = read_config(&bundle)?;
     let host = HostInfo {
         unified_cgroups: cgroup::is_unified(),

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::call_error::CallError;
+use super::CallError;
 use super::value::{NilKind, Value};
 
 /// Calls the comparison function `name`.

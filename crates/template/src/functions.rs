@@ -1,8 +1,7 @@
 //! The built-in template functions of Go and Docker.
 
-use super::call_error::CallError;
 use super::value::{NilKind, Value};
-use super::{Lookup, VALUES_MAX, compare, escape, printf};
+use super::{CallError, Lookup, VALUES_MAX, compare, escape, printf};
 
 /// Selects how Docker's template functions behave.
 #[derive(Clone, Copy)]

@@ -11,7 +11,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod budget;
-mod call_error;
 mod compare;
 mod escape;
 mod evaluate;
@@ -68,6 +67,23 @@ const VARIABLES_MAX: usize = 500;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template: {0}")]
 pub struct Error(String);
+
+/// The reason why a function call failed, in Go's words. The evaluator adds the position in the template.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct CallError(String);
+
+impl From<String> for CallError {
+    fn from(reason: String) -> Self {
+        Self(reason)
+    }
+}
+
+impl From<&str> for CallError {
+    fn from(reason: &str) -> Self {
+        Self(reason.to_owned())
+    }
+}
 
 /// A parsed template.
 #[derive(Debug, Clone)]

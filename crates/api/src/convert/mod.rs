@@ -16,7 +16,6 @@
 mod alert;
 mod assignment;
 mod audit;
-mod autoscale;
 mod backup;
 mod canary;
 mod cluster;

@@ -1,7 +1,7 @@
-//! Conversions for services and stacks.
+//! Conversions for services, their autoscaling, and stacks.
 
 use super::encoding::{
-    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Same, Text, messages,
+    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Same, Text, Time, messages,
 };
 use crate::{Error, types};
 
@@ -76,6 +76,14 @@ messages! {
         secrets: List<Message>,
         configs: List<Message>,
     }
+
+    Autoscale as "autoscale" { min, max, cpu: Optional<Message>, memory: Optional<Message>, concurrency, idle: Nanos }
+
+    ScalingTarget as "scaling_target" { amount, is_percent }
+
+    Scaling as "scaling" { is_stopped, changes: List<Message> }
+
+    ScalingChange as "scaling_change" { at: Time, from, to, reason }
 }
 
 /// A required container that is boxed in its message.

@@ -15,7 +15,6 @@
 
 mod apply;
 mod device;
-mod excerpt;
 mod expand;
 mod glob;
 mod graph;
@@ -33,7 +32,6 @@ mod tests;
 
 pub use apply::{apply, set_working_dir, shell_form};
 pub use device::Device;
-pub use excerpt::excerpt;
 pub use expand::Expander;
 pub use graph::{Base, FromSource, Graph, Options, PlannedStage, declared_epoch};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
@@ -84,6 +82,27 @@ impl ParseError {
     pub(crate) fn at(span: Span, message: impl Into<String>) -> ParseError {
         ParseError { span, message: message.into() }
     }
+}
+
+/// Number of context lines before and after the span.
+const EXCERPT_CONTEXT_LINES: usize = 2;
+/// Maximum number of lines in an excerpt.
+const EXCERPT_MAX_LINES: usize = 20;
+
+/// Formats `NAME:LINE` followed by the lines around `span`, as BuildKit does. Lines inside the span are marked with
+/// `>>>`.
+pub fn excerpt(name: &str, text: &str, span: Span) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    let first = span.first.saturating_sub(EXCERPT_CONTEXT_LINES).max(1);
+    let last = (span.last + EXCERPT_CONTEXT_LINES).min(lines.len()).min(first + EXCERPT_MAX_LINES);
+    let rule = "-".repeat(20);
+    let mut out = format!("{name}:{}\n{rule}\n", span.first);
+    for number in first..=last {
+        let mark = if (span.first..=span.last).contains(&number) { ">>>" } else { "   " };
+        let line = lines.get(number - 1).copied().unwrap_or_default();
+        out.push_str(&format!("{number:4} | {mark} {line}\n"));
+    }
+    out + &rule
 }
 
 /// Applies the instructions of `--change` to `config`. As in a Dockerfile, `ENTRYPOINT` discards an inherited command.

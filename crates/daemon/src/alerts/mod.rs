@@ -2,12 +2,10 @@
 //!
 //! - `sender`: the loop that runs on each manager while there are targets
 //! - `observer`, `projects`: find the problems of the cluster and of its nodes' Compose projects
-//! - `failures`: adds the reports on failed releases
 //! - `tracker`, `backlog`: decide what to send. Pure
 //! - `outbox`, `message`, `transport`: format and deliver it
 
 mod backlog;
-mod failures;
 mod message;
 mod observer;
 mod outbox;

@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 
 use api::client::{Connection, Transport};
 use api::control::ListAlertsRequest;
+use explain::Snapshot;
+use explain::alerts::{add_failure, failure_of};
+use futures::future::join_all;
 use http_client::Proxies;
 use manager::Manager;
 use manager::raft::Leadership;
@@ -18,7 +21,6 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tower::util::BoxCloneSyncService;
 
-use super::failures;
 use super::observer::Observer;
 use super::outbox::Outbox;
 use super::projects::Projects;
@@ -33,6 +35,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long there may be no leader before the delay starts, which allows for an election.
 const ELECTION_TIME: Duration = Duration::from_secs(10);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most reports for which one round reads logs.
+const FETCHES_MAX: usize = 16;
 
 /// Sends alerts whenever this node runs a manager that has targets, until the result is dropped.
 pub fn spawn(cluster: Arc<ClusterNode>, router: &Router, conditions: watch::Receiver<NodeConditions>) -> JoinSet<()> {
@@ -159,7 +163,7 @@ impl Sender {
         let local = *self.conditions.borrow();
         let observer = self.observer.take().unwrap_or_else(|| Observer::new(self.manager.cluster_reader()));
         let (observer, mut found) = observer.find(local).await?;
-        failures::add_reports(&self.viewer, &observer.snapshot, &mut found, &self.outbox.tracker.log).await;
+        add_failure_reports(&self.viewer, &observer.snapshot, &mut found, &self.outbox.tracker.log).await;
         self.projects.refresh(&observer.snapshot, &self.connection, interval(round.settings));
         self.projects.store_names(&mut self.outbox.tracker.log);
         self.projects.add_to(&mut found, &self.outbox.tracker.log);
@@ -207,6 +211,25 @@ impl Sender {
             }
         });
     }
+}
+
+/// Adds the report on each failed release to its alert in `found`. Only an alert that is not in `log` yet gets log
+/// lines, because it is sent once.
+async fn add_failure_reports(viewer: &Connection, snapshot: &Snapshot, found: &mut [Alert], log: &AlertLog) {
+    let mut fetches = Vec::new();
+    for alert in found {
+        let Some(mut report) = failure_of(snapshot, alert) else { continue };
+        if fetches.len() == FETCHES_MAX || log.firing().any(|firing| firing.key == alert.key) {
+            add_failure(alert, report);
+            continue;
+        }
+
+        fetches.push(async move {
+            report.fetch_details(viewer, snapshot).await;
+            add_failure(alert, report);
+        });
+    }
+    join_all(fetches).await;
 }
 
 fn failing_targets(log: &AlertLog) -> impl Iterator<Item = Alert> {

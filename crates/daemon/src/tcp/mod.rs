@@ -2,17 +2,20 @@
 //! operator's own CA, which makes it an admin. Without `--host`, a manager listens while it has a user CA.
 //!
 //! - `tls`: the listener's certificate and trusted CAs
-//! - `refuse`: reports to a client why its certificate grants no access
 
-mod refuse;
 mod tls;
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use api::listener::{Admission, Client, Handshakes, Socket, Stage};
 use api::tls::Identity;
+use axum::response::IntoResponse;
+use docker_api::http::ApiError;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use manager::server::middleware::AuthProxyLayer;
 use manager::state::UserRejection;
 use model::ApiUser;
@@ -128,7 +131,7 @@ impl Authenticator {
             Err(status) => {
                 let reason = format!("from {}: {}", client.slot().peer().ip(), status.message());
                 self.audit.denial(&name, "connect", &reason);
-                refuse::serve(client, status).await;
+                refuse(client, status).await;
             }
         }
     }
@@ -165,4 +168,22 @@ impl Authenticator {
         client.slot().enter(if principal.role == Role::Admin { Stage::Trusted } else { Stage::User });
         tokio::spawn(self.api.clone().serve_tls(client, principal));
     }
+}
+
+/// Responds to every request of a client whose certificate grants no access with `status`, within the time and byte
+/// limits of an anonymous connection. A TLS alert could not carry the reason.
+async fn refuse(client: Client, status: Status) {
+    client.slot().enter(Stage::Anonymous);
+    let is_grpc = client.speaks_grpc();
+    let service = hyper::service::service_fn(move |_: http::Request<hyper::body::Incoming>| {
+        let status = status.clone();
+        let response = if is_grpc { status.into_http() } else { ApiError::from(status).into_response() };
+        std::future::ready(Ok::<_, Infallible>(response))
+    });
+
+    // An error only means that the client has gone or has reached a limit.
+    let _ = match is_grpc {
+        true => http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(client), service).await,
+        false => http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(client), service).await,
+    };
 }

@@ -114,3 +114,23 @@ pub struct NetworkStats {
     pub tx_errors: u64,
     pub tx_dropped: u64,
 }
+
+/// A row of `stats --format json`: the usage of a container, with values formatted for display, such as `2MiB / 8MiB`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatsEntry {
+    #[serde(rename = "BlockIO")]
+    pub block_io: String,
+    #[serde(rename = "CPUPerc")]
+    pub cpu_perc: String,
+    pub container: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub mem_perc: String,
+    pub mem_usage: String,
+    pub name: String,
+    #[serde(rename = "NetIO")]
+    pub net_io: String,
+    #[serde(rename = "PIDs")]
+    pub pids: String,
+}

@@ -1,15 +1,14 @@
 //! The routes for local and cluster networks.
 
 mod create;
-mod endpoints;
 
 use std::time::Duration;
 
 use api::network::ListRequest;
 use axum::http::StatusCode;
 use client::networks::{self, NetworkFilter, PREDEFINED};
-use docker_types::convert;
-use docker_types::types::{Network, NetworkPruneResponse};
+use docker_types::types::{Network, NetworkConnectRequest, NetworkDisconnectRequest, NetworkPruneResponse};
+use docker_types::{convert, parse};
 use tonic::{Code, Status};
 
 use super::prune_filters;
@@ -24,8 +23,8 @@ pub fn routes(routes: Routes) -> Routes {
         .route("GET /networks/{name}", inspect)
         .route("DELETE /networks/{name}", remove)
         .route("POST /networks/create", create::create)
-        .route("POST /networks/{name}/connect", endpoints::connect)
-        .route("POST /networks/{name}/disconnect", endpoints::disconnect)
+        .route("POST /networks/{name}/connect", connect)
+        .route("POST /networks/{name}/disconnect", disconnect)
         .route("POST /networks/prune", prune)
 }
 
@@ -80,6 +79,19 @@ async fn inspect(mut engine: Engine, version: ApiVersion, Name(name): Name, quer
         object.services = Some(convert::network_services(&network));
     }
     Ok(Json(object))
+}
+
+async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkConnectRequest>) -> Result<()> {
+    let NetworkConnectRequest { container, endpoint_config } = body;
+    // The response has no place for warnings. They concern driver options that Docker ignores too.
+    let attachment = parse::endpoint(&network, endpoint_config, &mut Vec::new()).map_err(ApiError::bad_request)?;
+    networks::connect(&mut engine, &container, attachment).await.map_err(change_error)
+}
+
+/// Ignores `Force`, with which Docker removes the endpoint of a missing container. An endpoint never outlives its
+/// container in Orca.
+async fn disconnect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkDisconnectRequest>) -> Result<()> {
+    networks::disconnect(&mut engine, &body.container, &network, false).await.map_err(change_error)
 }
 
 async fn remove(mut engine: Engine, Name(name): Name) -> Result<StatusCode> {

@@ -4,16 +4,13 @@
 //! and the descendants of all these. The shim writes a record that identifies them even after its own death. The kernel
 //! reuses PIDs and namespace inodes, so the record pairs them with a start time and a root directory.
 
-mod table;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use sys::process::Process;
 
-pub use self::table::ProcessTable;
 use crate::Cgroup;
 use crate::error::{Error, Result};
 use crate::removal::kill_until_empty;
@@ -164,6 +161,37 @@ impl Record {
 
 fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
+/// The host's processes, by the PID of their parent.
+#[derive(Debug)]
+pub struct ProcessTable(BTreeMap<i32, Vec<Process>>);
+
+impl ProcessTable {
+    /// Reads all processes from `/proc`. Not every kernel lists the children of a process.
+    pub fn read() -> Self {
+        let mut children = BTreeMap::<i32, Vec<Process>>::new();
+        for process in Process::all() {
+            children.entry(process.parent).or_default().push(process);
+        }
+        Self(children)
+    }
+
+    /// Returns the selected processes and their descendants.
+    fn trees(&self, is_selected: impl Fn(&Process) -> bool) -> Vec<Process> {
+        let mut pending = Vec::from_iter(self.0.values().flatten().copied().filter(is_selected));
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
+        while let Some(process) = pending.pop() {
+            if seen.insert(process.pid) {
+                // An older child belongs to an earlier owner of the PID.
+                let children = self.0.get(&process.pid).into_iter().flatten().copied();
+                pending.extend(children.filter(|child| child.started >= process.started));
+                found.push(process);
+            }
+        }
+        found
+    }
 }
 
 #[cfg(test)]
