@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use serde::Deserialize;
 
+use crate::environment;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format};
 
@@ -69,8 +70,7 @@ pub fn set_directory(directory: PathBuf) {
 
 /// Returns Docker's configuration directory: `--config`, `$DOCKER_CONFIG` or `~/.docker`, in that order of precedence.
 pub fn directory() -> Option<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    resolve_directory(CONFIG_DIR.get().cloned(), variable)
+    resolve_directory(CONFIG_DIR.get().cloned(), environment::path)
 }
 
 fn resolve_directory(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {

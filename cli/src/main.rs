@@ -6,6 +6,7 @@
 //! - [`client`]: the connection to a daemon, which [`context`] selects
 //! - [`mod@registry`]: registry credentials, pulls and pushes
 //! - [`stdio`] and [`log_mux`]: the streams and logs of containers
+//! - [`environment`] and [`private_file`]: the user's variables and stored state
 //! - [`compat`]: Docker's full command line, with the reason for each unsupported part
 //! - [`platform`]: what differs in the client-only build, which lacks the feature `daemon`
 //! - [`rootless`]: the files of an ordinary user's own daemon, and when commands use that daemon
@@ -33,12 +34,14 @@ mod context;
 #[cfg(feature = "daemon")]
 mod demo;
 mod docker_config;
+mod environment;
 mod error;
 mod log_mux;
 mod logging;
 mod opts;
 mod output;
 mod platform;
+mod private_file;
 #[cfg(feature = "daemon")]
 mod process;
 mod registry;

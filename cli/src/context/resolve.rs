@@ -9,6 +9,7 @@ use super::DEFAULT;
 use super::store::Store;
 use crate::client::{DaemonTarget, default_host, incoming_host, read_pem};
 use crate::docker_config;
+use crate::environment::variable;
 use crate::error::{Error, Result};
 
 /// The connection settings from the command line and the environment.
@@ -67,10 +68,6 @@ impl ConnectionOptions {
 const HOST_VARS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
 
 const CONTEXT_VARS: [&str; 2] = ["ORCA_CONTEXT", "DOCKER_CONTEXT"];
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
 
 /// Returns the name of the environment variable that overrides the context selected by `orca context use`, if any is
 /// set.

@@ -6,12 +6,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use sys::fs::{AtomicFile, Durability};
 
 use super::DEFAULT;
 use crate::client::default_host;
 use crate::client::failover::KnownCluster;
 use crate::error::{Error, Result};
+use crate::{environment, private_file};
 
 /// The maximum number of bytes read from a context file, configuration file or context archive.
 pub const FILE_MAX: u64 = 1 << 20;
@@ -108,9 +108,8 @@ pub struct Store {
 impl Store {
     /// Opens the store at `--config`, `ORCA_CONFIG` or `~/.orca`, in that order of precedence.
     pub fn open(config: Option<PathBuf>) -> Self {
-        let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let home = || set("HOME").unwrap_or_else(account_home).join(".orca");
-        Self { directory: config.or_else(|| set("ORCA_CONFIG")).unwrap_or_else(home) }
+        let home = || environment::path("HOME").unwrap_or_else(account_home).join(".orca");
+        Self { directory: config.or_else(|| environment::path("ORCA_CONFIG")).unwrap_or_else(home) }
     }
 
     /// Returns the path of a context's file.
@@ -139,7 +138,7 @@ impl Store {
     /// Returns the name of the current context.
     pub fn current(&self) -> Result<String> {
         let path = self.directory.join("config.json");
-        let Some(bytes) = read(&path)? else { return Ok(DEFAULT.into()) };
+        let Some(bytes) = private_file::read(&path, FILE_MAX)? else { return Ok(DEFAULT.into()) };
         let config: Config = parse(&path, &bytes)?;
         let name = config.orca_context.unwrap_or(config.current_context);
         Ok(if name.is_empty() { DEFAULT.into() } else { name })
@@ -149,7 +148,7 @@ impl Store {
     /// credentials.
     pub fn set_current(&self, name: &str) -> Result<()> {
         let path = self.directory.join("config.json");
-        let mut config: serde_json::Map<String, serde_json::Value> = match read(&path)? {
+        let mut config: serde_json::Map<String, serde_json::Value> = match private_file::read(&path, FILE_MAX)? {
             Some(bytes) => parse(&path, &bytes)?,
             None => serde_json::Map::new(),
         };
@@ -234,7 +233,7 @@ pub fn validate_name(name: &str) -> Result<()> {
 
 /// Reads the file of a context, and fails if it has a later format.
 fn read_context(path: &Path) -> Result<Option<Vec<u8>>> {
-    let Some(bytes) = read(path)? else { return Ok(None) };
+    let Some(bytes) = private_file::read(path, FILE_MAX)? else { return Ok(None) };
     match parse(path, &bytes) {
         Ok(Versioned { format }) if format > FORMAT => {
             let reason = format!(
@@ -244,19 +243,6 @@ fn read_context(path: &Path) -> Result<Option<Vec<u8>>> {
         }
         _ => Ok(Some(bytes)),
     }
-}
-
-fn read(path: &Path) -> Result<Option<Vec<u8>>> {
-    use std::io::Read;
-    let error = |source| Error::File { action: "read", path: path.into(), source };
-    let file = match std::fs::File::open(path) {
-        Ok(file) => file,
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(error(source)),
-    };
-    let mut bytes = Vec::new();
-    file.take(FILE_MAX).read_to_end(&mut bytes).map_err(error)?;
-    Ok(Some(bytes))
 }
 
 fn parse<T: serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T> {
@@ -269,12 +255,7 @@ fn parse<T: serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T>
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     let error = |source| Error::File { action: "write", path: path.into(), source };
     let text = serde_json::to_string_pretty(value).map_err(|source| error(source.into()))?;
-    if let Some(directory) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(error)?;
-    }
-
-    let file = AtomicFile::create_concurrent(path, 0o600, Durability::Synced).map_err(error)?;
-    file.commit_with((text + "\n").as_bytes()).map_err(error)
+    private_file::write(path, (text + "\n").as_bytes())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ pub use docker_types::convert::human::natural_key;
 use serde_json::Value as Json;
 use template::{FunctionMode, MissingField, Template, Value};
 
+use super::human;
 use super::safe::{SafeText, is_plain};
 use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
@@ -302,6 +303,11 @@ fn lines(items: impl IntoIterator<Item = String>) -> String {
 /// Formats the names of pruned objects as Docker does. Returns an empty string if there are none.
 pub fn deleted(kind: &str, names: &[String]) -> String {
     if names.is_empty() { String::new() } else { format!("Deleted {kind}:\n{}\n\n", names.join("\n")) }
+}
+
+/// Prints the last line of a prune command.
+pub fn print_reclaimed(bytes: u64) -> Result<()> {
+    write(&format!("Total reclaimed space: {}\n", human::total_size(bytes)))
 }
 
 /// Formats labels for a table: `KEY=VALUE,…`, sorted by key.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use docker_types::convert::human::command_line;
-pub use docker_types::convert::human::{ago, binary_size, display_name, duration, size, status, total_size};
+pub use docker_types::convert::human::{
+    ago, binary_size, display_id, display_name, duration, short_id, size, status, total_size,
+};
 
 /// Wraps an IPv6 address in brackets so that a port can follow it. Returns an IPv4 address unchanged.
 pub fn bracketed(ip: &str) -> String {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use api::backup::S3Access;
 
 use crate::client::read_pem;
+use crate::environment::variable;
 use crate::error::{Error, Result};
 use crate::output::prompt;
 
@@ -103,10 +104,6 @@ impl S3Args {
 /// Returns whether the URL of a target is a directory on a node.
 pub fn is_directory(url: &str) -> bool {
     url.starts_with('/')
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Reads a secret from a file, or from standard input if `path` is `-`. Trims it as restic does, so that one password

@@ -12,7 +12,7 @@ use super::list::print_ids;
 use super::rebuild::date;
 use super::{RepositoryArgs, node_id};
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Result, combine_errors};
 use crate::output::progress::Progress;
 use crate::output::{format, human};
 
@@ -181,7 +181,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             Err(error) => failures.push(error.to_string()),
         }
     }
-    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+    combine_errors(failures)
 }
 
 /// Shows the progress of an operation, and then what `summary` says about the backups of each volume.

@@ -11,7 +11,7 @@ use super::credentials::{KeyArgs, S3Args, is_directory, read_secret};
 use super::node_id;
 use crate::client::{Client, DaemonTarget, read_pem};
 use crate::clock;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 
@@ -313,5 +313,5 @@ async fn remove(host: &DaemonTarget, names: Vec<String>, force: bool) -> Result<
             Err(status) => failures.push(Error::from(status).to_string()),
         }
     }
-    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+    combine_errors(failures)
 }

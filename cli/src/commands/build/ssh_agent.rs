@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use sys::watchdog::Watchdog;
 
+use crate::environment;
 use crate::error::{Error, Result};
 
 /// The maximum size of an agent response in bytes, the same as in OpenSSH.
@@ -39,7 +40,7 @@ impl SshAgent {
         let invalid = |reason: String| Error::Flag { flag: "--ssh", value: text.to_owned(), reason };
         let (id, given) = text.split_once('=').unwrap_or((text, ""));
         let id = if id.is_empty() { "default" } else { id }.to_owned();
-        let from_env = || std::env::var_os("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).map(PathBuf::from);
+        let from_env = || environment::path("SSH_AUTH_SOCK");
         let socket = if given.is_empty() { from_env() } else { Some(PathBuf::from(given)) };
         let socket = socket.ok_or_else(|| invalid("no SSH agent found: SSH_AUTH_SOCK is not set".into()))?;
         if std::fs::metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {

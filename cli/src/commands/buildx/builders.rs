@@ -14,7 +14,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::options::warn;
-use crate::{clock, docker_config};
+use crate::{clock, docker_config, environment};
 
 const DEFAULT: &str = "default";
 /// The file that holds the name of the current builder. It is not a valid name itself.
@@ -146,7 +146,7 @@ pub fn names(host: &DaemonTarget) -> BTreeSet<String> {
 /// Returns the name of the current builder.
 pub fn current(host: &DaemonTarget) -> String {
     let stored = || find(host, &fs::read_to_string(directory().ok()?.join(CURRENT)).ok()?).ok();
-    let variable = std::env::var("BUILDX_BUILDER").ok().filter(|name| !name.is_empty());
+    let variable = environment::variable("BUILDX_BUILDER");
     variable.or_else(stored).unwrap_or_else(|| host.context.clone())
 }
 

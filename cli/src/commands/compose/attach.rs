@@ -28,8 +28,7 @@ pub struct AttachArgs {
 /// Attaches the terminal to a service's container.
 pub async fn attach(host: &DaemonTarget, project: &ProjectArgs, args: AttachArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container =
-        select::containers_of_service(&mut client, project, &args.service, args.one.index, false).await?.swap_remove(0);
+    let container = select::container_of_service(&mut client, project, &args.service, args.one.index, false).await?;
     let start = AttachStart { container: container.id.clone(), stdin: !args.no_stdin, ..AttachStart::default() };
     attach::attach_to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
 }

@@ -27,8 +27,7 @@ pub struct CommitArgs {
 /// Creates an image from a service's container.
 pub async fn commit(host: &DaemonTarget, project: &ProjectArgs, args: CommitArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container =
-        select::containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
+    let container = select::container_of_service(&mut client, project, &args.service, args.index, true).await?;
     if host.dry_run {
         dry_run::print([DryRunStep::new("Container", container.name, "Committed")]);
         return Ok(());

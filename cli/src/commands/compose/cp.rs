@@ -34,8 +34,7 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
     let mut client = Client::connect(host).await?;
     match (container_path(&source), container_path(&target)) {
         (Some((service, path)), None) => {
-            let container =
-                select::containers_of_service(&mut client, project, service, index, true).await?.swap_remove(0);
+            let container = select::container_of_service(&mut client, project, service, index, true).await?;
             if host.dry_run {
                 dry_run::print([DryRunStep::new("File", format!("{}:{path} to {target}", container.name), "Copied")]);
                 return Ok(());

@@ -42,8 +42,7 @@ pub struct ExecArgs {
 /// Runs a command in a service's container.
 pub async fn exec(host: &DaemonTarget, project: &ProjectArgs, args: ExecArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container =
-        select::containers_of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);
+    let container = select::container_of_service(&mut client, project, &args.service, args.index, false).await?;
     if host.dry_run {
         let command = args.command.join(" ");
         dry_run::print([DryRunStep::new("Command", format!("{command:?} in {}", container.name), "Executed")]);

@@ -28,8 +28,7 @@ pub struct ExportArgs {
 /// Exports the filesystem of a service's container as a tar archive.
 pub async fn export(host: &DaemonTarget, project: &ProjectArgs, args: ExportArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container =
-        select::containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
+    let container = select::container_of_service(&mut client, project, &args.service, args.index, true).await?;
     if host.dry_run {
         dry_run::print([DryRunStep::new("Container", container.name, "Exported")]);
         return Ok(());

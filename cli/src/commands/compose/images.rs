@@ -73,7 +73,7 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
                 row.repository.clone(),
                 row.tag.clone(),
                 format!("{}/{}", row.image.os, row.image.architecture),
-                short_id(&row.image.id),
+                human::short_id(&row.image.id),
                 human::size(row.image.size),
                 if row.image.created_at == 0 { "N/A".into() } else { human::ago(Timestamp(row.image.created_at), now) },
             ]);
@@ -95,10 +95,6 @@ fn row(container: Container, image: Image) -> Row {
         None => (none(), none()),
     };
     Row { container: container.name, repository, tag, image }
-}
-
-fn short_id(id: &str) -> String {
-    id.trim_start_matches("sha256:").chars().take(12).collect()
 }
 
 fn to_json(row: &Row) -> Value {

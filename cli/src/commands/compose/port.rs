@@ -27,8 +27,7 @@ pub struct PortArgs {
 /// Prints the host address on which a service's port is published.
 pub async fn port(host: &DaemonTarget, project: &ProjectArgs, args: PortArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container =
-        select::containers_of_service(&mut client, project, &args.service, args.one.index, false).await?.swap_remove(0);
+    let container = select::container_of_service(&mut client, project, &args.service, args.one.index, false).await?;
     let all = port::format_ports(&container, Some(&format!("{}/{}", args.private_port, args.protocol.to_lowercase())))?;
     // As in Compose, print only the first binding.
     format::write(all.split_inclusive('\n').next().unwrap_or_default())

@@ -41,6 +41,20 @@ pub async fn containers_of_services(
     Ok(found)
 }
 
+/// Returns the first of [`containers_of_service`].
+///
+/// # Errors
+/// Fails if no container matches.
+pub async fn container_of_service(
+    client: &mut Client,
+    project: &ProjectArgs,
+    name: &str,
+    index: u32,
+    all: bool,
+) -> Result<Container> {
+    Ok(containers_of_service(client, project, name, index, all).await?.swap_remove(0))
+}
+
 /// Returns a service's containers sorted by index, with one-off containers last. A non-zero `index` selects only that
 /// container.
 ///

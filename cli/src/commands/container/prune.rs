@@ -5,7 +5,7 @@ use client::containers::{self, PruneFilter};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, human, prompt};
+use crate::output::{format, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca container prune`.
@@ -28,7 +28,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = run(&mut client, &criteria).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
+    format::print_reclaimed(reclaimed)
 }
 
 /// Removes the matching containers and prints their IDs. Returns the total size of their writable layers in bytes.

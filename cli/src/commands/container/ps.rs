@@ -95,10 +95,6 @@ pub fn status(container: &Container, now: Timestamp) -> String {
     container.status.as_ref().map_or_else(|| "Created".into(), |status| human::status(status, now))
 }
 
-fn display_id(id: &str, no_trunc: bool) -> String {
-    if no_trunc { id.into() } else { id.chars().take(12).collect() }
-}
-
 /// Returns the fields that Docker's `ps --format` provides for a container.
 pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     let created = Timestamp(container.created_at);
@@ -117,7 +113,7 @@ pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     json!({
         "Command": human::command(&container.args, no_trunc),
         "CreatedAt": clock::docker_time(created),
-        "ID": display_id(&container.id, no_trunc),
+        "ID": human::display_id(&container.id, no_trunc),
         "Image": if no_trunc { image(container) } else { human::display_name(&image(container)).to_owned() },
         "Labels": format::labels(&container.labels),
         "LocalVolumes": volumes.to_string(),

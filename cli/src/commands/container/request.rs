@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::node::CreateContainerRequest;
 use clap::Args;
 use docker_types::container::{ContainerCreate, HostConfig, Resources, container_create};
+use docker_types::convert::nanos;
 use docker_types::parse;
 use docker_types::types::{DeviceRequest, Empty, HealthConfig, LogConfig, PortBinding, PortMap, RestartPolicy, Ulimit};
 use model::AttachConfig;
@@ -307,17 +308,16 @@ impl CreateArgs {
     }
 
     fn healthcheck(&self) -> HealthConfig {
-        let nanos = |duration: Option<Duration>| duration.map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
         HealthConfig {
             test: match self.health_cmd.as_deref() {
                 _ if self.no_healthcheck => vec!["NONE".into()],
                 None | Some("") => Vec::new(),
                 Some(command) => vec!["CMD-SHELL".into(), command.into()],
             },
-            interval: nanos(self.health_interval),
-            timeout: nanos(self.health_timeout),
-            start_period: nanos(self.health_start_period),
-            start_interval: nanos(self.health_start_interval),
+            interval: self.health_interval.map(nanos),
+            timeout: self.health_timeout.map(nanos),
+            start_period: self.health_start_period.map(nanos),
+            start_interval: self.health_start_interval.map(nanos),
             retries: self.health_retries,
         }
     }

@@ -118,7 +118,7 @@ fn render(replies: &[StatsResponse], format: &Format, no_trunc: bool) -> Result<
 
 /// Returns the table cells: ID, name, CPU percentage, memory usage, memory percentage, network I/O, block I/O and PIDs.
 fn cells(usage: &ContainerUsage, reply: &StatsResponse, no_trunc: bool) -> [String; 8] {
-    let id = if no_trunc { usage.id.clone() } else { usage.id.chars().take(12).collect() };
+    let id = human::display_id(&usage.id, no_trunc);
     let memory = usage.memory.saturating_sub(usage.inactive_file);
     let limit = match usage.running {
         true => usage.memory_limit.map_or(reply.memory, |limit| limit.min(reply.memory)),

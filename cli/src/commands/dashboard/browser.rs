@@ -6,6 +6,8 @@ use std::process::Stdio;
 use model::user::UserDatabase;
 use tokio::process::Command;
 
+use crate::environment;
+
 /// The variables that a browser inherits under sudo. The others may describe root, or hold its credentials.
 const DESKTOP_VARIABLES: [&str; 7] =
     ["BROWSER", "DISPLAY", "LANG", "PATH", "WAYLAND_DISPLAY", "XAUTHORITY", "XDG_CURRENT_DESKTOP"];
@@ -23,8 +25,7 @@ pub struct Browser {
 impl Browser {
     /// Returns `$BROWSER` or the desktop's default browser, or `None` if there is no desktop, as in an SSH session.
     pub fn find() -> Option<Self> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        Self::for_environment(rustix::process::geteuid().as_raw(), variable)
+        Self::for_environment(rustix::process::geteuid().as_raw(), environment::variable)
     }
 
     fn for_environment(own_uid: u32, variable: impl Fn(&str) -> Option<String>) -> Option<Self> {

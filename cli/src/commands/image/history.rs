@@ -62,8 +62,7 @@ impl HistoryArgs {
     fn id(&self, step: &HistoryStep) -> String {
         match &step.id {
             None => "<missing>".into(),
-            Some(id) if self.no_trunc => id.clone(),
-            Some(id) => id.trim_start_matches("sha256:").chars().take(12).collect(),
+            Some(id) => human::display_id(id, self.no_trunc),
         }
     }
 

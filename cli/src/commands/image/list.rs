@@ -83,7 +83,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
 
     let values: Vec<Value> = rows.iter().map(|row| Value::from(&describe(row, now, args.no_trunc))).collect();
     if args.quiet && format == Format::Table {
-        let mut ids: Vec<String> = rows.iter().map(|row| display_id(&row.image.id, args.no_trunc)).collect();
+        let mut ids: Vec<String> = rows.iter().map(|row| human::display_id(&row.image.id, args.no_trunc)).collect();
         ids.dedup();
         return format::write(&ids.into_iter().map(|id| id + "\n").collect::<String>());
     }
@@ -132,10 +132,6 @@ fn rows(image: &Image, with_digests: bool) -> Vec<Row<'_>> {
     if rows.is_empty() { vec![row(NONE, NONE, NONE)] } else { rows }
 }
 
-fn display_id(id: &str, full: bool) -> String {
-    if full { id.into() } else { id.trim_start_matches("sha256:").chars().take(12).collect() }
-}
-
 /// Returns the first row that `orca images` would show for an image. With `full`, the ID is not truncated.
 pub fn first_row(image: &Image, now: Timestamp, full: bool) -> Json {
     rows(image, false).first().map_or(Json::Null, |row| describe(row, now, full))
@@ -149,7 +145,7 @@ fn describe(row: &Row<'_>, now: Timestamp, full: bool) -> Json {
         "CreatedAt": clock::docker_time(created),
         "CreatedSince": human::ago(created, now),
         "Digest": row.digest,
-        "ID": display_id(&row.image.id, full),
+        "ID": human::display_id(&row.image.id, full),
         "Repository": row.repository,
         "SharedSize": "N/A",
         "Size": human::size(row.image.size),

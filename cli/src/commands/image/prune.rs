@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, human, prompt};
+use crate::output::{format, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca image prune`.
@@ -32,7 +32,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, args.all, resolved).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
+    format::print_reclaimed(reclaimed)
 }
 
 /// Removes unused images without prompting and prints them. Returns the number of bytes reclaimed.

@@ -1,16 +1,14 @@
 //! Stores local manifest lists in the user's Docker configuration directory, one file per list.
 
 use std::fs;
-use std::io::{ErrorKind, Read};
-use std::os::unix::fs::DirBuilderExt;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use oci::{Digest, Reference};
-use sys::fs::{AtomicFile, Durability};
 
 use super::list::ManifestList;
-use crate::docker_config;
 use crate::error::{Error, Result};
+use crate::{docker_config, private_file};
 
 /// Maximum size of a manifest list file, in bytes.
 const FILE_MAX: u64 = 4 << 20;
@@ -31,26 +29,19 @@ fn path(name: &Reference) -> Result<PathBuf> {
 /// Reads a local manifest list. Returns `None` if it does not exist.
 pub fn read(name: &Reference) -> Result<Option<ManifestList>> {
     let path = path(name)?;
+    let Some(bytes) = private_file::read(&path, FILE_MAX)? else { return Ok(None) };
+
     let failed = |source| Error::File { action: "read", path: path.clone(), source };
-    let mut bytes = Vec::new();
-    match fs::File::open(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        file => file.and_then(|file| file.take(FILE_MAX).read_to_end(&mut bytes)).map_err(failed)?,
-    };
     let list = ManifestList::parse(&bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
     Ok(Some(list))
 }
 
 /// Saves a manifest list atomically.
 pub fn write(name: &Reference, list: &ManifestList) -> Result<()> {
-    let dir = directory()?;
     let path = path(name)?;
     let failed = |source| Error::File { action: "write", path: path.clone(), source };
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;
     let bytes = serde_json::to_vec(list).map_err(|error| failed(error.into()))?;
-
-    let file = AtomicFile::create_concurrent(&path, 0o600, Durability::Synced).map_err(failed)?;
-    file.commit_with(&bytes).map_err(failed)
+    private_file::write(&path, &bytes)
 }
 
 /// Deletes a local manifest list. Returns `false` if it did not exist.

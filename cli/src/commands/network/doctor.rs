@@ -72,11 +72,11 @@ impl ClusterView {
             let (other, at) = explain::find_duplicate_address(suspects.iter().copied(), node)?;
             let finding = Finding {
                 hop: "mesh".into(),
-                subject: display_name(other),
+                subject: other.name(),
                 message: format!("both nodes advertise the address {at}"),
                 advice: explain::DUPLICATE_ADDRESS_HINT.into(),
             };
-            Some((display_name(node), finding))
+            Some((node.name(), finding))
         };
         self.nodes.iter().filter_map(check).collect()
     }
@@ -140,7 +140,7 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
         let client = client.clone();
         let services = services.clone();
         let is_local = node.id.to_string() == own;
-        async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
+        async move { (node.name(), diagnose_node(client, node, is_local, services).await) }
     });
 
     let mut findings = cluster.duplicate_addresses();
@@ -176,13 +176,6 @@ async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Opt
 
     let findings = manager_error.into_iter().chain(reply.findings);
     print(&Args { name: None, ..args }, findings.map(|finding| ("self".to_owned(), finding)).collect())
-}
-
-fn display_name(node: &Node) -> String {
-    match node.description.hostname.as_str() {
-        "" => node.id.to_string(),
-        name => name.to_owned(),
-    }
 }
 
 /// Returns the nodes to query and the IDs of the services to check. An empty service list means all services.

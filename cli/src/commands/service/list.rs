@@ -11,7 +11,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
-use crate::output::human::{display_name, host_address};
+use crate::output::human::{self, display_name, host_address};
 
 /// Flags shared by `orca service ls` and `orca stack services`.
 #[derive(Debug, Clone, clap::Args)]
@@ -88,7 +88,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
 
 fn row(service: &Service, counts: TaskCounts) -> Json {
     json!({
-        "ID": service.id.to_string().chars().take(12).collect::<String>(),
+        "ID": human::short_id(&service.id.to_string()),
         "Image": display_name(&service.spec.container.image),
         "Mode": service.spec.mode.as_str().replace("-job", " job"),
         "Name": service.spec.name,

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use api::control::UpdateClusterRequest;
+use docker_types::convert::nanos;
 use model::{Cluster, Node, NodeState, RootCa};
 
 use super::external_ca::{ExternalCa, rotation_request};
-use super::update::{nanos, update_cluster};
+use super::update::update_cluster;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::control::{EdgeChange, UnlockKeyChange, UpdateClusterRequest};
 use api::types;
+use docker_types::convert::nanos;
 use model::{AddressPool, Cluster, ClusterSpec, EdgeSettings, IpSubnet, RouteError, RouteSpec};
 
 use super::acme::AcmeFlags;
@@ -119,11 +120,6 @@ impl Settings {
             edge: self.edge_change(),
         }
     }
-}
-
-/// Converts a duration to nanoseconds for the API, saturating on overflow.
-pub fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Builds the address pools of `--default-addr-pool`. `prefix` is the prefix length of the subnets to allocate from

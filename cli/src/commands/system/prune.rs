@@ -6,7 +6,7 @@ use client::containers::PruneFilter;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::{build, container, image, network, volume};
 use crate::error::{Error, Result};
-use crate::output::{format, human, prompt};
+use crate::output::{format, prompt};
 use crate::{clock, docker_config};
 
 /// Arguments of `orca system prune`.
@@ -60,7 +60,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     }
 
     reclaimed += image::prune_now(&mut client, args.all, filters).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
+    format::print_reclaimed(reclaimed)
 }
 
 /// Returns the list of objects to be removed for the confirmation prompt, in Docker's wording.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::control::{CreateUserResponse, UserCertificateRequest};
 use api::daemon::GetDaemonRequest;
 use api::identity::NodeKey;
+use docker_types::convert::nanos;
 
 use super::address::{self, Address};
 use crate::client::Client;
@@ -32,11 +33,6 @@ pub struct BundleArgs {
 /// Validates the name of a user, which also names the default directory.
 pub fn parse_name(name: &str) -> std::result::Result<String, model::NameError> {
     model::check_object_name("user", name).map(|()| name.to_owned())
-}
-
-/// Converts a duration to the nanoseconds of a request.
-pub fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// A bundle that only lacks its certificate. The private key never leaves this machine.

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use api::control::RenewUserRequest;
+use docker_types::convert::nanos;
 
-use super::bundle::{Bundle, BundleArgs, nanos, parse_name};
+use super::bundle::{Bundle, BundleArgs, parse_name};
 use crate::client::{Client, DaemonTarget};
 use crate::context::store::Store;
 use crate::error::Result;

@@ -1,7 +1,7 @@
 //! `orca user revoke`.
 
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 use crate::output::format;
 
 /// Arguments of `orca user revoke`.
@@ -25,5 +25,5 @@ pub async fn revoke(host: &DaemonTarget, RevokeArgs { names, all }: RevokeArgs) 
             Err(status) => failures.push(Error::from(status).to_string()),
         }
     }
-    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+    combine_errors(failures)
 }

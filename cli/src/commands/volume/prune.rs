@@ -8,7 +8,7 @@ use docker_types::filters::Filters;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::{Error, Result};
-use crate::output::{format, human, prompt};
+use crate::output::{format, prompt};
 
 /// Arguments of `orca volume prune`.
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, request).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
+    format::print_reclaimed(reclaimed)
 }
 
 /// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.

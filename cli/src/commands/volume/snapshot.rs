@@ -9,7 +9,7 @@ use super::backup::print_replaced;
 use super::cluster::NodeArg;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 use crate::output::format::{self, Format, Listing};
 use crate::output::{human, options};
 
@@ -101,7 +101,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
                     Err(status) => failures.push(Error::from(status).to_string()),
                 }
             }
-            if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+            combine_errors(failures)
         }
     }
 }

@@ -10,6 +10,7 @@ use api::node::{
     StartContainerRequest, StopContainerRequest, TerminalSize, UnpauseContainerRequest, UpdateContainerRequest,
 };
 use api::types::ContainerPhase;
+use docker_types::convert::nanos;
 use docker_types::convert::summary::phase;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -59,10 +60,6 @@ pub async fn stop_all(client: &Connection, ids: Vec<String>, grace: Option<Durat
 pub async fn restart(client: &Connection, id: String, grace: Option<Duration>, signal: Option<String>) -> Result {
     let request = RestartContainerRequest { container: id, timeout: grace.map(nanos), signal };
     client.node.clone().restart_container(request).await.map(drop)
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Sends a signal to a container's main process.

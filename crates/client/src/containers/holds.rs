@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::node::{HoldContainerRequest, RenewHoldsRequest};
+use docker_types::convert::nanos;
 use futures::future::join_all;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -47,7 +48,7 @@ impl Holds {
             }
         });
 
-        let timeout = timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+        let timeout = timeout.map(nanos);
         let requests = containers.into_iter().map(|container| {
             let mut node = client.node.clone();
             async move { node.hold_container(HoldContainerRequest { container, timeout }).await }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::client::Connection;
 use api::node::{Container, InspectContainerRequest, InspectImageRequest, ListContainersRequest, ListImagesRequest};
 use docker_types::container::{ContainerInspect, container_inspect};
+use docker_types::convert::human::display_id;
 use tonic::Status;
 
 use super::selection::Selection;
@@ -65,8 +66,7 @@ pub async fn replace_moved_images(client: &mut Connection, containers: &mut [Con
             current_ids.insert(spec.image.clone(), found.ok().map(|image| image.into_inner().id));
         }
         if current_ids[&spec.image].as_deref() != Some(id.as_str()) {
-            spec.image =
-                if no_trunc { id.clone() } else { id.trim_start_matches("sha256:").chars().take(12).collect() };
+            spec.image = display_id(id, no_trunc);
         }
     }
 }

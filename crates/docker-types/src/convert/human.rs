@@ -1,4 +1,4 @@
-//! Formats durations, sizes, image names and container states as Docker does.
+//! Formats durations, sizes, IDs, image names and container states as Docker does.
 
 use std::time::Duration;
 
@@ -94,6 +94,16 @@ fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) 
     let text = format!("{value:.*}", (digits - 1).saturating_sub(exponent));
     let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     format!("{text}{}", units[unit])
+}
+
+/// Returns the first 12 digits of an ID or a SHA-256 digest.
+pub fn short_id(id: &str) -> String {
+    id.trim_start_matches("sha256:").chars().take(12).collect()
+}
+
+/// Returns an ID for a listing: in full with `no_trunc`, and otherwise as a [`short_id`].
+pub fn display_id(id: &str, no_trunc: bool) -> String {
+    if no_trunc { id.into() } else { short_id(id) }
 }
 
 /// Returns an image reference for display. The digest is omitted if the reference has a tag.

@@ -4,7 +4,7 @@ use api::image::progress::Event;
 use api::image::{LayerProgress, LayerState, Progress, PullStarted, TransferDone};
 use serde_json::json;
 
-use super::human::total_size;
+use super::human::{short_id, total_size};
 use crate::types::{JsonMessage, ProgressDetail};
 
 /// Returns the messages for one event of a pull, or of a push if `push` is set.
@@ -53,7 +53,7 @@ pub fn layer_message(layer: &LayerProgress, push: bool) -> JsonMessage {
         _ => ProgressDetail::default(),
     };
     JsonMessage {
-        id: layer.digest.trim_start_matches("sha256:").chars().take(12).collect(),
+        id: short_id(&layer.digest),
         progress: bar(&detail),
         progress_detail: Some(detail),
         ..JsonMessage::status(layer_status(layer, push))

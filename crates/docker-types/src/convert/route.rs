@@ -1,9 +1,8 @@
 //! Converts HTTP routes.
 
-use std::time::Duration;
-
 use model::{RouteOptions, RouteSpec, RouteTls};
 
+use super::fields::nanos;
 use crate::types::Route;
 
 /// Returns the `inspect` object of a route.
@@ -47,7 +46,6 @@ pub fn route(spec: &RouteSpec) -> Route {
         RouteTls::Secrets { certificate, key } => (Some(certificate), Some(key)),
         _ => (None, None),
     };
-    let nanos = |timeout: Duration| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
 
     Route {
         host,
