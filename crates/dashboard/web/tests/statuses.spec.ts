@@ -68,7 +68,7 @@ test("a finished migration, a loopback port and an idle route look like what the
     stack,
     composeFile({
       migrate: { command: ["true"], deploy: { restart_policy: { condition: "on-failure" } } },
-      admin: { depends_on, ports: ["127.0.0.1:18099:8000"] },
+      admin: { command: SERVER, depends_on, ports: ["127.0.0.1:18099:8000"] },
       web: { command: SERVER, "x-orca-routes": routes, deploy: { "x-orca-autoscale": autoscale } },
     }),
   );
