@@ -44,7 +44,8 @@ impl Node {
         node
     }
 
-    /// Like [`start`](Self::start), with the `orca/demo` image available.
+    /// Like [`start`](Self::start), with the `orca/demo` image available. The import needs much CPU time, so list the
+    /// test with the other users of that image in `.config/nextest.toml`.
     pub fn start_with_demo() -> Self {
         let mut node = Self::prepare(&[]);
         node.add_env("ORCA_NO_DEMO_IMAGE", "false");

@@ -168,22 +168,20 @@ fn tcp_listener_requires_mutual_tls() {
 
 #[test]
 fn invalid_daemon_certificate_is_rejected() {
-    let node = Node::prepare(&[]);
+    let mut node = Node::prepare(&[]);
     let ca = TestCa::new("own");
     let files = node.files();
     let dir = |name: &str| files.join(name);
     let client = ca.issue(&dir("client"), &ca, VALID);
-    let expired_cert = ca.issue(&dir("late"), &ca, CertSpec { expired: true, ..VALID });
-    let wrong_name = ca.issue(&dir("named"), &ca, CertSpec { name: "elsewhere.test", expired: false });
+    node.add_args(&["-H", "tcp://127.0.0.1:2376"]);
+    node.add_args(&tls_flags(&dir("server")).iter().map(String::as_str).collect::<Vec<_>>());
 
-    for (server, expected) in
-        [(&expired_cert, "the daemon's certificate has expired"), (&wrong_name, "is for another name")]
-    {
-        let mut daemon = node.host_command(orca_binary());
-        daemon.args(["daemon", "-H", "tcp://127.0.0.1:2376"]).args(tls_flags(server)).stderr(Stdio::null());
-        daemon.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
-        let mut daemon = daemon.spawn().unwrap();
-        node.wait_for("the daemon answers", || node.orca(&["ps"]).status.success());
+    for (server, expected) in [
+        (CertSpec { expired: true, ..VALID }, "the daemon's certificate has expired"),
+        (CertSpec { name: "elsewhere.test", ..VALID }, "is for another name"),
+    ] {
+        ca.issue(&dir("server"), &ca, server);
+        node.start_daemon();
 
         let certs = [
             ("ORCA_TLS_VERIFY", "1"),
@@ -194,8 +192,7 @@ fn invalid_daemon_certificate_is_rejected() {
         let (code, text) = orca(&node, &certs, &["ps"]);
         assert!(code == Some(1), "{expected}: {text}");
         assert!(text.contains(expected), "{expected}: {text}");
-        node.ok(&["system", "reset", "--force"]);
-        daemon.wait().unwrap();
+        node.reset();
     }
 
     // The daemon does not listen on TCP without certificates.
