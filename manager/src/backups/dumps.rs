@@ -1,6 +1,8 @@
 //! Restores dumps. Only a running database can load one, so a lost volume comes back in two steps: it is created
 //! empty, and the user repeats the restore once its service runs.
 
+use std::sync::Arc;
+
 use api::backup::leader_message::Message as ToNode;
 use api::backup::{OrderedVolume, Outcome};
 use backup::Access;
@@ -99,7 +101,7 @@ async fn try_load(session: &Session, load: &Load) -> Result<Option<String>, Stat
 
     let held = source.clone();
     let is_held = move |state: &State| held.is_current(state);
-    let store = operations::confine(session, guard, &ids, Access::ReadOnly, is_held)?;
+    let store = Arc::new(operations::confine(session, guard, &ids, Access::ReadOnly, is_held)?);
     let result = nodes::run(session, source.node, ToNode::Load(order), store).await?;
     if result.refusal.is_some() {
         session.update(&ids, |it| it.upkeep.unloaded = earlier).await?;

@@ -1,6 +1,7 @@
 //! The leader's calls to nodes, whose responses are untrusted.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::backup::directory_request::Message as ToDirectory;
@@ -12,7 +13,7 @@ use api::backup::{
 };
 use api::client::Transport;
 use api::store::StoreRequest;
-use backup::{SharedStore, remote};
+use backup::{Directory, SharedStore, remote};
 use model::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -55,12 +56,25 @@ pub async fn reply<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T
     result.map_err(|status| Status::failed_precondition(sanitize_line(status.message(), 1100)))
 }
 
+/// Returns whether this manager runs on `node`.
+pub fn is_own(runner: &Runner, node: NodeId) -> bool {
+    let state = runner.store.snapshot();
+    let manager = state.nodes.get(&node).and_then(|node| node.manager.as_ref());
+    manager.is_some_and(|manager| manager.raft == runner.store.raft().id())
+}
+
 /// Connects to a directory on `node`.
 pub async fn directory(runner: &Runner, node: NodeId, open: OpenDirectory) -> Result<SharedStore, Status> {
+    let path = open.path.clone();
     let (requests, outgoing) = mpsc::channel(QUEUED_FRAMES);
     // This cannot fail, because the channel is new and empty.
     let _ = requests.try_send(DirectoryRequest { message: Some(ToDirectory::Open(open)) });
     let responses = reply(client(runner, node).serve_directory(ReceiverStream::new(outgoing))).await?.into_inner();
+
+    // The node has checked the path. A tunnel to this process would only copy all data several times.
+    if is_own(runner, node) {
+        return Ok(Arc::new(Directory::new(path)));
+    }
 
     let wrap = |frame| DirectoryRequest { message: Some(ToDirectory::Store(frame)) };
     Ok(remote::connect(requests, wrap, responses.map_while(Result::ok)))

@@ -68,6 +68,7 @@ pub async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) 
     let is_held = move |state: &State| sources.iter().all(|source| source.is_current(state));
     let upload = begin_upload(session, &guard, ids, first.node).await?;
     let store = confine(session, upload.clone(), ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
+    let store = Arc::new(if nodes::is_own(&session.runner, first.node) { store.trusting_names() } else { store });
 
     let mut checked = BTreeMap::new();
     let run = async {
@@ -239,7 +240,7 @@ pub fn confine(
     ids: &[RepositoryId],
     access: Access,
     is_allowed: impl Fn(&State) -> bool + Send + Sync + 'static,
-) -> Result<SharedStore, Status> {
+) -> Result<Confined, Status> {
     let mut keys = BTreeMap::new();
     for id in ids {
         let repository = session.repository(*id)?;
@@ -252,7 +253,7 @@ pub fn confine(
         let state = store.snapshot();
         ids.iter().all(|id| state.backups.repositories.contains_key(id)) && is_allowed(&state)
     };
-    Ok(Arc::new(Confined::new(target, keys, access, lasts)))
+    Ok(Confined::new(target, keys, access, lasts))
 }
 
 /// Repeats a restore that was interrupted.
@@ -319,7 +320,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     let node = restore.node;
     let names = Vec::from_iter(volumes.iter().map(|volume| volume.name.clone()));
     let stays = move |state: &State| names.iter().all(|name| state.move_of(name, node).is_none());
-    let store = confine(session, guard.clone(), ids, Access::ReadOnly, stays)?;
+    let store = Arc::new(confine(session, guard.clone(), ids, Access::ReadOnly, stays)?);
     let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
     if let Some(refusal) = result.refusal.clone() {
         // A user reads the refusal immediately. A rebuild needs the record, for its status and to delay the retry.

@@ -32,6 +32,7 @@ pub struct Confined {
     store: SharedStore,
     repositories: BTreeMap<String, String>,
     access: Access,
+    checks_content: bool,
     is_allowed: Box<dyn Fn() -> bool + Send + Sync>,
     written_bytes: AtomicU64,
     small_files: AtomicUsize,
@@ -50,10 +51,17 @@ impl Confined {
             store,
             repositories,
             access,
+            checks_content: true,
             is_allowed: Box::new(is_allowed),
             written_bytes: AtomicU64::new(0),
             small_files: AtomicUsize::new(0),
         }
+    }
+
+    /// Believes that new files are named after their SHA-256, which saves hashing all data again. It is only for a
+    /// node that has full access to the target anyway.
+    pub fn trusting_names(self) -> Self {
+        Self { checks_content: false, ..self }
     }
 
     /// Returns the name within its repository, and that repository's key ID.
@@ -112,10 +120,13 @@ impl Store for Confined {
         let Access::Append { max_bytes } = self.access else { return self.check("write", name, false) };
         self.charge(data.len(), max_bytes)?;
 
-        let content = data.clone();
-        let id = blocking(move || Id::of(&content)).await?;
-        let is_valid = self.locate(name).is_some_and(|(name, _)| WRITABLE.iter().any(|kind| kind.name(id) == name));
-        self.check("write", name, is_valid)?;
+        let mut id = self.locate(name).and_then(|(name, _)| WRITABLE.iter().find_map(|kind| kind.parse(name)));
+        if self.checks_content {
+            let content = data.clone();
+            let actual = blocking(move || Id::of(&content)).await?;
+            id = id.filter(|id| *id == actual);
+        }
+        self.check("write", name, id.is_some())?;
 
         self.store.write(name, data).await
     }

@@ -102,10 +102,11 @@ async fn confined_store_only_appends() {
         node.read("r/keys/operator", None).await.map(drop),
         node.read("r2/config", None).await.map(drop),
         node.list("").await.map(drop),
+        confine(Access::Append { max_bytes: 100 }).trusting_names().write(&name(FileKind::Key), "x".into()).await,
         confine(Access::ReadOnly).write(&pack, "x".into()).await,
         confine(Access::Append { max_bytes: 0 }).write(&pack, "x".into()).await,
     ];
-    assert_eq!(refused.map(|result| result.err().map(|error| error.kind)), [Some(ErrorKind::Denied); 10]);
+    assert_eq!(refused.map(|result| result.err().map(|error| error.kind)), [Some(ErrorKind::Denied); 11]);
 
     is_allowed.store(false, Ordering::Relaxed);
     assert_eq!(node.read(&pack, None).await.unwrap_err().kind, ErrorKind::Denied);
