@@ -23,12 +23,20 @@ impl Id {
         hex::decode_to_slice(text, &mut bytes).ok()?;
         Some(Self(bytes))
     }
+
+    /// Passes the ID's text to `consume`, without allocating.
+    fn with_text<T>(&self, consume: impl FnOnce(&str) -> T) -> T {
+        let mut digits = [0; 64];
+        // Neither step can fail: the buffer has the right size, and the digits are ASCII.
+        let _ = hex::encode_to_slice(self.0, &mut digits);
+        consume(str::from_utf8(&digits).unwrap_or_default())
+    }
 }
 
 /// A precision shortens the text, as in `{id:.8}`.
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&hex::encode(self.0))
+        self.with_text(|text| f.pad(text))
     }
 }
 
@@ -40,7 +48,7 @@ impl fmt::Debug for Id {
 
 impl Serialize for Id {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        self.with_text(|text| serializer.serialize_str(text))
     }
 }
 

@@ -30,6 +30,9 @@ pub const RESULT: &str = "result";
 pub fn open<S: Message + 'static, R: Message + Default + 'static>(
     socket: UnixStream,
 ) -> (mpsc::Sender<S>, BoxStream<'static, R>) {
+    // By default, less than one frame fits, and the processes take turns more often.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size(&socket, 4 * FRAME_BYTES);
+
     let (reader, writer) = socket.into_split();
     let (sender, outgoing) = mpsc::channel(4);
     tokio::spawn(send(outgoing, writer));
@@ -37,9 +40,11 @@ pub fn open<S: Message + 'static, R: Message + Default + 'static>(
 }
 
 async fn send<S: Message>(mut outgoing: mpsc::Receiver<S>, mut writer: OwnedWriteHalf) -> std::io::Result<()> {
+    let mut frame = Vec::new();
     while let Some(message) = outgoing.recv().await {
-        let frame = message.encode_to_vec();
-        writer.write_u32(frame.len() as u32).await?;
+        frame.clear();
+        frame.extend((message.encoded_len() as u32).to_be_bytes());
+        message.encode(&mut frame)?;
         writer.write_all(&frame).await?;
     }
     Ok(())
@@ -51,8 +56,11 @@ async fn receive<R: Message + Default>(mut reader: OwnedReadHalf) -> Option<(R, 
         return None;
     }
 
-    let mut frame = vec![0; length];
-    reader.read_exact(&mut frame).await.ok()?;
+    let mut frame = Vec::with_capacity(length);
+    while frame.len() < length {
+        let mut rest = (&mut reader).take((length - frame.len()) as u64);
+        rest.read_buf(&mut frame).await.ok().filter(|count| *count > 0)?;
+    }
     Some((R::decode(bytes::Bytes::from(frame)).ok()?, reader))
 }
 

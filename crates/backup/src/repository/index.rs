@@ -3,6 +3,7 @@
 //! Index files only save reading every pack's header. The header decides where they are missing, corrupt or disagree.
 //! So a forged index file cannot hide a pack's blobs, and the packs of an interrupted backup are not uploaded again.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -35,8 +36,31 @@ pub struct Index {
     pub unindexed: BTreeSet<Id>,
     /// The marked packs come last.
     pub packs: Vec<Pack>,
-    /// Positions in `packs` and in their blobs, sorted by the blob's name.
-    by_name: Vec<(u32, u32)>,
+    /// All blobs, sorted by their prefix, their name and their position.
+    by_name: Vec<Place>,
+}
+
+/// The position of a blob in [`Index::packs`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    /// The start of the blob's ID. It decides most comparisons, without a cache miss for the blob itself.
+    prefix: u32,
+    pack: u32,
+    blob: u32,
+}
+
+impl Place {
+    fn compare(self, packs: &[Pack], name: impl FnOnce() -> BlobName, prefix: u32) -> Ordering {
+        self.prefix.cmp(&prefix).then_with(|| self.blob_in(packs).name().cmp(&name()))
+    }
+
+    fn blob_in(self, packs: &[Pack]) -> &Blob {
+        &packs[self.pack as usize].blobs[self.blob as usize]
+    }
+}
+
+fn prefix(Id([a, b, c, d, ..]): Id) -> u32 {
+    u32::from_be_bytes([a, b, c, d])
 }
 
 impl Index {
@@ -53,27 +77,24 @@ impl Index {
         let mut packs: Vec<Pack> = claims.into_values().chain(headers).flatten().collect();
         packs.sort_by_key(|pack| marked.contains(&pack.id));
 
-        let mut by_name: Vec<(u32, u32)> = Vec::new();
-        for (position, pack) in packs.iter().enumerate() {
-            by_name.extend((0..pack.blobs.len() as u32).map(|blob| (position as u32, blob)));
+        let mut by_name = Vec::new();
+        for (pack, content) in (0..).zip(&packs) {
+            by_name.extend((0..).zip(&content.blobs).map(|(blob, it)| Place { prefix: prefix(it.id), pack, blob }));
         }
-        by_name.sort_by_key(|(pack, blob)| packs[*pack as usize].blobs[*blob as usize].name());
+        by_name.sort_unstable_by(|one, other| {
+            one.compare(&packs, || other.blob_in(&packs).name(), other.prefix).then(one.cmp(other))
+        });
 
         Ok(Self { files: files.into_keys().collect(), has_faults, sizes, marked, unindexed, packs, by_name })
     }
 
-    fn at(&self, (pack, blob): (u32, u32)) -> (Id, Blob) {
-        let pack = &self.packs[pack as usize];
-        (pack.id, pack.blobs[blob as usize])
-    }
-
     /// Returns every pack that claims to have the blob. Only reading a copy shows whether that is true.
     pub fn copies(&self, name: BlobName) -> impl Iterator<Item = (Id, Blob)> {
-        let first = self.by_name.partition_point(|position| self.at(*position).1.name() < name);
-        self.by_name[first..]
-            .iter()
-            .map(move |position| self.at(*position))
-            .take_while(move |(_, blob)| blob.name() == name)
+        let prefix = prefix(name.1);
+        let compare = move |place: &Place| place.compare(&self.packs, || name, prefix);
+        let first = self.by_name.partition_point(|place| compare(place).is_lt());
+        let places = self.by_name[first..].iter().take_while(move |place| compare(place).is_eq());
+        places.map(|place| (self.packs[place.pack as usize].id, *place.blob_in(&self.packs)))
     }
 
     /// Returns whether the blob is in a pack that is not known to be damaged.

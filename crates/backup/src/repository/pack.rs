@@ -1,5 +1,6 @@
 //! Packs: encrypted blobs, followed by an encrypted header that lists them, and the header's length.
 
+use std::cell::RefCell;
 use std::num::NonZeroU32;
 use std::ops::Range;
 
@@ -22,6 +23,11 @@ const LENGTH_BYTES: u64 = 4;
 /// Bits of the first byte of a header entry.
 const IS_TREE: u8 = 1;
 const IS_COMPRESSED: u8 = 2;
+
+thread_local! {
+    /// Creating one takes longer than decompressing a small file.
+    static DECOMPRESSOR: RefCell<zstd::bulk::Decompressor<'static>> = RefCell::default();
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -77,7 +83,7 @@ impl Blob {
     pub fn open(&self, key: &Key, sealed: &[u8]) -> Option<Vec<u8>> {
         let mut plain = key.open(sealed)?;
         if self.uncompressed_length.is_some() {
-            plain = zstd::bulk::decompress(&plain, self.plain_bytes()).ok()?;
+            plain = DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(&plain, self.plain_bytes())).ok()?;
         }
         (plain.len() == self.plain_bytes() && Id::of(&plain) == self.id).then_some(plain)
     }
