@@ -22,6 +22,7 @@ fn backup(before: &str, after: &str) -> Request {
         hooks: vec![hooks("first"), hooks("second")],
         live: Default::default(),
         exclusions: Default::default(),
+        unneeded: Default::default(),
         keep_for: Duration::ZERO,
     }
 }

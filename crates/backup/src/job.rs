@@ -11,6 +11,7 @@ use futures::stream::BoxStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use volume::exact::FileVersion;
 
 use crate::error::Error;
 use crate::random::random_bytes;
@@ -135,7 +136,30 @@ pub struct Backup {
     pub exclude: Vec<String>,
     /// Files with the same inode, size, mtime and ctime as in this snapshot are not read. It may be missing or damaged.
     pub parent: Option<String>,
+    /// The files that belong to the snapshot although `directory` lacks them. They replace `parent` for comparisons.
+    pub quiet: Option<QuietFiles>,
     pub label: Label,
+}
+
+/// Uploads the regular files of a directory that nothing is writing to, so that a copy for [`Backup`] need not contain
+/// them. Writes no snapshot. The fields are as in [`Backup`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UploadQuiet {
+    pub password: Password,
+    pub directory: PathBuf,
+    pub exclude: Vec<String>,
+    pub parent: Option<String>,
+}
+
+/// The result of [`UploadQuiet`]. It is valid until the next [`Prune`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct QuietFiles {
+    /// The ID of the tree that has the files.
+    pub tree: String,
+    /// The caller removes those that have changed by the moment of the backup.
+    pub versions: Vec<FileVersion>,
+    /// The growth of the repository.
+    pub added_bytes: u64,
 }
 
 /// Backs up byte streams as the files of one snapshot.
@@ -334,6 +358,7 @@ jobs! {
     Rekey -> (),
     Abandon -> (),
     Backup -> Saved,
+    UploadQuiet -> QuietFiles,
     BackupStreams -> Saved,
     BackupDump -> Saved,
     ReadDump -> (),

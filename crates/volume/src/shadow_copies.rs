@@ -2,7 +2,7 @@
 //!
 //! They are outside the volume's directory, so that moving or removing a volume never races with a pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::error::{Error, Result};
-use crate::exact::{Omissions, ShadowCopy, Writers};
+use crate::exact::{FileVersion, Omissions, ShadowCopy, Writers};
 use crate::layout::{DATA, make_private_dir};
 use crate::store::Volumes;
 use crate::system::now;
@@ -148,6 +148,7 @@ impl ShadowCopies {
             epoch,
             keep_for,
             exclusions: IgnoreRules::default(),
+            unneeded: Arc::default(),
             is_forgone: AtomicBool::new(false),
             _turn: turn,
         })
@@ -216,6 +217,8 @@ pub struct Claim {
     keep_for: Duration,
     /// The paths that the shadow copy omits.
     pub exclusions: IgnoreRules,
+    /// The files that the shadow copy omits while they are unchanged.
+    pub unneeded: Arc<HashSet<FileVersion>>,
     /// Whether the volume itself is read instead.
     is_forgone: AtomicBool,
     _turn: OwnedMutexGuard<()>,
@@ -228,6 +231,11 @@ impl Claim {
 
     pub fn data(&self) -> PathBuf {
         self.slot.dir.join(DATA)
+    }
+
+    /// Returns whether an earlier claim has asked to keep the shadow copy beyond now.
+    pub fn is_kept(&self) -> bool {
+        *self.slot.keep_until.lock() > now()
     }
 
     /// Cancels what earlier claims have asked to keep.
@@ -261,15 +269,23 @@ impl Claim {
         self.shadow_copies.volumes.mounts().release(&self.consumer());
     }
 
-    /// Returns the disk space of the shadow copy in bytes. Blocks the thread.
-    pub fn size(&self) -> u64 {
-        self.slot.files.lock().size()
+    /// Returns the [`unneeded`](Self::unneeded) files that the last pass has found unchanged. Blocks the thread.
+    pub fn skipped(&self) -> Vec<FileVersion> {
+        self.slot.files.lock().skipped().versions.clone()
     }
 
-    /// Returns how many more bytes the disk can hold before the shadow copy has to go, in whole MiB. Blocks the thread.
+    /// Returns the disk space of the shadow copy in bytes, as if it had skipped no file. Blocks the thread.
+    pub fn size(&self) -> u64 {
+        let files = self.slot.files.lock();
+        files.size().saturating_add(files.skipped().bytes)
+    }
+
+    /// Returns how many more bytes the disk can hold before a shadow copy of that [`size`](Self::size) has to go, in
+    /// whole MiB. Blocks the thread.
     pub fn spare_bytes(&self) -> u64 {
-        let fits =
-            |bytes| (self.shadow_copies.measure)(&self.slot.dir, bytes) >= self.slot.purpose.space_to_leave(false);
+        let skipped = self.slot.files.lock().skipped().bytes;
+        let required = self.slot.purpose.space_to_leave(false);
+        let fits = |bytes: u64| (self.shadow_copies.measure)(&self.slot.dir, bytes.saturating_add(skipped)) >= required;
         (20..60).rev().fold(0, |spare: u64, bit| if fits(spare | (1 << bit)) { spare | (1 << bit) } else { spare })
     }
 
@@ -313,6 +329,7 @@ impl Claim {
         let mut files = self.slot.files.lock();
         self.check()?;
         files.exclude(self.exclusions.clone());
+        files.skip(Arc::clone(&self.unneeded));
 
         let done = self.source().and_then(|source| work(&mut files, &source));
         self.release();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::backup::{BackupOrder, OrderedVolume, RunResult, VolumeResult};
 use backup::Password;
-use backup::job::{Backup, Label, Origin, Saved};
+use backup::job::{Backup, Label, Origin, QuietFiles, Saved, UploadQuiet};
 use model::{BackupMethod, BackupPolicy, Timestamp, VolumeClaims, VolumeId};
 use tonic::Status;
 use volume::VolumeRecord;
@@ -21,10 +21,18 @@ const SHADOW_COPY_MARGIN: Duration = model::BackupRepository::OVERDUE_AFTER;
 
 /// Writes one snapshot to the repository of each volume.
 pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Status> {
-    let request = capture_request(&order, clock::wall())?;
+    let mut request = capture_request(&order, clock::wall())?;
+    check_identities(run, &order.volumes).await?;
+
+    let mut uploaded = BTreeMap::new();
+    for volume in &order.volumes {
+        if let Some(mut quiet) = upload_quiet(run, &request, volume).await? {
+            request.unneeded.insert(volume.name.clone(), std::mem::take(&mut quiet.versions).into_iter().collect());
+            uploaded.insert(&volume.name, quiet);
+        }
+    }
 
     run.step("Copying");
-    check_identities(run, &order.volumes).await?;
     let capture = run.node.captures.capture(request).await?;
     // The data may have been deleted or given up during the capture.
     check_identities(run, &order.volumes).await?;
@@ -36,8 +44,9 @@ pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Sta
     let mut ordered = Vec::from_iter(&order.volumes);
     ordered.sort_by_key(|volume| !capture.is_original(&volume.name));
     for volume in ordered {
+        let uploading = upload(run, &capture, volume, uploaded.remove(&volume.name), label.clone());
         // A deleted copy explains a failed upload, and makes a successful one incomplete.
-        let (result, omitted) = capture.read(&volume.name, upload(run, &capture, volume, label.clone())).await??;
+        let (result, omitted) = capture.read(&volume.name, uploading).await??;
         volumes.push(result);
         warning = warning.or(omitted);
     }
@@ -94,10 +103,27 @@ fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Statu
         hooks,
         live,
         exclusions,
+        unneeded: BTreeMap::new(),
         keep_for: next
             .filter(|_| order.is_scheduled)
             .map_or(Duration::ZERO, |next| next.since(now) + SHADOW_COPY_MARGIN),
     })
+}
+
+/// Uploads the files that nothing is writing to, if that saves copying them.
+async fn upload_quiet(run: &Run, request: &Request, volume: &OrderedVolume) -> Result<Option<QuietFiles>, Status> {
+    let Some(opened) = run.node.captures.read_ahead(request, &volume.name).await? else { return Ok(None) };
+    let job = UploadQuiet {
+        password: Password(volume.password.clone()),
+        directory: opened.directory.clone(),
+        exclude: exclusions(volume),
+        parent: volume.snapshot.clone(),
+    };
+    run.job(volume, "Uploading", job).await.map(Some)
+}
+
+fn exclusions(volume: &OrderedVolume) -> Vec<String> {
+    volume.policy.as_ref().map(|policy| policy.exclude.clone()).unwrap_or_default()
 }
 
 /// Returns the result, and what the upload has left out.
@@ -105,17 +131,23 @@ async fn upload(
     run: &Run,
     capture: &Capture,
     volume: &OrderedVolume,
+    mut quiet: Option<QuietFiles>,
     label: Label,
 ) -> Result<(VolumeResult, Option<String>), Status> {
     let missing = || Error::NoSuchVolume(volume.name.clone());
     let record = run.node.volumes.get(&volume.name).ok_or_else(missing)?;
     let origin = if capture.is_original(&volume.name) { Origin::Original } else { Origin::Copy };
+    if let Some(quiet) = &mut quiet {
+        quiet.versions = capture.skipped(&volume.name).await?;
+    }
+
     let job = Backup {
         password: Password(volume.password.clone()),
         directory: capture.directories.get(&volume.name).ok_or_else(missing)?.clone(),
         origin,
-        exclude: volume.policy.as_ref().map(|policy| policy.exclude.clone()).unwrap_or_default(),
+        exclude: exclusions(volume),
         parent: volume.snapshot.clone(),
+        quiet,
         label,
     };
 

@@ -13,7 +13,7 @@ mod originals;
 mod passes;
 mod shell;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use model::{BackupHeadroom, BackupPolicy, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use volume::Volumes;
-use volume::exact::Omissions;
+use volume::exact::{FileVersion, Omissions};
 use volume::shadow_copies::{Claim, MeasureSpace, Purpose, ShadowCopies};
 
 use crate::containers::{ContainerManager, ExclusiveVolume};
@@ -52,6 +52,8 @@ pub struct Request {
     pub live: BTreeSet<String>,
     /// The paths that each volume's shadow copy omits.
     pub exclusions: BTreeMap<String, IgnoreRules>,
+    /// The files that each volume's shadow copy omits if they are unchanged. See [`Capture::skipped`].
+    pub unneeded: BTreeMap<String, HashSet<FileVersion>>,
     /// How long the shadow copies stay after the capture is dropped. With zero, they stay only if an earlier request
     /// wants them.
     pub keep_for: Duration,
@@ -91,6 +93,17 @@ impl Capture {
     /// Fails if the node has deleted a copy, because its volume is gone or the disk is nearly full.
     pub fn check(&self) -> Result<()> {
         Ok(self.claims.iter().try_for_each(Claim::check)?)
+    }
+
+    /// Returns the [unneeded](Request::unneeded) files that `volume` had at the moment, and that its copy lacks.
+    pub async fn skipped(&self, volume: &str) -> Result<Vec<FileVersion>> {
+        let claims = self.claims.clone();
+        let volume = volume.to_owned();
+        blocking("reading volumes", move || {
+            let claim = claims.iter().find(|claim| claim.volume() == volume && claim.has_shadow_copy());
+            Ok(claim.map(Claim::skipped).unwrap_or_default())
+        })
+        .await
     }
 
     /// Ends the reading, and waits for the `after` hooks of a request with live volumes.
@@ -136,6 +149,7 @@ impl Captures {
         for name in &request.volumes {
             let mut claim = self.shadow_copies.claim(name, request.purpose, request.keep_for).await?;
             claim.exclusions = request.exclusions.remove(name).unwrap_or_default();
+            claim.unneeded = Arc::new(request.unneeded.remove(name).unwrap_or_default());
             claims.push(claim);
         }
 

@@ -1,8 +1,10 @@
-//! Lets a backup read the files of a volume themselves: while no writer runs, or with `pause: false`.
+//! Lets a backup read the files of a volume themselves: while no writer runs, with `pause: false`, or ahead of a
+//! shadow copy.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use volume::shadow_copies::{Claim, Purpose};
 
@@ -32,7 +34,41 @@ impl Original {
     }
 }
 
+/// A volume whose writers run, and whose files can be read until this is dropped.
+pub struct ReadAhead {
+    pub directory: PathBuf,
+    claim: Option<Claim>,
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        // Unmounting may block. The next capture waits for the claim, so it cannot lose its own mount.
+        if let Some(claim) = self.claim.take() {
+            let _ = std::thread::Builder::new().spawn(move || claim.release());
+        }
+    }
+}
+
 impl Captures {
+    /// Opens `volume` if `request` would copy all of it for one backup. Its quiet files are better read in place.
+    ///
+    /// # Errors
+    /// Fails if the volume is missing or cannot be mounted.
+    pub async fn read_ahead(&self, request: &Request, volume: &str) -> Result<Option<ReadAhead>> {
+        let needs_copy = !request.live.contains(volume) && !self.containers.writers_of_volume(volume).is_empty();
+        if !needs_copy || !request.keep_for.is_zero() {
+            return Ok(None);
+        }
+
+        let claim = self.shadow_copies.claim(volume, request.purpose, Duration::ZERO).await?;
+        if claim.is_kept() {
+            return Ok(None);
+        }
+
+        let open = move || Ok(Some(ReadAhead { directory: claim.open_original()?, claim: Some(claim) }));
+        on_dedicated_thread("opening volumes", open).await
+    }
+
     /// Returns the volumes of `request` that need no shadow copy, by name.
     pub(super) async fn open_originals(
         &self,

@@ -3,6 +3,7 @@
 //! The snapshot is written last, so an interrupted backup leaves only packs, which the next one uses.
 
 pub mod dump;
+pub mod quiet;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
@@ -15,7 +16,7 @@ use image_io::archive::{Entry, Kind};
 use jiff::Timestamp;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
-use volume::exact::{IgnoreRules, Inode, Omissions, Walk};
+use volume::exact::{ChangeMarks, FileVersion, IgnoreRules, Inode, Omissions, Unopened, Walk};
 
 use super::{BATCH_BYTES, ITEM_BYTES};
 use crate::error::Error;
@@ -28,7 +29,7 @@ use crate::repository::index::{self, Index};
 use crate::repository::listing::Listing;
 use crate::repository::pack::{self, BlobKind, BlobName, Packer};
 use crate::repository::reader::Reader;
-use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, TreeBuilder, timestamp};
+use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, TreeBuilder, malformed, timestamp};
 use crate::repository::{Files, Repository, if_intact};
 use crate::{link, parallel};
 
@@ -47,16 +48,25 @@ type Batch = Vec<(BlobName, Vec<u8>)>;
 
 pub fn directory(files: &Files, job: &Backup) -> Result<Saved, Error> {
     let exclusions = IgnoreRules::from_patterns(&job.exclude).map_err(Error::invalid)?;
+    let repository = Repository::open(files, &job.password)?;
+    let old = match &job.quiet {
+        Some(quiet) => Id::parse(&quiet.tree),
+        None => parent_tree(&repository, job.parent.as_deref())?,
+    };
+
     let mut omissions = Omissions::default();
-    let saved = snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
+    let tree = save_tree(&repository, old, |archiver| {
+        archiver.quiet.extend(job.quiet.iter().flat_map(|quiet| &quiet.versions));
         let mut walk = Walk::new(&job.directory)?.excluding(exclusions);
-        for item in &mut walk {
-            let (entry, inode) = item?;
-            archiver.add_inode(entry, &inode, job.origin, &mut omissions)?;
+        while let Some((entry, inode)) = walk.next_unless(|file| archiver.add_unchanged(file).map(|it| it.is_some()))? {
+            archiver.add_inode(&entry, &inode, job.origin, &mut omissions)?;
         }
         omissions.merge(walk.omissions());
         Ok(())
     })?;
+
+    files.activity.lock().written_bytes += job.quiet.as_ref().map_or(0, |quiet| quiet.added_bytes);
+    let saved = save_snapshot(&repository, tree, job.parent.as_deref(), &job.label)?;
     Ok(Saved { warning: omissions.warning(), ..saved })
 }
 
@@ -111,15 +121,29 @@ fn snapshot(
     label: &Label,
     fill: impl FnOnce(&mut Archiver<'_>) -> Result<(), Error>,
 ) -> Result<Saved, Error> {
+    let tree = save_tree(repository, parent_tree(repository, parent)?, fill)?;
+    save_snapshot(repository, tree, parent, label)
+}
+
+fn parent_tree(repository: &Repository, parent: Option<&str>) -> Result<Option<Id>, Error> {
+    let snapshot = parent.map_or(Ok(None), |parent| if_intact(repository.snapshot(parent)))?;
+    Ok(snapshot.map(|snapshot| snapshot.tree))
+}
+
+/// Uploads and indexes the files that `fill` adds, and returns their tree. Those of the tree `old` need not be read.
+fn save_tree(
+    repository: &Repository,
+    old: Option<Id>,
+    fill: impl FnOnce(&mut Archiver<'_>) -> Result<(), Error>,
+) -> Result<Id, Error> {
     let index = Index::load(repository)?;
-    let old = parent.map_or(Ok(None), |parent| if_intact(repository.snapshot(parent)))?;
     let packer = Packer::new(repository);
     let upload = |batch: Batch| packer.add(pack::seal(&repository.key, batch)?);
 
     let tree = std::thread::scope(|scope| -> Result<Id, Error> {
         let (batches, received) = sync_channel::<Batch>(0);
         let uploads = scope.spawn(move || parallel::try_map(received, upload));
-        let tree = Archiver::new(repository, &index, batches).run(old.map(|old| old.tree), fill);
+        let tree = Archiver::new(repository, &index, batches).run(old, fill);
 
         // A failed upload also stops the archiver, so its error comes first.
         uploads.join().map_err(|_| Error::failed("the upload has crashed"))??;
@@ -129,7 +153,7 @@ fn snapshot(
     packer.flush()?;
     let adopted = index.packs.iter().filter(|pack| index.unindexed.contains(&pack.id));
     index::save(repository, adopted.chain(&packer.into_written()))?;
-    save_snapshot(repository, tree, parent, label)
+    Ok(tree)
 }
 
 fn save_snapshot(repository: &Repository, tree: Id, parent: Option<&str>, label: &Label) -> Result<Saved, Error> {
@@ -189,6 +213,8 @@ struct Level {
     path_bytes: usize,
     /// The same directory in the parent snapshot.
     old: Option<Listing>,
+    /// How much of [`Archiver::path`] is this directory's path.
+    path_length: usize,
 }
 
 impl Level {
@@ -205,6 +231,10 @@ struct Archiver<'a> {
     chunker: Chunker,
     current: Level,
     ancestors: Vec<Level>,
+    /// The path of the directory that was entered last.
+    path: Vec<u8>,
+    /// The files that have yet to be taken from the old tree.
+    quiet: HashSet<FileVersion>,
     /// The files with several names, by device, inode, size and ctime.
     linked: HashMap<(u64, u64, u64, i128), Content>,
     hole_bytes_left: u64,
@@ -223,6 +253,8 @@ impl<'a> Archiver<'a> {
             chunker: Chunker::new(&repository.key),
             current: Level::default(),
             ancestors: Vec::new(),
+            path: Vec::new(),
+            quiet: HashSet::new(),
             linked: HashMap::new(),
             hole_bytes_left: MAX_HOLE_BYTES,
             added: HashSet::new(),
@@ -237,6 +269,9 @@ impl<'a> Archiver<'a> {
         self.current.old = self.old_listing(old)?;
         fill(&mut self)?;
         self.leave_until(0)?;
+        if !self.quiet.is_empty() {
+            return Err(Error::damaged("the target has lost data that this backup needs; run `backup verify` first"));
+        }
 
         let id = self.finish_directory()?;
         self.send_batch().map(|()| id)
@@ -246,15 +281,16 @@ impl<'a> Archiver<'a> {
         id.map_or(Ok(None), |id| if_intact(Listing::new(&mut self.reader, id)))
     }
 
-    fn old_node(&mut self, node: &Node) -> Option<Node> {
+    fn old_node(&mut self, name: &[u8]) -> Option<Node> {
         // Without its old node, the file is read again.
-        self.current.old.as_mut()?.seek(&mut self.reader, &node.name()).ok()?
+        self.current.old.as_mut()?.seek(&mut self.reader, name).ok()?
     }
 
     fn enter(&mut self, node: Node) -> Result<(), Error> {
-        let subtree = self.old_node(&node).and_then(|old| old.subtree);
+        let subtree = self.old_node(&node.name()).and_then(|old| old.subtree);
         let bytes_above = self.current.bytes_above + self.current.tree.bytes();
-        let level = Level { node, bytes_above, old: self.old_listing(subtree)?, ..Level::default() };
+        let old = self.old_listing(subtree)?;
+        let level = Level { node, bytes_above, old, path_length: self.path.len(), ..Level::default() };
         self.ancestors.push(std::mem::replace(&mut self.current, level));
         Ok(())
     }
@@ -263,6 +299,7 @@ impl<'a> Archiver<'a> {
         while self.ancestors.len() > depth
             && let Some(parent) = self.ancestors.pop()
         {
+            self.add_quiet(None)?;
             self.current.node.subtree = Some(self.finish_directory()?);
             let child = std::mem::replace(&mut self.current, parent);
             self.current.bytes_below = self.current.bytes_below.max(child.path_bytes);
@@ -274,11 +311,21 @@ impl<'a> Archiver<'a> {
     /// Adds a node to the current directory.
     fn push(&mut self, node: &Node) -> Result<(), Error> {
         let json = link::to_json(node)?;
-        if !self.current.has_room(json.len()) {
-            self.finish_part()?;
-        }
+        self.make_room(json.len())?;
         self.current.tree.push(&json);
         Ok(())
+    }
+
+    /// Adds the latest node of the old listing as it is, which saves encoding it.
+    fn add_old_file(&mut self) -> Result<(), Error> {
+        self.make_room(self.current.old.as_ref().map_or(0, |old| old.json().len()))?;
+        self.current.tree.push(self.current.old.as_ref().ok_or_else(malformed)?.json());
+        self.files.advance(1, 0);
+        Ok(())
+    }
+
+    fn make_room(&mut self, node_bytes: usize) -> Result<(), Error> {
+        if self.current.has_room(node_bytes) { Ok(()) } else { self.finish_part() }
     }
 
     fn finish_part(&mut self) -> Result<(), Error> {
@@ -306,20 +353,43 @@ impl<'a> Archiver<'a> {
         }
     }
 
+    /// Adds a file without opening it, if the old tree describes it. Returns its marks in that case.
+    fn add_unchanged(&mut self, file: &Unopened<'_>) -> Result<Option<ChangeMarks>, Error> {
+        // Seeking would pass the quiet files. The old tree then describes the original of this copy anyway.
+        if !self.quiet.is_empty() {
+            return Ok(None);
+        }
+
+        self.leave_until(components(file.directory).count() + 1)?;
+        let Some(old) = self.old_node(file.name.to_bytes()) else { return Ok(None) };
+        let is_unchanged = old.kind == NodeKind::File && file.stat().is_some_and(|stat| old.describes(&stat));
+        if is_unchanged && self.has_content(&old) && self.account(old.blobs(), old.full_size()) {
+            return self.add_old_file().map(|()| Some(old.marks()));
+        }
+
+        if let Some(listing) = &mut self.current.old {
+            listing.put_back(old);
+        }
+        Ok(None)
+    }
+
+    /// Adds a file of any kind. Returns the marks that the node of a regular file has got.
     fn add_inode(
         &mut self,
-        entry: Entry,
+        entry: &Entry,
         inode: &Inode,
         origin: Origin,
         omissions: &mut Omissions,
-    ) -> Result<(), Error> {
-        let entry = if matches!(entry.kind, Kind::HardLink(_)) { inode.describe(&entry.path)? } else { entry };
-        let mut names = entry.path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty());
-        self.leave_until(names.clone().count())?;
+    ) -> Result<Option<ChangeMarks>, Error> {
+        let entry = if matches!(entry.kind, Kind::HardLink(_)) { &inode.describe(&entry.path)? } else { entry };
+        let name = components(&entry.path).next_back().unwrap_or(ROOT.as_bytes());
+        self.leave_until(components(&entry.path).count())?;
+        self.add_quiet(Some(name))?;
 
-        let mut node = Node::new(names.next().unwrap_or(ROOT.as_bytes()), &entry);
+        let mut node = Node::new(name, entry);
         if node.kind == NodeKind::Dir {
-            return self.enter(node);
+            self.path.clone_from(&entry.path);
+            return self.enter(node).map(|()| None);
         }
 
         let stat = inode.stat();
@@ -329,16 +399,19 @@ impl<'a> Archiver<'a> {
         // Device numbers change between boots, and only hard links need them.
         node.device_id = if node.links > 1 { stat.st_dev } else { 0 };
         if node.kind != NodeKind::File {
-            return self.push(&node);
+            return self.push(&node).map(|()| None);
         }
 
         let failed = |error: io::Error| Error::io(format!("back up {}", String::from_utf8_lossy(&entry.path)), error);
-        let content = self.content_of(&node, inode, origin).map_err(failed)?;
+        let mut content = self.content_of(&node, inode, origin).map_err(failed)?;
         if content.blobs.len() + content.omitted_holes.len() > MAX_FILE_PIECES {
             omissions.add(&entry.path, format_args!("a file of more than {MAX_FILE_PIECES} chunks and holes"));
-            return Ok(());
+            return Ok(None);
         }
-        self.add_file(node, content)
+
+        // Every backup must report the metadata that it lacks.
+        content.is_unsettled |= !inode.is_complete();
+        self.add_file(node, content).map(Some)
     }
 
     fn content_of(&mut self, node: &Node, inode: &Inode, origin: Origin) -> io::Result<Content> {
@@ -347,8 +420,9 @@ impl<'a> Archiver<'a> {
         let content = match self.reuse(known, node.size) {
             Some(content) => content,
             None => {
-                let is_unsettled = origin == Origin::Original && !inode.settle();
-                Content { is_unsettled, ..self.read_file(inode.open()?, node.size)? }
+                let file = inode.open()?;
+                let is_unsettled = origin == Origin::Original && !inode.settle(&file);
+                Content { is_unsettled, ..self.read_file(file, node.size)? }
             }
         };
         if origin == Origin::Copy {
@@ -363,21 +437,28 @@ impl<'a> Archiver<'a> {
 
     /// Returns the content of an unchanged file, if the repository still has all of it.
     fn in_parent(&mut self, node: &Node) -> Option<Content> {
-        let old = self.old_node(node).filter(|old| node.is_unchanged(old))?;
-        let blobs = old.content.filter(|blobs| blobs.iter().all(|id| self.index.has((BlobKind::Data, *id))))?;
-        Some(Content { blobs, omitted_holes: old.orca_holes, ..Content::default() })
+        let old = self.old_node(&node.name()).filter(|old| node.is_unchanged(old) && self.has_content(old))?;
+        Some(Content { blobs: old.content?, omitted_holes: old.orca_holes, ..Content::default() })
     }
 
-    /// Accounts for content that need not be read, unless its holes no longer fit.
+    fn has_content(&self, node: &Node) -> bool {
+        node.content.is_some() && node.blobs().iter().all(|id| self.index.has((BlobKind::Data, *id)))
+    }
+
     fn reuse(&mut self, known: Option<Content>, size: u64) -> Option<Content> {
-        let content = known?;
-        let holes = content.blobs.iter().filter(|id| **id == *HOLE).count() as u64;
-        self.hole_bytes_left = self.hole_bytes_left.checked_sub(holes * HOLE_BYTES)?;
-        self.files.advance(0, size);
-        Some(content)
+        known.filter(|content| self.account(&content.blobs, size))
     }
 
-    fn add_file(&mut self, mut node: Node, content: Content) -> Result<(), Error> {
+    /// Accounts for content that need not be read. Returns false if its holes no longer fit.
+    fn account(&mut self, blobs: &[Id], size: u64) -> bool {
+        let holes = blobs.iter().filter(|id| **id == HOLE).count() as u64;
+        let Some(left) = self.hole_bytes_left.checked_sub(holes * HOLE_BYTES) else { return false };
+        self.hole_bytes_left = left;
+        self.files.advance(0, size);
+        true
+    }
+
+    fn add_file(&mut self, mut node: Node, content: Content) -> Result<ChangeMarks, Error> {
         if content.is_unsettled {
             // No file has this ctime, so the next backup reads it again.
             node.ctime = timestamp((0, 0));
@@ -388,7 +469,7 @@ impl<'a> Archiver<'a> {
         node.content = Some(content.blobs);
         node.orca_holes = content.omitted_holes;
         self.files.advance(1, 0);
-        self.push(&node)
+        self.push(&node).map(|()| node.marks())
     }
 
     fn read_stream(&mut self, source: &mut dyn Read, size: u64) -> io::Result<Content> {
@@ -435,8 +516,8 @@ impl<'a> Archiver<'a> {
         };
 
         self.hole_bytes_left = left;
-        content.blobs.extend(std::iter::repeat_n(*HOLE, (size / HOLE_BYTES) as usize));
-        if !self.has((BlobKind::Data, *HOLE)) {
+        content.blobs.extend(std::iter::repeat_n(HOLE, (size / HOLE_BYTES) as usize));
+        if !self.has((BlobKind::Data, HOLE)) {
             self.store(BlobKind::Data, vec![0; HOLE_BYTES as usize])?;
         }
         Ok(())
@@ -465,6 +546,10 @@ impl<'a> Archiver<'a> {
         self.batch_bytes = 0;
         self.batches.send(std::mem::take(&mut self.batch)).map_err(|_| Error::failed("the upload has stopped"))
     }
+}
+
+fn components(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty())
 }
 
 /// Widens `st_nlink`, whose type depends on the architecture.

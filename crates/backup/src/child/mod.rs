@@ -99,6 +99,7 @@ fn execute(files: &Files, job: AnyJob) -> Result<serde_json::Value, Error> {
         AnyJob::Rekey(job) => return keys::rekey(files, &job).map(|()| serde_json::Value::Null),
         AnyJob::Abandon(_) => return repair::abandon(files).map(|()| serde_json::Value::Null),
         AnyJob::Backup(job) => serde_json::to_value(archive::directory(files, &job)?),
+        AnyJob::UploadQuiet(job) => serde_json::to_value(archive::quiet::upload(files, &job)?),
         AnyJob::BackupStreams(job) => serde_json::to_value(archive::streams(files, &job)?),
         AnyJob::BackupDump(job) => serde_json::to_value(archive::dump::save(files, &job)?),
         AnyJob::ReadDump(ReadDump { password, snapshot, output }) => {
@@ -125,7 +126,7 @@ fn confine(job: &AnyJob) -> io::Result<()> {
     process::setrlimit(Resource::Data, Rlimit { current: Some(memory), maximum: Some(memory) })?;
     thread::set_no_new_privs(true)?;
 
-    if !matches!(job, AnyJob::Backup(_) | AnyJob::Restore(_)) {
+    if !matches!(job, AnyJob::Backup(_) | AnyJob::UploadQuiet(_) | AnyJob::Restore(_)) {
         drop_privileges()?;
     }
 

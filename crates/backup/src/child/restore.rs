@@ -248,7 +248,7 @@ fn content_steps(node: Node) -> Vec<Step<Id>> {
         while let Some((_, size)) = omitted.next_if(|(before, _)| *before <= position) {
             steps.push(Step::Hole(size));
         }
-        steps.push(if id == *HOLE { Step::Hole(HOLE_BYTES) } else { Step::Data(id) });
+        steps.push(if id == HOLE { Step::Hole(HOLE_BYTES) } else { Step::Data(id) });
     }
 
     steps.extend(omitted.map(|(_, size)| Step::Hole(size)));

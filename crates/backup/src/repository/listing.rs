@@ -13,7 +13,7 @@ pub struct Listing {
     /// The directory's tree, followed by the unfinished parts.
     open: Vec<Tree>,
     last_name: Vec<u8>,
-    /// The node at which [`Self::seek`] stopped.
+    /// The latest node, if it is still to be returned.
     ahead: Option<Node>,
 }
 
@@ -46,18 +46,35 @@ impl Listing {
         Ok(None)
     }
 
+    /// Returns the next file, if its name sorts before `end` or there is no `end`.
+    pub fn next_before(&mut self, reader: &mut Reader<'_>, end: Option<&[u8]>) -> Result<Option<Node>, Error> {
+        let node = self.next_node(reader)?;
+        if end.is_some_and(|end| self.name() >= end) {
+            self.ahead = node;
+            return Ok(None);
+        }
+        Ok(node)
+    }
+
     /// Skips to the file with this name. Names must be requested in ascending order.
     pub fn seek(&mut self, reader: &mut Reader<'_>, name: &[u8]) -> Result<Option<Node>, Error> {
-        while let Some(node) = self.next_node(reader)? {
-            if self.last_name == name {
-                return Ok(Some(node));
-            }
-            if self.last_name.as_slice() > name {
-                self.ahead = Some(node);
-                break;
-            }
-        }
-        Ok(None)
+        while self.next_before(reader, Some(name))?.is_some() {}
+        Ok(self.ahead.take_if(|_| self.last_name == name))
+    }
+
+    /// Makes the latest node the next one again.
+    pub fn put_back(&mut self, node: Node) {
+        self.ahead = Some(node);
+    }
+
+    /// Returns the name of the latest node.
+    pub fn name(&self) -> &[u8] {
+        &self.last_name
+    }
+
+    /// Returns the encoding of the latest node.
+    pub fn json(&self) -> &[u8] {
+        self.open.last().map_or(&[], Tree::last_json)
     }
 }
 

@@ -2,15 +2,14 @@
 //!
 //! Fields that start with `orca_` hold what restic cannot express, and restic ignores them.
 
-use std::sync::LazyLock;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use image_io::archive::{Entry, Kind};
 use jiff::Timestamp;
-use rustix::fs::{major, makedev, minor};
+use rustix::fs::{Stat, major, makedev, minor};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use volume::exact::ChangeMarks;
 
 use super::escape::{escape, unescape};
 use crate::error::Error;
@@ -21,7 +20,11 @@ const END: &[u8] = b"]}\n";
 
 /// The size of the blob of zeros that stands for holes.
 pub const HOLE_BYTES: u64 = 8 << 20;
-pub static HOLE: LazyLock<Id> = LazyLock::new(|| Id::of(&vec![0; HOLE_BYTES as usize]));
+/// The ID of that blob. Computing it would take longer than a backup of a few unchanged files.
+pub const HOLE: Id = Id([
+    0x2d, 0xae, 0xb1, 0xf3, 0x60, 0x95, 0xb4, 0x4b, 0x31, 0x84, 0x10, 0xb3, 0xf4, 0xe8, 0xb5, 0xd9, 0x89, 0xdc, 0xc7,
+    0xbb, 0x02, 0x3d, 0x14, 0x26, 0xc4, 0x92, 0xda, 0xb0, 0xa3, 0x05, 0x3e, 0x74,
+]);
 
 /// The years 1 to 9999, which Go can parse, less a margin for time zones.
 const EARLIEST_SECOND: i64 = -62_135_000_000;
@@ -62,6 +65,7 @@ pub struct Node {
     pub kind: NodeKind,
     mode: u32,
     mtime: Timestamp,
+    #[serde(skip_deserializing)]
     atime: Timestamp,
     pub ctime: Timestamp,
     uid: u32,
@@ -180,15 +184,13 @@ impl Node {
             NodeKind::Dev => Kind::BlockDevice(major(self.device), minor(self.device)),
             NodeKind::Chardev => Kind::CharDevice(major(self.device), minor(self.device)),
         };
-        let special: u32 = SPECIAL_MODES.iter().filter(|(_, go)| self.mode & go != 0).map(|(linux, _)| linux).sum();
 
         let mut xattrs = Vec::new();
         for Attribute { name, value, orca_name } in &self.extended_attributes {
             xattrs.push((decode_text(name, orca_name.as_ref())?, decode_text("", value.as_ref())?));
         }
 
-        let mode = special | (self.mode & 0o777);
-        Ok(Entry { path, kind, mode, uid: self.uid, gid: self.gid, mtime: self.modified(), xattrs })
+        Ok(Entry { path, kind, mode: self.permissions(), uid: self.uid, gid: self.gid, mtime: self.modified(), xattrs })
     }
 
     pub fn name(&self) -> Vec<u8> {
@@ -202,25 +204,56 @@ impl Node {
 
     /// Returns whether the file's content cannot have changed since `old`. A program cannot set the ctime.
     pub fn is_unchanged(&self, old: &Self) -> bool {
-        let version = |node: &Self| (node.kind, node.inode, node.full_size(), node.modified(), node.ctime);
-        version(self) == version(old)
+        self.kind == old.kind && self.marks() == old.marks()
+    }
+
+    /// Returns whether this node of a regular file is still complete and right for the file with `stat`.
+    ///
+    /// A change of an xattr changes the ctime. A node with xattrs may lack some, which only reading them shows.
+    pub fn describes(&self, stat: &Stat) -> bool {
+        self.marks() == ChangeMarks::of(stat)
+            && (self.uid, self.gid) == (stat.st_uid, stat.st_gid)
+            && self.permissions() == stat.st_mode & 0o7777
+            && self.links == 1
+            && self.extended_attributes.is_empty()
+    }
+
+    pub fn marks(&self) -> ChangeMarks {
+        ChangeMarks { inode: self.inode, size: self.full_size(), mtime: self.modified(), ctime: split(self.ctime) }
+    }
+
+    pub fn blobs(&self) -> &[Id] {
+        self.content.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the mode as Linux has it, without the type.
+    fn permissions(&self) -> u32 {
+        let special: u32 = SPECIAL_MODES.iter().filter(|(_, go)| self.mode & go != 0).map(|(linux, _)| linux).sum();
+        special | (self.mode & 0o777)
     }
 
     fn modified(&self) -> (i64, u32) {
-        let time = self.mtime.as_nanosecond();
-        self.orca_mtime.unwrap_or((time.div_euclid(1_000_000_000) as i64, time.rem_euclid(1_000_000_000) as u32))
+        self.orca_mtime.unwrap_or_else(|| split(self.mtime))
     }
+}
+
+/// Reverses [`timestamp`].
+fn split(time: Timestamp) -> (i64, u32) {
+    let nanoseconds = time.subsec_nanosecond();
+    (time.as_second() - i64::from(nanoseconds < 0), nanoseconds.rem_euclid(1_000_000_000).cast_unsigned())
 }
 
 /// The nodes of a tree that have not been read yet.
 pub struct Tree {
     json: Vec<u8>,
+    /// Where the latest node starts.
+    start: usize,
     position: usize,
 }
 
 impl Tree {
     pub fn new(json: Vec<u8>) -> Result<Self, Error> {
-        if json.starts_with(START) { Ok(Self { json, position: START.len() }) } else { Err(malformed()) }
+        if json.starts_with(START) { Ok(Self { json, start: 0, position: START.len() }) } else { Err(malformed()) }
     }
 
     /// Parses the next node as `T`, which may have only some of the fields.
@@ -233,8 +266,14 @@ impl Tree {
 
         let mut values = serde_json::Deserializer::from_slice(&self.json[self.position..]).into_iter::<T>();
         let node = values.next().and_then(Result::ok).ok_or_else(malformed)?;
+        self.start = self.position;
         self.position += values.byte_offset();
         Ok(Some(node))
+    }
+
+    /// Returns the encoding of the node that was just parsed.
+    pub fn last_json(&self) -> &[u8] {
+        &self.json[self.start..self.position]
     }
 }
 
@@ -264,5 +303,22 @@ impl TreeBuilder {
     pub fn finish(mut self) -> Vec<u8> {
         self.0.extend_from_slice(END);
         self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hole_is_the_blob_of_zeros() {
+        assert_eq!(HOLE, Id::of(&vec![0; HOLE_BYTES as usize]));
+    }
+
+    #[test]
+    fn times_before_and_after_the_epoch_are_kept() {
+        for time in [(-2, 1), (-1, 999_999_999), (-1, 0), (0, 0), (1_800_000_000, 5)] {
+            assert_eq!(split(timestamp(time)), time);
+        }
     }
 }

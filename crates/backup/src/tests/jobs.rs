@@ -11,7 +11,8 @@ use api::store::{StoreRequest, StoreResponse};
 use bytes::Bytes;
 use futures::StreamExt;
 use image_io::archive::Kind;
-use volume::exact::Walk;
+use rustix::fs::inotify;
+use volume::exact::{ShadowCopy, Walk, Writers};
 
 use super::noise;
 use crate::id::Id;
@@ -143,12 +144,30 @@ impl Fixture {
             origin: Origin::Copy,
             exclude: Vec::new(),
             parent,
+            quiet: None,
             label: Label::default(),
         }
     }
 
     async fn backup(&self, parent: Option<&Saved>) -> Saved {
         run(self.backup_job(parent), &self.confined(Access::Append { max_bytes: u64::MAX })).await.unwrap()
+    }
+
+    async fn upload_quiet(&self, parent: Option<&Saved>) -> QuietFiles {
+        let Backup { password, directory, exclude, parent, .. } = self.backup_job(parent);
+        let job = UploadQuiet { password, directory, exclude, parent };
+        run(job, &self.confined(Access::Append { max_bytes: u64::MAX })).await.unwrap()
+    }
+
+    /// Copies the source to `copy`, without the files of `quiet` that are unchanged. Returns the job that saves both.
+    fn copy_the_rest(&self, quiet: QuietFiles) -> Backup {
+        self.sh("rm -rf copy; mkdir copy");
+        let mut copy = ShadowCopy::new(self.path("copy"));
+        copy.skip(Arc::new(quiet.versions.iter().copied().collect()));
+        copy.update(&self.path("source"), Writers::Stopped, &mut |_| true).unwrap();
+
+        let quiet = QuietFiles { versions: copy.skipped().versions.clone(), ..quiet };
+        Backup { directory: self.path("copy"), quiet: Some(quiet), ..self.backup_job(None) }
     }
 
     async fn restore(&self, snapshot: &str) -> Result<Restored, Error> {
@@ -236,6 +255,72 @@ async fn write_through_a_mapping_reaches_the_next_backup_of_an_original() {
         parent = Some(saved);
     }
     writer.wait().unwrap();
+}
+
+/// Waits until the files are old enough for their ctime to show the next change.
+async fn settle() {
+    tokio::time::sleep(std::time::Duration::from_millis(2100)).await;
+}
+
+#[tokio::test]
+async fn only_files_that_change_around_a_backup_are_copied() {
+    let fixture = Fixture::new().await;
+    fixture.sh("cd source; mkdir -p d/e gone moved many; touch many/{100..299}; ln -s a symlink; truncate -s 9M z
+        for name in a d/e/quiet d/hidden d/last gone/f linked mode moved/f removed to-link; do echo 1 >$name; done
+        ln linked linked2; touch -d @1 d/hidden");
+    rustix::fs::setxattr(fixture.path("source/a"), "user.a", b"b", rustix::fs::XattrFlags::empty()).unwrap();
+    settle().await;
+    let quiet = fixture.upload_quiet(None).await;
+    assert_eq!(quiet.versions.len(), 210);
+
+    fixture.sh("cd source; echo 2 >d/hidden; touch -d @1 d/hidden; chmod 600 mode; ln to-link to-link2
+        rm -r gone removed many/200; mv moved renamed; echo new >many/150x");
+    let saved = run(fixture.copy_the_rest(quiet), &fixture.store).await.unwrap();
+    fixture.sh("test \"$(cd copy; find -type f | sort | xargs)\" = \
+        './d/hidden ./linked ./linked2 ./many/150x ./mode ./renamed/f ./to-link ./to-link2'");
+    assert_eq!(saved.files, 211);
+    fixture.assert_restores(&saved).await;
+    fixture.check();
+
+    let quiet = fixture.upload_quiet(Some(&saved)).await;
+    let second = run(fixture.copy_the_rest(quiet), &fixture.store).await.unwrap();
+    run(prune(&[&second]), &fixture.store).await.unwrap();
+    fixture.assert_restores(&second).await;
+}
+
+#[tokio::test]
+async fn backup_fails_if_its_quiet_files_are_lost() {
+    let fixture = Fixture::new().await;
+    fixture.write("quiet", &noise(1, 100_000));
+    settle().await;
+
+    // The larger pack has the data, and the other the trees.
+    for order in ["-S", "-Sr"] {
+        let job = fixture.copy_the_rest(fixture.upload_quiet(None).await);
+        fixture.sh(&format!("rm $(ls {order} repository/data/*/* | head -1)"));
+        assert_eq!(run(job, &fixture.store).await.unwrap_err().kind, ErrorKind::Damaged);
+        fixture.sh("rm -r repository/data repository/index");
+    }
+    assert_eq!(run(ListSnapshots { password: password() }, &fixture.store).await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn settled_files_are_not_opened_again_until_their_content_or_metadata_changes() {
+    let fixture = Fixture::new().await;
+    fixture.sh("cd source; for name in content linked mode owner same xattr; do echo 1 >$name; done; touch -d @1 *");
+    settle().await;
+    let job = |parent| Backup { origin: Origin::Original, ..fixture.backup_job(parent) };
+    let first = run(job(None), &fixture.store).await.unwrap();
+
+    fixture.sh("cd source; echo 2 >content; touch -d @1 content; ln linked a; chmod 600 mode; chown 1 owner");
+    rustix::fs::setxattr(fixture.path("source/xattr"), "user.a", b"b", rustix::fs::XattrFlags::empty()).unwrap();
+    let watcher = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+    inotify::add_watch(&watcher, fixture.path("source/same"), inotify::WatchFlags::OPEN).unwrap();
+    let second = run(job(Some(&first)), &fixture.store).await.unwrap();
+
+    assert_eq!(rustix::io::read(&watcher, &mut [0; 64]), Err(rustix::io::Errno::AGAIN));
+    assert_eq!((second.files, second.bytes), (7, 14));
+    fixture.assert_restores(&second).await;
 }
 
 #[tokio::test]

@@ -13,6 +13,8 @@ use image_io::{Error, Result};
 use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
 use rustix::io::Errno;
 
+use super::inode;
+
 /// The maximum size of a chunk in bytes.
 pub(super) const CHUNK: usize = 256 << 10;
 /// The unit in which differences are written, in bytes.
@@ -36,7 +38,8 @@ pub(super) struct Content {
 
 impl Content {
     pub(super) fn open(node: &Node, path: &[u8], access: OFlags) -> Result<Self> {
-        let file = node.reopen(access).map_err(|error| Error::io("open", String::from_utf8_lossy(path), error))?;
+        let file =
+            inode::open(node, access).map_err(|error| Error::io("open", String::from_utf8_lossy(path), error))?;
         Ok(Self { file, path: path.to_vec() })
     }
 
@@ -101,8 +104,15 @@ impl Content {
 
     /// Writes into a hole, and skips long runs of zeros.
     pub(super) fn write_sparse(&self, offset: u64, bytes: &[u8], budget: &mut DiskBudget) -> Result<()> {
-        let mut parts = bytes.chunks(HOLE).enumerate().filter(|(_, part)| !is_zero(part));
-        parts.try_for_each(|(index, part)| self.write(offset + (index * HOLE) as u64, part, budget))
+        let mut start = 0;
+        while start < bytes.len() {
+            let length: usize = bytes[start..].chunks(HOLE).take_while(|part| !is_zero(part)).map(<[u8]>::len).sum();
+            if length > 0 {
+                self.write(offset + start as u64, &bytes[start..start + length], budget)?;
+            }
+            start += length + HOLE;
+        }
+        Ok(())
     }
 
     pub(super) fn set_len(&self, size: u64) -> Result<()> {

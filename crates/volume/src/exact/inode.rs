@@ -1,7 +1,11 @@
 //! Reads and reproduces the type and metadata of one file.
+//!
+//! A [`Node`] of a regular file may be open for reading or writing. Calls then use its descriptor, which is several
+//! times as fast as its path in `/proc`. With an `O_PATH` descriptor, those calls fail with `EBADF`.
 
 use std::cell::Cell;
 use std::ffi::CStr;
+use std::fs::File;
 use std::path::Path;
 
 use image_io::archive::{Entry, Kind};
@@ -45,6 +49,15 @@ pub(super) fn open_root(path: &Path) -> Result<Node> {
     root.map_err(|error| Error::io("open", path.display(), error))
 }
 
+/// Returns a descriptor with the access mode `access`. It may share its offset with the node's.
+pub(super) fn open(node: &Node, access: OFlags) -> Result<File, Errno> {
+    let current = rustix::fs::fcntl_getfl(&node.fd)? & (OFlags::PATH | OFlags::RWMODE);
+    if current == access || current == OFlags::RDWR {
+        return Ok(node.try_clone()?.fd.into());
+    }
+    node.reopen(access)
+}
+
 /// Returns the entry for a file, or `None` for a socket.
 pub(super) fn describe(node: &Node, path: &[u8]) -> Result<Option<Entry>, Errno> {
     read_entry(node, path, &Cell::new(false))
@@ -67,8 +80,7 @@ fn read_entry(node: &Node, path: &[u8], is_partial: &Cell<bool>) -> Result<Optio
 
 /// Reads the xattrs that fit into [`XATTRS_MAX`], and sets `is_partial` if there are others.
 fn read_xattrs(node: &Node, is_partial: &Cell<bool>) -> Result<Vec<Attribute>, Errno> {
-    let path = node.proc_path();
-    let list = |buffer: &mut [u8]| match rustix::fs::listxattr(&path, &mut *buffer) {
+    let list = |buffer: &mut [u8]| match list_xattrs(node, buffer) {
         // Linux cannot list more than 64 KiB of names, although some filesystems store more.
         Err(Errno::TOOBIG) => {
             is_partial.set(true);
@@ -79,7 +91,7 @@ fn read_xattrs(node: &Node, is_partial: &Cell<bool>) -> Result<Vec<Attribute>, E
     };
 
     let room = Cell::new(XATTRS_MAX);
-    let get = |name: &[u8], buffer: &mut [u8]| match rustix::fs::getxattr(&path, name, &mut *buffer) {
+    let get = |name: &[u8], buffer: &mut [u8]| match rustix::fs::getxattr(node.proc_path(), name, &mut *buffer) {
         Ok(length) if xattr_size(name, &buffer[..length]) <= room.get() => {
             room.set(room.get() - xattr_size(name, &buffer[..length]));
             Ok(length)
@@ -93,12 +105,29 @@ fn read_xattrs(node: &Node, is_partial: &Cell<bool>) -> Result<Vec<Attribute>, E
     xattr::read_with(list, get, is_data)
 }
 
+fn list_xattrs(node: &Node, buffer: &mut [u8]) -> Result<usize, Errno> {
+    match rustix::fs::flistxattr(&node.fd, &mut *buffer) {
+        Err(Errno::BADF) => rustix::fs::listxattr(node.proc_path(), buffer),
+        listed => listed,
+    }
+}
+
+fn set_mode(node: &Node, mode: Mode) -> Result<(), Errno> {
+    match rustix::fs::fchmod(&node.fd, mode) {
+        Err(Errno::BADF) => rustix::fs::chmod(node.proc_path(), mode),
+        set => set,
+    }
+}
+
 pub(super) fn mtime(node: &Node) -> (i64, u32) {
     (node.stat.st_mtime, node.stat.st_mtime_nsec as u32)
 }
 
 pub(super) fn set_mtime(node: &Node, mtime: (i64, u32)) -> Result<(), Errno> {
-    rustix::fs::utimensat(CWD, node.proc_path(), &times(mtime), AtFlags::empty())
+    match rustix::fs::futimens(&node.fd, &times(mtime)) {
+        Err(Errno::BADF) => rustix::fs::utimensat(CWD, node.proc_path(), &times(mtime), AtFlags::empty()),
+        set => set,
+    }
 }
 
 /// Creates an empty file of the given kind. The target of a hard link is looked up under `root`.
@@ -111,16 +140,20 @@ pub(super) fn create(root: &Node, parent: &Node, name: &CStr, kind: &Kind) -> Re
             // This follows only the link in `/proc`, even if the file is a symlink.
             rustix::fs::linkat(CWD, first.proc_path(), &parent.fd, name, AtFlags::SYMLINK_FOLLOW)
         }
-        Kind::File(_) => rustix::fs::mknodat(&parent.fd, name, FileType::RegularFile, mode, 0),
+        Kind::File(size) => return create_regular(parent, name, *size, mode),
         Kind::Symlink(_) | Kind::Fifo | Kind::CharDevice(..) | Kind::BlockDevice(..) => {
             special(&parent.fd, name, kind, mode)
         }
     }?;
 
-    let node = parent.child(name)?.ok_or(Errno::NOENT)?;
-    if let Kind::File(size) = kind
-        && !can_grow_to(&node, *size)?
-    {
+    parent.child(name)?.ok_or(Errno::NOENT)
+}
+
+/// Creates and opens an empty file that can grow to `size` bytes.
+fn create_regular(parent: &Node, name: &CStr, size: u64, mode: Mode) -> Result<Node, Errno> {
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;
+    let node = Node::new(rustix::fs::openat(&parent.fd, name, flags, mode)?)?;
+    if !can_grow_to(&node, size)? {
         rustix::fs::unlinkat(&parent.fd, name, AtFlags::empty())?;
         return Err(Errno::FBIG);
     }
@@ -158,22 +191,23 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry, omissions: &mut Omissi
     let Some(old) = describe(&node, &entry.path).map_err(failed)?.filter(|old| old != entry) else { return Ok(false) };
 
     check_owner(entry.uid, entry.gid).map_err(|error| write_error(entry, error))?;
-    let uid = Uid::from_raw(entry.uid);
-    let gid = Gid::from_raw(entry.gid);
-    let path = node.proc_path();
-    rustix::fs::chownat(&node.fd, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH).map_err(failed)?;
+    if (old.uid, old.gid) != (entry.uid, entry.gid) {
+        let uid = Uid::from_raw(entry.uid);
+        let gid = Gid::from_raw(entry.gid);
+        rustix::fs::chownat(&node.fd, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH).map_err(failed)?;
+    }
 
     if node.kind() != FileType::Symlink {
         // A new file may have inherited an ACL from its directory.
         for (name, _) in &old.xattrs {
-            match rustix::fs::removexattr(&path, name.as_slice()) {
+            match rustix::fs::removexattr(node.proc_path(), name.as_slice()) {
                 Err(Errno::NODATA) => {}
                 removed => removed.map_err(failed)?,
             }
         }
 
-        let mode = set_xattrs(&path, entry, omissions)?;
-        rustix::fs::chmod(&path, mode).map_err(failed)?;
+        let mode = set_xattrs(&node, entry, omissions)?;
+        set_mode(&node, mode).map_err(failed)?;
     }
 
     set_mtime(&node, entry.mtime).map_err(failed)?;
@@ -181,13 +215,15 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry, omissions: &mut Omissi
 }
 
 /// Sets the xattrs that the filesystem accepts, and returns the mode that the file must get.
-fn set_xattrs(path: &str, entry: &Entry, omissions: &mut Omissions) -> Result<Mode> {
+fn set_xattrs(node: &Node, entry: &Entry, omissions: &mut Omissions) -> Result<Mode> {
     // ext4 returns `ENOSPC` if the xattrs of a file exceed one block.
     const REFUSALS: [Errno; 6] = [Errno::NOSPC, Errno::TOOBIG, Errno::RANGE, Errno::NOTSUP, Errno::INVAL, Errno::PERM];
 
     let mut mode = Mode::from_raw_mode(entry.mode & 0o7777);
     for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_data(name)) {
-        let Err(error) = rustix::fs::setxattr(path, name.as_slice(), value, XattrFlags::empty()) else { continue };
+        let Err(error) = rustix::fs::setxattr(node.proc_path(), name.as_slice(), value, XattrFlags::empty()) else {
+            continue;
+        };
         if !REFUSALS.contains(&error) {
             return Err(Error::io("set an extended attribute of", String::from_utf8_lossy(&entry.path), error));
         }

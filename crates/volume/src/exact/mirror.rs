@@ -139,7 +139,6 @@ impl Mirror {
         if node.stat.st_size > 0 {
             content.set_len(0)?;
         }
-        content.set_len(size)?;
         self.has_changed = true;
 
         fill(&mut |offset: u64, bytes: &[u8]| {
@@ -150,6 +149,11 @@ impl Mirror {
             self.writeback.record_write(&content.file, bytes.len());
             Ok(())
         })?;
+
+        // Only a file that ends in a hole is too short.
+        if !content.file.metadata().is_ok_and(|written| written.len() == size) {
+            content.set_len(size)?;
+        }
         set_metadata(node, entry, &mut self.omissions).map(drop)
     }
 
@@ -247,30 +251,33 @@ impl Mirror {
     fn child(&mut self, entry: &Entry) -> Result<Option<Node>> {
         let failed = |error: Errno| write_error(entry, error);
         let name = self.advance_to(&entry.path)?;
-        if let Some(node) = self.reusable(&name, &entry.kind).map_err(failed)? {
-            return Ok(Some(node));
+        let old = self.cursor.directory().and_then(|parent| parent.child(&name)).map_err(failed)?;
+        if let Some(node) = &old
+            && self.can_reuse(node, &entry.kind).map_err(failed)?
+        {
+            return Ok(old);
         }
 
         self.has_changed = true;
         self.disk.reserve(4096, &mut self.budget)?;
         let parent = self.cursor.directory().map_err(failed)?;
-        force_remove_at(&parent.fd, &name).map_err(failed)?;
+        if old.is_some() {
+            force_remove_at(&parent.fd, &name).map_err(failed)?;
+        }
         omit_unsupported(create(&self.root, parent, &name, &entry.kind), entry, &mut self.omissions).map_err(failed)
     }
 
-    fn reusable(&mut self, name: &CStr, kind: &Kind) -> Result<Option<Node>, Errno> {
-        let Some(old) = self.cursor.directory()?.child(name)? else { return Ok(None) };
-        let is_reusable = match kind {
+    fn can_reuse(&mut self, old: &Node, kind: &Kind) -> Result<bool, Errno> {
+        Ok(match kind {
             Kind::HardLink(first) => {
-                self.count_later_name(&old);
+                self.count_later_name(old);
                 self.root.beneath(first).is_ok_and(|first| first.id() == old.id())
             }
             // Two names that used to be one file no longer are.
-            _ if !self.claim(&old) => false,
-            Kind::File(size) => old.kind() == FileType::RegularFile && can_grow_to(&old, *size)?,
-            _ => describe(&old, b"")?.is_some_and(|old| old.kind == *kind),
-        };
-        Ok(is_reusable.then_some(old))
+            _ if !self.claim(old) => false,
+            Kind::File(size) => old.kind() == FileType::RegularFile && can_grow_to(old, *size)?,
+            _ => describe(old, b"")?.is_some_and(|old| old.kind == *kind),
+        })
     }
 
     /// Reserves an existing file for one entry. Returns false if another has it, or if too many are reserved.

@@ -25,6 +25,7 @@ mod send;
 mod shadow_copy;
 #[cfg(test)]
 mod tests;
+mod version;
 mod walk;
 mod wire;
 
@@ -36,5 +37,6 @@ pub use paths::copy_paths;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Fingerprint, fingerprint, fingerprint_of_copy, listing_digest, send};
 pub use shadow_copy::ShadowCopy;
-pub use walk::{Inode, Walk, Writers};
+pub use version::{ChangeMarks, FileVersion};
+pub use walk::{Inode, Unopened, Walk, Writers};
 pub use wire::Connection;

@@ -1,10 +1,11 @@
 //! Keeps a copy of a tree on the same machine up to date.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use image_io::archive::{Entry, Kind};
 use image_io::content::DiskBudget;
@@ -20,7 +21,8 @@ use super::chunks::{BLOCK, CHUNK, Content, differing_runs};
 use super::inode::{mtime, open_root, set_metadata};
 use super::mirror::Mirror;
 use super::omissions::Omissions;
-use super::walk::{MIN_AGE, TRACKS_MAPPED_WRITES, Walk, Writers};
+use super::version::{ChangeMarks, FileVersion};
+use super::walk::{MIN_AGE, TRACKS_MAPPED_WRITES, Unopened, Walk, Writers};
 
 /// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 1_800_000;
@@ -42,6 +44,47 @@ pub struct ShadowCopy {
     has_cloned: bool,
     exclusions: IgnoreRules,
     size: u64,
+    /// The files that the reader of the copy has already.
+    unneeded: Arc<HashSet<FileVersion>>,
+    skipped: Skipped,
+}
+
+/// The files that a pass has not copied, because the reader of the copy has them already.
+#[derive(Default)]
+pub struct Skipped {
+    pub versions: Vec<FileVersion>,
+    /// The disk space that their copies would take.
+    pub bytes: u64,
+}
+
+/// Visits the files of a walk, except those that are `unneeded`.
+fn visit_needed(
+    walk: &mut Walk,
+    unneeded: &HashSet<FileVersion>,
+    mut visit: impl FnMut(Entry, &Node) -> Result<()>,
+) -> Result<Skipped> {
+    let mut skipped = Skipped::default();
+    let mut skips = |file: &Unopened<'_>| -> Result<bool> {
+        let stat = if unneeded.is_empty() { None } else { file.stat() };
+        let Some(stat) = stat else { return Ok(false) };
+        let version = ChangeMarks::of(&stat).version(file.directory, file.name.to_bytes());
+        if !unneeded.contains(&version) {
+            return Ok(false);
+        }
+
+        skipped.versions.push(version);
+        skipped.bytes = skipped.bytes.saturating_add(disk_bytes(&stat));
+        Ok(true)
+    };
+
+    while let Some((entry, inode)) = walk.next_unless(&mut skips)? {
+        visit(entry, &inode.node)?;
+    }
+    Ok(skipped)
+}
+
+fn disk_bytes(stat: &Stat) -> u64 {
+    stat.st_blocks.cast_unsigned().saturating_mul(512)
 }
 
 /// Adds up the disk space that the copies of files take.
@@ -59,7 +102,7 @@ impl Usage {
             _ => false,
         };
         if !is_shared {
-            self.bytes = self.bytes.saturating_add(original.stat.st_blocks.cast_unsigned().saturating_mul(512));
+            self.bytes = self.bytes.saturating_add(disk_bytes(&original.stat));
         }
     }
 }
@@ -74,12 +117,24 @@ impl ShadowCopy {
             has_cloned: false,
             exclusions: IgnoreRules::default(),
             size: 0,
+            unneeded: Arc::default(),
+            skipped: Skipped::default(),
         }
     }
 
     /// Makes the next passes skip the paths that `exclusions` match, and delete their copies.
     pub fn exclude(&mut self, exclusions: IgnoreRules) {
         self.exclusions = exclusions;
+    }
+
+    /// Makes the next passes skip each of these files for as long as it is unchanged, and delete its copy.
+    pub fn skip(&mut self, unneeded: Arc<HashSet<FileVersion>>) {
+        self.unneeded = unneeded;
+    }
+
+    /// Returns what the last complete pass has [skipped](Self::skip). The tree consisted of that and the copy.
+    pub fn skipped(&self) -> &Skipped {
+        &self.skipped
     }
 
     /// Returns what [`Self::space_needed`] was at the last complete pass with [`Writers::Running`].
@@ -97,7 +152,7 @@ impl ShadowCopy {
     /// Fails if the tree cannot be read.
     pub fn space_needed(&self, from: &Path) -> Result<u64> {
         let mut usage = Usage::default();
-        self.walk(from)?.visit_all(|entry, original| {
+        visit_needed(&mut self.walk(from)?, &self.unneeded, |entry, original| {
             usage.add(self, &entry, original);
             Ok(())
         })?;
@@ -124,7 +179,8 @@ impl ShadowCopy {
         let has_stamps =
             rustix::fs::fstatfs(&top.fd).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
         let mut mirror = Mirror::new(&self.root)?;
-        let walk = self.walk(from)?;
+        let mut walk = self.walk(from)?;
+        let unneeded = Arc::clone(&self.unneeded);
         let mut usage = Usage::default();
         let mut pass = Update {
             unvisited: std::mem::take(&mut self.stamps),
@@ -139,7 +195,7 @@ impl ShadowCopy {
             buffers: [vec![0; CHUNK], vec![0; CHUNK]],
         };
 
-        let walked = walk.visit_all(|entry, original| {
+        let walked = visit_needed(&mut walk, &unneeded, |entry, original| {
             step(pass.proceed, BLOCK)?;
             if original.id() == own {
                 let reason = "it contains the directory that it is copied to".into();
@@ -160,7 +216,12 @@ impl ShadowCopy {
             pass.shadow_copy.stamps.extend(pass.unvisited.into_iter().take(room));
         }
 
-        let mut omissions = walked?;
+        pass.shadow_copy.skipped = walked?;
+        if pass.shadow_copy.has_cloned || usage.has_reflinks == Some(true) {
+            pass.shadow_copy.skipped.bytes = 0;
+        }
+
+        let mut omissions = walk.omissions().clone();
         omissions.merge(&pass.omissions);
         omissions.merge(mirror.omissions());
         mirror.finish()?;

@@ -6,13 +6,13 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use image_io::Result;
 use image_io::archive::{Entry, Kind};
 use image_io::tree::cursor::{Cursor, PATH_MAX, for_each_regular_file};
 use image_io::tree::node::Node;
 use image_io::tree::pack::read_error;
+use image_io::{Error, Result};
 use model::dockerignore::IgnoreRules;
-use rustix::fs::{FileType, Mode, OFlags, Stat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::time::{ClockId, clock_gettime};
 use sys::extents::write_back;
@@ -48,35 +48,63 @@ pub(super) fn walk(
     Walk { is_included, ..Walk::new(root)? }.visit_all(visit)
 }
 
+/// A name that a [`Walk`] has reached, and whose file it has yet to open.
+pub struct Unopened<'a> {
+    /// The path of the directory, which is empty for the root.
+    pub directory: &'a [u8],
+    pub name: &'a CStr,
+    parent: &'a Node,
+}
+
+impl Unopened<'_> {
+    /// Returns the metadata, if it is that of a regular file without other names.
+    pub fn stat(&self) -> Option<Stat> {
+        let stat = rustix::fs::statat(&self.parent.fd, self.name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        (FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_nlink == 1).then_some(stat)
+    }
+}
+
 /// A file that a [`Walk`] has found. It holds one descriptor.
-pub struct Inode(Node);
+pub struct Inode {
+    pub(super) node: Node,
+    /// Whether the ctime was [`MIN_AGE`] old before anything was read.
+    is_old: bool,
+    is_complete: bool,
+}
 
 impl Inode {
     /// Returns the metadata from the time of the visit.
     pub fn stat(&self) -> &Stat {
-        &self.0.stat
+        &self.node.stat
     }
 
-    /// Opens a regular file for reading.
+    /// Returns whether the walk's entry has all of the file's metadata.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// Returns a descriptor that reads a regular file. All of them share one offset.
     ///
     /// # Errors
-    /// Returns the error of open(2), or `EINVAL` for another type of file.
+    /// Returns the error of dup(2), or `EINVAL` for another type of file.
     pub fn open(&self) -> io::Result<File> {
-        if self.0.kind() != FileType::RegularFile {
+        if self.node.kind() != FileType::RegularFile {
             return Err(Errno::INVAL.into());
         }
-        Ok(self.0.content()?)
+        Ok(self.node.fd.try_clone()?.into())
     }
 
-    /// Makes sure that any further write to a regular file changes the ctime in [`Self::stat`], and returns whether
-    /// that has worked. It may wait for the disk.
-    pub fn settle(&self) -> bool {
-        let is_tracked =
-            |file: &File| rustix::fs::fstatfs(file).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
+    /// Returns whether the file's age and file system allow it to [`settle`](Self::settle).
+    pub fn can_settle(&self) -> bool {
+        let is_tracked = |disk: rustix::fs::StatFs| TRACKS_MAPPED_WRITES.contains(&(disk.f_type as u32));
+        self.is_old && rustix::fs::fstatfs(&self.node.fd).is_ok_and(is_tracked)
+    }
 
+    /// Makes sure that any further write changes the ctime in [`Self::stat`], and returns whether that has worked.
+    /// `file` comes from [`Self::open`]. It may wait for the disk.
+    pub fn settle(&self, file: &File) -> bool {
         // Only a write to a clean mapped page changes the ctime.
-        self.0.stat.st_ctime <= clock_gettime(ClockId::RealtimeCoarse).tv_sec - MIN_AGE
-            && self.open().is_ok_and(|file| is_tracked(&file) && write_back(&file).is_ok())
+        self.can_settle() && write_back(file).is_ok()
     }
 
     /// Returns an entry with the file's own kind and xattrs, even if the walk has called it a hard link.
@@ -84,7 +112,7 @@ impl Inode {
     /// # Errors
     /// Fails if the metadata cannot be read.
     pub fn describe(&self, path: &[u8]) -> Result<Entry> {
-        describe(&self.0, path).and_then(|entry| entry.ok_or(Errno::INVAL)).map_err(|error| read_error(path, error))
+        describe(&self.node, path).and_then(|entry| entry.ok_or(Errno::INVAL)).map_err(|error| read_error(path, error))
     }
 }
 
@@ -128,25 +156,32 @@ impl Walk {
     pub(super) fn visit_all(mut self, mut visit: impl FnMut(Entry, &Node) -> Result<()>) -> Result<Omissions> {
         for found in &mut self {
             let (entry, inode) = found?;
-            visit(entry, &inode.0)?;
+            visit(entry, &inode.node)?;
         }
         Ok(self.omissions)
     }
 
-    /// Opens the next file that is not excluded. An excluded directory counts if a rule includes a path below it.
-    fn next_file(&mut self) -> Result<Option<(CString, Node)>, Errno> {
-        let rules = &self.exclusions;
-        if rules.is_empty() {
-            return self.cursor.next_file();
-        }
+    /// Returns the next name that is not excluded with all below it, and leaves the directories that have no more.
+    fn next_name(&mut self) -> Result<Option<CString>, Errno> {
+        while self.cursor.position().is_some() {
+            let Some(name) = self.cursor.next_name(None)? else {
+                self.cursor.leave()?;
+                continue;
+            };
 
-        let join = |directory: &[u8], name: &CStr| [directory, name.to_bytes()].join(&b'/');
-        while let Some((name, node)) = self.cursor.next_file_if(|parent, name| !rules.prunes(&join(parent, name)))? {
-            if node.kind() == FileType::Directory || !rules.ignores(&join(self.cursor.path(), &name)) {
-                return Ok(Some((name, node)));
+            let is_included = !self.cursor.path().is_empty() || (self.is_included)(name.to_bytes());
+            if is_included && (self.exclusions.is_empty() || !self.exclusions.prunes(&self.path_of(&name))) {
+                return Ok(Some(name));
             }
         }
         Ok(None)
+    }
+
+    fn path_of(&self, name: &CStr) -> Vec<u8> {
+        match self.cursor.path() {
+            [] => name.to_bytes().to_vec(),
+            parent => [parent, name.to_bytes()].join(&b'/'),
+        }
     }
 
     /// Returns what has been left out so far.
@@ -154,28 +189,38 @@ impl Walk {
         &self.omissions
     }
 
-    fn advance(&mut self) -> Result<Option<(Entry, Inode)>> {
+    /// Returns the next entry, like [`Iterator::next`], but passes the names for which `is_done` returns true. It must
+    /// do so only if they have a [`stat`](Unopened::stat). That costs one system call, instead of six.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot be read, or with the error of `is_done`.
+    pub fn next_unless<E: From<Error>>(
+        &mut self,
+        mut is_done: impl FnMut(&Unopened<'_>) -> Result<bool, E>,
+    ) -> Result<Option<(Entry, Inode)>, E> {
         if !std::mem::replace(&mut self.has_started, true) {
-            return self
-                .root
-                .try_clone()
-                .and_then(|root| self.visit(root, b""))
-                .map_err(|error| read_error(b".", error));
+            let root = self.root.try_clone().and_then(|root| self.visit(root, b""));
+            return Ok(root.map_err(|error| read_error(b".", error))?);
         }
 
-        while let Some((name, node)) = self.next_file().map_err(|error| read_error(self.cursor.path(), error))? {
-            let path = match self.cursor.path() {
-                [] if !(self.is_included)(name.to_bytes()) => continue,
-                [] => name.into_bytes(),
-                parent => [parent, name.to_bytes()].join(&b'/'),
-            };
+        while let Some(name) = self.next_name().map_err(|error| read_error(self.cursor.path(), error))? {
+            let Ok(parent) = self.cursor.directory() else { continue };
+            let is_excluded = !self.exclusions.is_empty() && self.exclusions.ignores(&self.path_of(&name));
+            if !is_excluded && is_done(&Unopened { directory: self.cursor.path(), name: &name, parent })? {
+                continue;
+            }
 
+            // An excluded directory has come this far because a rule includes a path below it.
+            let node = parent.child(&name).map_err(|error| read_error(self.cursor.path(), error))?;
+            let Some(node) = node.filter(|node| !is_excluded || node.kind() == FileType::Directory) else { continue };
+
+            let path = self.path_of(&name);
             match self.visit(node, &path) {
                 Ok(None) => {}
                 Err(Errno::NAMETOOLONG) => self.omissions.add(&path, "the files with paths of more than 128 KiB"),
                 Err(Errno::AGAIN) => self.omissions.add(&path, "a file on which a process keeps a lease"),
                 Err(Errno::NOKEY) => self.omissions.add(&path, "an encrypted file whose key is not loaded"),
-                found => return found.map_err(|error| read_error(&path, error)),
+                found => return Ok(found.map_err(|error| read_error(&path, error))?),
             }
         }
         Ok(None)
@@ -189,7 +234,11 @@ impl Walk {
             node = self.open(&node)?;
         }
 
+        let is_old = node.stat.st_ctime <= clock_gettime(ClockId::RealtimeCoarse).tv_sec - MIN_AGE;
+        let omitted = self.omissions.count;
         let Some(mut entry) = describe_reporting(&node, path, &mut self.omissions)? else { return Ok(None) };
+        let is_complete = self.omissions.count == omitted;
+
         if let Some(first) = self.links.earlier_name(&node, path, &mut self.omissions) {
             entry.kind = Kind::HardLink(first);
             entry.xattrs.clear();
@@ -198,7 +247,7 @@ impl Walk {
         if entry.kind == Kind::Directory {
             self.cursor.enter(node.try_clone()?);
         }
-        Ok(Some((entry, Inode(node))))
+        Ok(Some((entry, Inode { node, is_old, is_complete })))
     }
 
     /// Opens a regular file for reading. While it is open, no process can take a lease that keeps readers out.
@@ -225,6 +274,6 @@ impl Iterator for Walk {
     type Item = Result<(Entry, Inode)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.advance().transpose()
+        self.next_unless(|_| Ok(false)).transpose()
     }
 }

@@ -131,6 +131,7 @@ impl VolumeMover {
             hooks: Vec::new(),
             live: Default::default(),
             exclusions: BTreeMap::new(),
+            unneeded: BTreeMap::new(),
             keep_for: longest_wait.saturating_add(SHADOW_COPY_GRACE),
         };
         let captures = self.node.captures.clone();

@@ -20,7 +20,7 @@ pub fn save(files: &Files, job: &BackupDump) -> Result<Saved, Error> {
     snapshot(&Repository::open(files, &job.password)?, None, &job.label, |archiver| {
         archiver.enter(Node::synthetic(ROOT, Kind::Directory, 0o700))?;
         let (content, size) = read_to_end(archiver, &mut input).map_err(|error| Error::io("save the dump", error))?;
-        archiver.add_file(Node::synthetic(DUMP_FILE, Kind::File(size), 0o600), content)
+        archiver.add_file(Node::synthetic(DUMP_FILE, Kind::File(size), 0o600), content).map(drop)
     })
 }
 
