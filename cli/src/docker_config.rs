@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -129,12 +129,11 @@ impl DockerConfig {
     fn load() -> Result<Self> {
         let Some(path) = directory().map(|directory| directory.join("config.json")) else { return Ok(Self::default()) };
         let failed = |source: io::Error| Error::File { action: "read", path: path.clone(), source };
-        let mut text = Vec::new();
-        match File::open(&path) {
+        let text = match File::open(&path) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Ok(Self::default());
             }
-            file => file.and_then(|file| file.take(FILE_MAX).read_to_end(&mut text)).map_err(failed)?,
+            file => file.and_then(|file| model::input::read(file, FILE_MAX)).map_err(failed)?,
         };
         Self::parse(&text).map_err(failed)
     }

@@ -1,7 +1,7 @@
 //! Reads and writes the files in which the CLI keeps a user's state, such as contexts and manifest lists.
 
 use std::fs::{DirBuilder, File};
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use sys::fs::{AtomicFile, Durability};
 
 use crate::error::{Error, Result};
 
-/// Reads at most `limit` bytes of a file. Returns `None` if it does not exist.
+/// Reads a file of at most `limit` bytes. Returns `None` if it does not exist.
 pub fn read(path: &Path, limit: u64) -> Result<Option<Vec<u8>>> {
     let failed = |source| Error::File { action: "read", path: path.into(), source };
     let file = match File::open(path) {
@@ -17,9 +17,7 @@ pub fn read(path: &Path, limit: u64) -> Result<Option<Vec<u8>>> {
         file => file.map_err(failed)?,
     };
 
-    let mut bytes = Vec::new();
-    file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
-    Ok(Some(bytes))
+    model::input::read(file, limit).map(Some).map_err(failed)
 }
 
 /// Replaces a file atomically, and creates its missing directories. Only the user has access to them.

@@ -1,7 +1,6 @@
 //! Loads the node's CDI specifications from disk and looks up the devices that they describe.
 
 use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use model::{DeviceRequest, Setting};
@@ -56,14 +55,7 @@ fn read_directory(number: usize, directory: &Path, registry: &mut Registry) {
     }
 
     for path in paths {
-        let mut bytes = Vec::new();
-        let read = fs::File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            registry.add_load_error(format!("{} is larger than 4 MiB", path.display()));
-            continue;
-        }
-
-        match read.and_then(|_| model::text::read(bytes.as_slice())) {
+        match fs::File::open(&path).and_then(|file| model::text::read_within(file, MAX_FILE_BYTES)) {
             Ok(text) => registry.add(number, path.display().to_string(), &text),
             Err(error) => registry.add_load_error(format!("{}: {error}", path.display())),
         }

@@ -79,14 +79,10 @@ impl DaemonTarget {
     }
 }
 
-/// The maximum size of a certificate or key file, in bytes.
-const PEM_MAX: u64 = 1 << 20;
-
 /// Reads a PEM file that contains certificates or a key.
 pub fn read_pem(path: &Path) -> Result<String> {
-    use std::io::Read;
     let failed = |source| Error::File { action: "read", path: path.into(), source };
-    let text = std::fs::File::open(path).and_then(|file| model::text::read(file.take(PEM_MAX))).map_err(failed)?;
+    let text = std::fs::File::open(path).and_then(model::text::read).map_err(failed)?;
     sys::tls::check_pem(text.as_bytes()).map_err(|error| failed(io::Error::other(error)))?;
     Ok(text)
 }

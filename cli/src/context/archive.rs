@@ -1,7 +1,7 @@
 //! Export and import of contexts, for moving them between machines. The format is Docker's: a tar archive with
 //! `meta.json`.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -81,10 +81,9 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
     let in_bundle = file.join(BUNDLE_ARCHIVE);
     let file = if file.is_dir() { in_bundle.as_path() } else { file };
     let error = |source| Error::File { action: "read", path: file.into(), source };
-    let mut bytes = Vec::new();
-    match file == Path::new("-") {
-        true => std::io::stdin().take(FILE_MAX).read_to_end(&mut bytes).map_err(error)?,
-        false => std::fs::File::open(file).map_err(error)?.take(FILE_MAX).read_to_end(&mut bytes).map_err(error)?,
+    let bytes = match file == Path::new("-") {
+        true => model::input::read(std::io::stdin(), FILE_MAX).map_err(error)?,
+        false => std::fs::File::open(file).and_then(|file| model::input::read(file, FILE_MAX)).map_err(error)?,
     };
 
     let invalid =
@@ -131,12 +130,12 @@ fn unpack(bytes: &[u8]) -> std::io::Result<ArchiveContents> {
         let entry = entry?;
         let path = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
         if path == "meta.json" {
-            packed.meta = Some(serde_json::from_str(&model::text::read(entry.take(FILE_MAX))?)?);
+            packed.meta = Some(serde_json::from_str(&model::text::read(entry)?)?);
         } else if let Some(name) = path.strip_prefix(TLS_DIR).filter(|name| !name.is_empty()) {
             let index = TLS_FILES.iter().position(|own| *own == name);
             let index =
                 index.ok_or_else(|| std::io::Error::other(format!("unexpected file {path} in the context archive")))?;
-            packed.tls[index] = Some(model::text::read(entry.take(FILE_MAX))?);
+            packed.tls[index] = Some(model::text::read(entry)?);
         }
     }
     Ok(packed)

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-pub use docker_types::parse::{bytes, exposed, extra_host, ports, ulimit};
+pub use docker_types::parse::{bytes, extra_host, ports, ulimit};
 use docker_types::types::{DeviceMapping, DeviceRequest, RestartPolicy};
 use model::PortSpec;
 
@@ -25,6 +25,21 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
         let wrong = |reason: String| Error::Flag { flag: "--publish", value: value.clone(), reason };
         all.extend(ports(value).map_err(|error| wrong(error.to_string()))?);
         model::check_port_count(all.len()).map_err(|error| wrong(error.to_string()))?;
+    }
+    Ok(all)
+}
+
+/// Parses all `--expose` values of a command, and enforces the limit on the number of ports.
+pub fn all_exposed(values: &[String]) -> Result<Vec<String>, Error> {
+    use oci::manifest::PORT_LIMIT;
+
+    let mut all = Vec::new();
+    for value in values {
+        let wrong = |reason: String| Error::Flag { flag: "--expose", value: value.clone(), reason };
+        all.extend(docker_types::parse::exposed(value).map_err(|error| wrong(error.to_string()))?);
+        if all.len() > PORT_LIMIT {
+            return Err(wrong(format!("the flags list more than {PORT_LIMIT} ports")));
+        }
     }
     Ok(all)
 }
@@ -110,10 +125,16 @@ pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     read_entries("--env-file", paths)
 }
 
+/// Reads a file of variables or labels.
+pub fn read_file(path: &std::path::Path) -> Result<Vec<u8>, Error> {
+    let read = std::fs::File::open(path).and_then(|file| model::input::read(file, model::input::FILE_MAX));
+    read.map_err(|source| Error::File { action: "read", path: path.into(), source })
+}
+
 fn read_entries(flag: &'static str, paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     let mut items = Vec::new();
     for path in paths {
-        let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let bytes = read_file(path)?;
         // Labels are public, so their files are not decrypted.
         if flag == "--env-file" && compose::sops::is_encrypted(&bytes) {
             let variables =
@@ -266,6 +287,16 @@ mod tests {
         assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));
         assert!(nano_cpus("-1").is_err());
         assert!(nano_cpus("NaN").is_err());
+    }
+
+    #[test]
+    fn endless_files_and_repeated_ranges_are_refused() {
+        let error = env_files(&["/dev/zero".into()]).unwrap_err().to_string();
+        assert!(error.contains("larger than 16 MiB"), "{error}");
+
+        assert_eq!(all_exposed(&vec!["1-65535".to_owned(); 3]).unwrap().len(), 3 * 65_535);
+        let error = all_exposed(&vec!["1-65535".to_owned(); 1000]).unwrap_err().to_string();
+        assert!(error.contains("more than 196605 ports"), "{error}");
     }
 
     #[test]

@@ -27,9 +27,7 @@ pub trait BlobStore: Send {
 
 /// Reads a manifest, an index or a config, up to the size limit for such documents.
 pub fn read_document(source: impl Read, name: &str) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    source.take(DOCUMENT_LIMIT).read_to_end(&mut bytes).map_err(Error::file("read", name))?;
-    Ok(bytes)
+    model::input::read(source, DOCUMENT_LIMIT).map_err(Error::file("read", name))
 }
 
 /// Reads an image's manifest and config. For an index, selects the image for `platform`.

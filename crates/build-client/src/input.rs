@@ -93,9 +93,10 @@ impl BuildSources {
             return Err(Error::Unsupported { what, instead: "use a directory or an archive as the context".into() });
         }
 
-        source.take(DOCKERFILE_SIZE_LIMIT as u64 + 1).read_to_end(&mut head).map_err(failed)?;
+        let text = model::input::read(head.as_slice().chain(source), DOCKERFILE_SIZE_LIMIT as u64);
+        let text = text.map_err(Error::file("read", "the Dockerfile"))?;
         let problem = "there is no build context: only a Dockerfile was given".to_owned();
-        let dockerfile = Dockerfile { name: DOCKERFILE.into(), text: head, path: None };
+        let dockerfile = Dockerfile { name: DOCKERFILE.into(), text, path: None };
         Ok(BuildSources { dockerfile, context: None, no_context_reason: Some(problem) })
     }
 

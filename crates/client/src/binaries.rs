@@ -134,11 +134,7 @@ fn unreadable(path: &Path, error: &io::Error) -> String {
 }
 
 fn read_all(reader: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if reader.take(SIZE_MAX).read_to_end(&mut bytes)? as u64 == SIZE_MAX {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(bytes)
+    model::input::read(reader, SIZE_MAX)
 }
 
 fn tarball_in(directory: &Path, architecture: &str) -> Result<PathBuf, String> {

@@ -99,15 +99,15 @@ pub async fn run(host: &DaemonTarget, command: TargetCommand) -> Result<()> {
 async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let url = match args.url {
         Some(url) => url,
-        None => read(args.url_file).await?,
+        None => read(args.url_file)?,
     };
     let default_kind = if url.starts_with("smtp") { AlertTargetKind::Smtp } else { AlertTargetKind::Webhook };
     let target = AlertTarget {
         kind: args.kind.unwrap_or(default_kind),
         url: SecretData::new(url.into_bytes()),
         user: args.user.unwrap_or_default(),
-        password: SecretData::new(read(args.password_file).await?.into_bytes()),
-        ca: read(args.ca_file).await?,
+        password: SecretData::new(read(args.password_file)?.into_bytes()),
+        ca: read(args.ca_file)?,
         from: args.from.unwrap_or_default(),
         to: args.to,
     };
@@ -118,9 +118,9 @@ async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
 }
 
 /// Returns the text of `file` without its final line break, or nothing if there is no file.
-async fn read(file: Option<PathBuf>) -> Result<String> {
+fn read(file: Option<PathBuf>) -> Result<String> {
     let Some(file) = file else { return Ok(String::new()) };
-    let bytes = secret::create::read(&file, AlertTarget::SIZE_MAX).await?;
+    let bytes = secret::create::read(&file, AlertTarget::SIZE_MAX)?;
     let text = model::text::read(bytes.as_slice());
     let text = text.map_err(|source| crate::error::Error::File { action: "read", path: file, source })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

@@ -1,13 +1,11 @@
 //! Command-line arguments of `orca build`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use api::image::{BuildDone, BuildStart};
 use build_client::{BuildSources, DOCKERFILE, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
-use compose::project::FILE_MAX;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 use oci::Reference;
 
@@ -400,9 +398,8 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
         (None, None) if from_env(&id).is_some() => from_env(&id).unwrap_or_default(),
         (source, None) => {
             let path = PathBuf::from(source.unwrap_or_else(|| id.clone()));
-            let mut data = Vec::new();
-            let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_MAX).read_to_end(&mut data));
-            read.map_err(|source| Error::File { action: "read the secret", path: path.clone(), source })?;
+            let read = std::fs::File::open(&path).and_then(|file| model::input::read(file, model::input::FILE_MAX));
+            let data = read.map_err(|source| Error::File { action: "read the secret", path: path.clone(), source })?;
             compose::sops::decrypt(&path, data)?
         }
     };
@@ -413,11 +410,8 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
 }
 
 fn read_stdin() -> Result<Vec<u8>> {
-    let mut text = Vec::new();
-    let limit = build_client::DOCKERFILE_SIZE_LIMIT as u64 + 1;
-    let read = std::io::stdin().lock().take(limit).read_to_end(&mut text);
-    read.map_err(|source| Error::Terminal { action: "read standard input", source })?;
-    Ok(text)
+    model::input::read(std::io::stdin().lock(), build_client::DOCKERFILE_SIZE_LIMIT as u64)
+        .map_err(|source| Error::Terminal { action: "read the Dockerfile from standard input", source })
 }
 
 #[cfg(test)]

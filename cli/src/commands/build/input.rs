@@ -1,7 +1,6 @@
 //! Resolves the Dockerfile and context of a build from a directory, standard input, a git repository or a URL.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use build_client::{BuildContext, BuildSources, Dockerfile, Fetcher, Remote, ignore_rules, lowercase_fallback};
@@ -15,10 +14,9 @@ use crate::output::options::warn;
 pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     let other = lowercase_fallback(path).filter(|other| !path.exists() && other.exists());
     let path = other.as_deref().unwrap_or(path);
-    let mut text = Vec::new();
-    let limit = build_client::DOCKERFILE_SIZE_LIMIT as u64 + 1;
-    let read = std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut text));
-    read.map_err(|source| Error::File { action: "read the Dockerfile", path: path.into(), source })?;
+    let limit = build_client::DOCKERFILE_SIZE_LIMIT as u64;
+    let read = std::fs::File::open(path).and_then(|file| model::input::read(file, limit));
+    let text = read.map_err(|source| Error::File { action: "read the Dockerfile", path: path.into(), source })?;
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     Ok(Dockerfile { name, text, path: Some(path.to_path_buf()) })
 }

@@ -1,11 +1,10 @@
 //! Selects the project that a command operates on, and loads its Compose files.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::PathBuf;
 
 use clap::Args;
-use compose::project::{FILE_MAX, LoadedProject, LocalFiles};
+use compose::project::{LoadedProject, LocalFiles};
 use compose::{remote, settings};
 use compose_spec::LoadOptions;
 use parking_lot::Mutex;
@@ -305,12 +304,8 @@ fn read_stdin() -> Result<Vec<u8>> {
         return Ok(bytes.clone());
     }
 
-    let mut bytes = Vec::new();
-    let read = std::io::stdin().lock().take(FILE_MAX + 1).read_to_end(&mut bytes);
-    let error = |source| Error::File { action: "read", path: "standard input".into(), source };
-    if read.map_err(error)? as u64 > FILE_MAX {
-        return Err(error(std::io::Error::other("the input is larger than 16 MiB")));
-    }
+    let read = model::input::read(std::io::stdin().lock(), model::input::FILE_MAX);
+    let bytes = read.map_err(|source| Error::File { action: "read", path: "standard input".into(), source })?;
 
     *cached = Some(bytes.clone());
     Ok(bytes)

@@ -216,7 +216,7 @@ fn non_empty(value: Option<&str>) -> Option<String> {
 fn env_files(paths: &[PathBuf], given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
     let mut env = BTreeMap::new();
     for path in paths.iter().rev() {
-        let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let bytes = crate::opts::flags::read_file(path)?;
         let lookup = |name: &str| given.get(name).cloned();
         let mut variables = compose_spec::dotenv::Variables::new();
         let content = compose::sops::decrypt_env(path, bytes)?;

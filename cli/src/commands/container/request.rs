@@ -221,10 +221,8 @@ impl CreateArgs {
             self.networks.config().map_err(invalid("--network", &self.networks.network.join(" ")))?;
 
         let port_bindings = port_bindings(&self.publish)?;
-        let mut exposed = Vec::from_iter(port_bindings.0.keys().cloned());
-        for value in &self.expose {
-            exposed.extend(flags::exposed(value).map_err(invalid("--expose", value))?);
-        }
+        let mut exposed = flags::all_exposed(&self.expose)?;
+        exposed.extend(port_bindings.0.keys().cloned());
 
         Ok(ContainerCreate {
             image: self.image_and_command.first().cloned().unwrap_or_default(),

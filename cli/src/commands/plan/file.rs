@@ -1,6 +1,5 @@
 //! The plan file, which holds a human-readable plan and the encrypted plan for the managers.
 
-use std::io::Read;
 use std::path::Path;
 
 use base64::Engine;
@@ -65,7 +64,7 @@ pub fn write(
 /// Fails if the file cannot be read, is not a plan, has another format version, or is corrupt.
 pub fn read(path: &Path) -> Result<SavedPlan> {
     let error = |source| Error::File { action: "read", path: path.into(), source };
-    let text = std::fs::File::open(path).and_then(|file| model::text::read(file.take(FILE_MAX))).map_err(error)?;
+    let text = std::fs::File::open(path).and_then(|file| model::text::read_within(file, FILE_MAX)).map_err(error)?;
     let invalid = |reason: &str| error(std::io::Error::other(format!("{reason}: create one with `orca plan -o FILE`")));
     let document: Value = serde_json::from_str(&text).map_err(|_| invalid("not a plan file"))?;
 

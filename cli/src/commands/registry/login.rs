@@ -1,6 +1,6 @@
 //! `orca login` and `orca logout`.
 
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 
 use clap::Args;
 use oci::reference::registry_host;
@@ -99,7 +99,7 @@ fn domain(server: Option<&str>) -> Result<String> {
 }
 
 fn password_from_stdin() -> Result<String> {
-    let read = model::text::read(std::io::stdin().lock().take(PASSWORD_MAX));
+    let read = model::text::read_within(std::io::stdin().lock(), PASSWORD_MAX);
     let password =
         read.map_err(|source| Error::Terminal { action: "read the password from standard input", source })?;
     let password = password.strip_suffix('\n').unwrap_or(&password);

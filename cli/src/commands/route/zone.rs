@@ -75,7 +75,7 @@ pub async fn run(host: &DaemonTarget, command: ZoneCommand) -> Result<()> {
     match command {
         ZoneCommand::Ls { format } => list(host, &format).await,
         ZoneCommand::Rm { domain } => update(host, normalize(&domain), None).await,
-        ZoneCommand::Set(args) => update(host, normalize(&args.domain), Some(settings(args).await?)).await,
+        ZoneCommand::Set(args) => update(host, normalize(&args.domain), Some(settings(args)?)).await,
     }
 }
 
@@ -83,11 +83,11 @@ fn normalize(domain: &str) -> String {
     domain.trim_end_matches('.').to_ascii_lowercase()
 }
 
-async fn settings(args: SetArgs) -> Result<DnsZone> {
+fn settings(args: SetArgs) -> Result<DnsZone> {
     let seconds = |duration: Duration| u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX);
     let credentials = match args.credentials.as_deref() {
         None => Vec::new(),
-        Some(file) => secret::create::read(file, READ_MAX).await?,
+        Some(file) => secret::create::read(file, READ_MAX)?,
     };
 
     Ok(DnsZone {

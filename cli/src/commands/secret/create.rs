@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use client::secrets::{Kind, create_config, create_secret};
-use compose::project::FILE_MAX;
 use compose::sops;
+use model::input::FILE_MAX;
 use model::{ConfigSpec, SecretData, SecretSpec};
-use tokio::io::AsyncReadExt;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -41,7 +40,7 @@ pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     let data = match (&args.environment, &args.file) {
         (Some(variable), _) => read_env_var(variable)?,
         (None, Some(file)) => {
-            let mut data = decrypt(kind, file, read(file, FILE_MAX as usize).await?)?;
+            let mut data = decrypt(kind, file, read(file, FILE_MAX as usize)?)?;
             // The limit applies to the plain text, which is smaller than an encrypted file.
             data.truncate(limit + 1);
             data
@@ -86,18 +85,12 @@ fn decrypt(kind: Kind, file: &Path, data: Vec<u8>) -> Result<Vec<u8>> {
     Ok(data)
 }
 
-/// Reads `file`, or standard input for `-`. Stops after `limit + 1` bytes, which is enough for the managers to reject
-/// the data as too large.
-pub async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
-    let failed = |source| Error::File { action: "read", path: file.into(), source };
-    let max_bytes = limit as u64 + 1;
-    let mut data = Vec::new();
-    match file == Path::new("-") {
-        true => tokio::io::stdin().take(max_bytes).read_to_end(&mut data).await.map_err(failed)?,
-        false => {
-            let opened = tokio::fs::File::open(file).await.map_err(failed)?;
-            opened.take(max_bytes).read_to_end(&mut data).await.map_err(failed)?
-        }
+/// Reads `file`, or standard input for `-`. Fails if it has more than `limit` bytes.
+pub fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
+    let read = if file == Path::new("-") {
+        model::input::read(std::io::stdin().lock(), limit as u64)
+    } else {
+        std::fs::File::open(file).and_then(|opened| model::input::read(opened, limit as u64))
     };
-    Ok(data)
+    read.map_err(|source| Error::File { action: "read", path: file.into(), source })
 }

@@ -384,6 +384,7 @@ impl UpdateArgs {
         let mut added: Vec<PortSpec> = Vec::new();
         for text in &self.publish_add {
             added.extend(service_flags::publish(text).map_err(malformed(flag, text))?);
+            model::check_port_count(added.len()).map_err(|error| malformed(flag, text)(error.to_string().into()))?;
         }
 
         let (ranges, plain): (Vec<PortSpec>, _) = added.into_iter().partition(|port| port.choose_from.is_some());

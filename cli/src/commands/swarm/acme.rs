@@ -39,7 +39,7 @@ impl AcmeFlags {
 
         let warning = match self.acme_eab_kid.zip(self.acme_eab_key_file) {
             Some((key_id, file)) => {
-                let key = secret::create::read(&file, HMAC_KEY_MAX).await?;
+                let key = secret::create::read(&file, HMAC_KEY_MAX)?;
                 let key = model::text::read(key.as_slice());
                 let key = key.map_err(|source| Error::File { action: "read", path: file, source })?;
                 let hmac_key = key.trim().to_owned();

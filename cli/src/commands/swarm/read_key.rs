@@ -26,7 +26,7 @@ pub fn read(file: Option<&Path>, flag: &'static str, question: &str) -> Result<U
 
 fn from_file(path: &Path) -> Result<String> {
     let failed = |source| Error::File { action: "read", path: path.into(), source };
-    std::fs::File::open(path).and_then(|file| model::text::read(file.take(MAX_LENGTH))).map_err(failed)
+    std::fs::File::open(path).and_then(|file| model::text::read_within(file, MAX_LENGTH)).map_err(failed)
 }
 
 fn read_line(input: &mut impl BufRead) -> Result<String> {

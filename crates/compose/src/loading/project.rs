@@ -1,7 +1,6 @@
 //! Loads a project's Compose files, and translates the project into a stack.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use compose_spec::dotenv::EnvFile;
@@ -16,9 +15,6 @@ use crate::frontend::Frontend;
 use crate::provider::{self, SelectedProviders};
 use crate::report::plan::DryRunStep;
 use crate::{remote, sops, warnings};
-
-/// The maximum size of a Compose file, secret or config, in bytes.
-pub const FILE_MAX: u64 = 16 << 20;
 
 /// Gives the Compose loader access to the local filesystem.
 #[derive(Debug)]
@@ -51,12 +47,7 @@ impl Files for LocalFiles {
             Err(source) => return Err(error(source.to_string())),
         };
 
-        let mut bytes = Vec::new();
-        file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(|source| error(source.to_string()))?;
-        if bytes.len() as u64 > FILE_MAX {
-            return Err(error(format!("the file is larger than {} MiB", FILE_MAX >> 20)));
-        }
-        Ok(Some(bytes))
+        model::input::read(file, model::input::FILE_MAX).map(Some).map_err(|source| error(source.to_string()))
     }
 
     fn decrypt_env(&self, path: &Path, bytes: Vec<u8>) -> Result<EnvFile, compose_spec::Error> {

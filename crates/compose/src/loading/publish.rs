@@ -1,7 +1,6 @@
 //! Assembles a project's files into an OCI artifact, and pushes it to a registry.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use client::clock;
@@ -225,12 +224,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(failed)?,
     };
-    let mut bytes = Vec::new();
-    file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
-    if bytes.len() as u64 > FILE_MAX {
-        return Err(failed(std::io::Error::other(format!("the file is larger than {} MiB", FILE_MAX >> 20))));
-    }
-    Ok(Some(bytes))
+    model::input::read(file, FILE_MAX).map(Some).map_err(failed)
 }
 
 /// Fails if a service has a `build` section but no `image` name, because users of the published project could not run

@@ -6,6 +6,7 @@ pub mod duration;
 pub mod filter;
 pub mod glob;
 mod htpasswd;
+pub mod input;
 mod keyword;
 mod name;
 pub mod path;

@@ -3,6 +3,13 @@
 use std::borrow::Cow;
 use std::io;
 
+use super::input;
+
+/// The maximum size of a file for [`read`], in bytes.
+const TEXT_MAX: u64 = 1 << 20;
+/// The maximum number of variables or labels in a file.
+pub const ENTRIES_MAX: usize = 100_000;
+
 /// An invalid line of a text file. The caller adds the file's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
@@ -35,14 +42,17 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     Err(TextError { line: 1 + text[..at].matches('\n').count(), reason })
 }
 
+/// Reads a text of at most 1 MiB. See [`read_within`].
+pub fn read(source: impl io::Read) -> io::Result<String> {
+    read_within(source, TEXT_MAX)
+}
+
 /// Reads `source` to its end, and decodes it with [`decode`].
 ///
 /// # Errors
-/// Fails if reading or decoding fails.
-pub fn read(mut source: impl io::Read) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    source.read_to_end(&mut bytes)?;
-    Ok(decode(&bytes)?.into_owned())
+/// Fails if reading or decoding fails, or if `source` has more than `limit` bytes.
+pub fn read_within(source: impl io::Read, limit: u64) -> io::Result<String> {
+    Ok(decode(&input::read(source, limit)?)?.into_owned())
 }
 
 /// Decodes an argument or a request as UTF-8, and replaces each invalid byte with U+FFFD. Files need [`decode`].
@@ -78,7 +88,7 @@ pub fn invisible_hint(text: &str) -> String {
 /// Returns the `KEY=VALUE` and `KEY` lines of a file that has comment lines, but no quoting.
 ///
 /// # Errors
-/// Fails like [`decode`], or if a key is empty or contains whitespace.
+/// Fails like [`decode`], if a key is empty or contains whitespace, or after [`ENTRIES_MAX`] entries.
 ///
 /// Source: docker/cli's `pkg/kvfile`.
 pub fn literal_entries(bytes: &[u8]) -> Result<Vec<String>, TextError> {
@@ -92,6 +102,9 @@ pub fn literal_entries(bytes: &[u8]) -> Result<Vec<String>, TextError> {
         let key = line.split_once('=').map_or(line, |(key, _)| key);
         if key.is_empty() || key.contains([' ', '\t']) {
             return Err(TextError { line: index + 1, reason: format!("invalid variable name {key:?}") });
+        }
+        if entries.len() == ENTRIES_MAX {
+            return Err(TextError { line: index + 1, reason: format!("the file has more than {ENTRIES_MAX} entries") });
         }
         entries.push(line.to_owned());
     }
@@ -111,6 +124,12 @@ mod tests {
         ] {
             assert_eq!(replace_invalid(bytes), expected);
         }
+    }
+
+    #[test]
+    fn number_of_entries_is_limited() {
+        assert_eq!(literal_entries(&b"A\n".repeat(ENTRIES_MAX)).unwrap().len(), ENTRIES_MAX);
+        assert_eq!(literal_entries(&b"A\n".repeat(ENTRIES_MAX + 1)).unwrap_err().line, ENTRIES_MAX + 1);
     }
 
     #[test]

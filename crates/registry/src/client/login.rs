@@ -108,8 +108,7 @@ impl CredentialStore {
             Err(error) => return Err(failed(error)),
         };
 
-        let mut bytes = Vec::new();
-        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(failed)?;
+        let bytes = model::input::read(file, MAX_FILE_BYTES).map_err(failed)?;
         DockerConfig::parse(&path, &bytes)
     }
 

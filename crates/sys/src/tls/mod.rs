@@ -5,7 +5,7 @@ mod pem;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -71,7 +71,5 @@ pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-    let mut bytes = Vec::new();
-    File::open(path).map_err(failed)?.take(FILE_MAX).read_to_end(&mut bytes).map_err(failed)?;
-    Ok(bytes)
+    File::open(path).and_then(|file| model::input::read(file, FILE_MAX)).map_err(failed)
 }

@@ -5,9 +5,9 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use kube::Input;
+use model::input::FILE_MAX;
 
 use crate::error::{Error, Result};
-use crate::project::FILE_MAX;
 
 /// The maximum number of entries below a directory. This also ends a loop of symbolic links.
 const ENTRIES_MAX: usize = 10_000;
