@@ -5,7 +5,7 @@
 //! literal. Double-quoted values support escapes and are interpolated. Quoted values may span lines.
 
 use indexmap::IndexMap;
-use model::text::{TextError, decode, invisible_hint, literal_entries};
+use model::text::{ENTRIES_MAX, TextError, decode, invisible_hint, literal_entries};
 
 use crate::budget::Budget;
 use crate::error::{Error, Warning};
@@ -85,7 +85,7 @@ pub fn parse(
 ) -> Result<(), Error> {
     let text = decode(bytes).map_err(|error| in_file(file, error))?;
     let mut parser = Parser { rest: &text, line: 1, lookup, into, unset: None, budget: Budget::default() };
-    loop {
+    for _ in 0..=ENTRIES_MAX {
         let statement = parser.statement();
         if let Some(UnsetVariable { line, key, name }) = parser.unset.take() {
             let message = format!(
@@ -103,6 +103,9 @@ pub fn parse(
             Err(reason) => return Err(Error::EnvFile { file: file.to_owned(), line: parser.line, reason }),
         }
     }
+
+    let reason = format!("the file has more than {ENTRIES_MAX} entries");
+    Err(Error::EnvFile { file: file.to_owned(), line: parser.line, reason })
 }
 
 /// Parses `KEY=VALUE` lines without quoting or interpolation (`format: raw`). A bare `KEY` is looked up.

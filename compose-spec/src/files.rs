@@ -8,8 +8,10 @@ use std::path::{Component, Path, PathBuf};
 use model::SecretData;
 use model::file_tree::Access;
 
+use crate::budget::{Budget, ENTRY_BYTES, TooLarge};
 use crate::dotenv::EnvFile;
 use crate::error::Error;
+use crate::node::Span;
 
 /// The reason why an existing file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,6 +113,81 @@ impl Files for RecordingFiles<'_> {
 
     fn read_decrypted(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         self.files.read_decrypted(path)
+    }
+
+    fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
+        self.files.resolve_symlinks(path)
+    }
+
+    fn fetch_remote(&self, remote: &str) -> Option<Result<PathBuf, FileError>> {
+        self.files.fetch_remote(remote)
+    }
+
+    fn check_reference(&self, from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
+        self.files.check_reference(from, path, variables)
+    }
+}
+
+/// A [`Files`] wrapper that charges each file to a budget whenever it is read, and reads no more once that is used up.
+pub struct ChargedFiles<'a> {
+    files: &'a dyn Files,
+    budget: RefCell<Budget>,
+    /// Whether the files have a variable or label in each line.
+    has_entries: bool,
+}
+
+impl<'a> ChargedFiles<'a> {
+    /// Wraps `files` for reading secrets, configs and profiles.
+    pub fn new(files: &'a dyn Files) -> Self {
+        Self { files, budget: RefCell::default(), has_entries: false }
+    }
+
+    /// Wraps `files` for reading env files and label files.
+    pub fn with_entries(files: &'a dyn Files) -> Self {
+        Self { has_entries: true, ..Self::new(files) }
+    }
+
+    /// Fails if the budget is used up. The errors of the reads that it has stopped would only repeat this one.
+    pub fn check(&self) -> Result<(), Error> {
+        self.budget.borrow_mut().charge_at(Span::default(), 0)
+    }
+
+    fn charge(&self, bytes: usize) -> Result<(), TooLarge> {
+        self.budget.borrow_mut().charge(bytes)
+    }
+}
+
+impl Files for ChargedFiles<'_> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+        let too_large = |error: TooLarge| FileError { is_directory: false, reason: error.to_string() };
+        self.charge(0).map_err(too_large)?;
+
+        let Some(bytes) = self.files.read(path)? else { return Ok(None) };
+        let entries = if self.has_entries { bytes.split(|byte| *byte == b'\n').count() } else { 0 };
+        self.charge(bytes.len() + entries * ENTRY_BYTES).map_err(too_large)?;
+        Ok(Some(bytes))
+    }
+
+    fn decrypt_env(&self, path: &Path, bytes: Vec<u8>) -> Result<EnvFile, Error> {
+        self.files.decrypt_env(path, bytes)
+    }
+
+    fn read_decrypted(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+        self.check()?;
+        let plain = self.files.read_decrypted(path)?;
+        self.budget.borrow_mut().charge_at(Span::default(), plain.as_ref().map_or(0, Vec::len))?;
+        Ok(plain)
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        self.files.is_directory(path)
+    }
+
+    fn pack(&self, path: &Path) -> Result<Packed, PackError> {
+        self.charge(0).map_err(|TooLarge| PackError::TooLarge)?;
+        let packed = self.files.pack(path)?;
+        self.charge(packed.data.reveal().len()).map_err(|TooLarge| PackError::TooLarge)?;
+        Ok(packed)
     }
 
     fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {

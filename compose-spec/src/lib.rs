@@ -61,6 +61,7 @@ mod yaml;
 
 pub use typed::{ShellWordsError, shell_words};
 
+pub use budget::{Budget, LIMIT_MIB as BUDGET_MIB};
 pub use config::hash::sha256_hex;
 pub use config::json::escape_dollars;
 pub use config::yaml::to_string as yaml;

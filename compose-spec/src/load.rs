@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::env::Env;
 use crate::environment;
 use crate::error::{Error, Errors, Warning};
-use crate::files::{Files, RecordingFiles, path_string};
+use crate::files::{ChargedFiles, Files, RecordingFiles, path_string};
 use crate::groups;
 use crate::interpolate;
 use crate::node::{Node, Span, Value};
@@ -131,7 +131,7 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
         normalize::default_absent_keys(&mut model, &name);
         let mains = groups::find(&model, is_stack);
         // Pass an empty environment, so that variables without a value remain unset.
-        normalize::normalize(&mut model, &Env::default(), &mains);
+        normalize::normalize(&mut model, &Env::default(), &mains, &mut loader.budget)?;
         if let Some(map) = model.as_map_mut() {
             map.insert("name".into(), Node::string(name, Span::default()));
         }
@@ -186,7 +186,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         normalize::default_create_host_path(&mut model, true);
     }
     if !options.no_normalize {
-        normalize::normalize(&mut model, &env, &mains);
+        normalize::normalize(&mut model, &env, &mains, &mut loader.budget)?;
     }
 
     let mut project = Project::from_model(model, name, directory, env.to_map(), Default::default());
@@ -219,13 +219,17 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     let mut errors = Vec::new();
-    for service in project.services.values_mut().filter_map(Node::as_map_mut) {
+    let entry_files = ChargedFiles::with_entries(loader.files);
+    for node in project.services.values_mut() {
+        let Some(service) = node.as_map_mut() else { continue };
         let read = environment::ResolveOptions { directory: &project.directory, env_files: !options.no_env_resolution };
-        let warnings = &mut loader.warnings;
-        errors.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());
+        errors.extend(environment::resolve(service, &env, &read, &entry_files, &mut loader.warnings).err());
+        entry_files.check()?;
+
         for resolved in ["environment", "labels"].into_iter().filter_map(|key| service.get(key)) {
             loader.budget.charge_node(resolved)?;
         }
+        loader.budget.charge_service(node)?;
     }
 
     Errors(errors).into_result()?;

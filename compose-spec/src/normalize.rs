@@ -1,7 +1,9 @@
 //! Normalizes a model: first adds fixed defaults, then the values that derive from the rest of the project.
 
+use crate::budget::Budget;
 use crate::canonical::volume;
 use crate::env::Env;
+use crate::error::Error;
 use crate::groups::Mains;
 use crate::node::{Map, Node, Span, Value};
 
@@ -94,12 +96,13 @@ pub fn copy_scale_to_replicas<'a>(services: impl Iterator<Item = &'a mut Node>) 
 }
 
 /// Normalizes a typed model: adds implied dependencies and hook images, and fills in variables from the environment.
-pub fn normalize(model: &mut Node, env: &Env, mains: &Mains) {
+pub fn normalize(model: &mut Node, env: &Env, mains: &Mains, budget: &mut Budget) -> Result<(), Error> {
     for (name, service) in model.entries_mut("services") {
         if let Some(service) = service.as_map_mut() {
-            self::service(service, env, mains.get(name).map(String::as_str));
+            self::service(service, env, mains.get(name).map(String::as_str), budget)?;
         }
     }
+    Ok(())
 }
 
 fn add_default_network(model: &mut Node) {
@@ -131,7 +134,7 @@ fn add_default_network(model: &mut Node) {
     }
 }
 
-fn service(service: &mut Map, env: &Env, main: Option<&str>) {
+fn service(service: &mut Map, env: &Env, main: Option<&str>, budget: &mut Budget) -> Result<(), Error> {
     if let Some(Node { value: Value::String(policy), .. }) = service.get_mut("pull_policy")
         && policy == "if_not_present"
     {
@@ -141,7 +144,7 @@ fn service(service: &mut Map, env: &Env, main: Option<&str>) {
     if let Some(build) = service.get_mut("build")
         && let Some(args) = build.get_mut("args")
     {
-        fill_from_environment(args, env);
+        fill_from_environment(args, env, budget)?;
         match &mut args.value {
             Value::Map(args) => args.retain(|_, value| !value.is_null()),
             Value::List(args) => args.retain(|arg| arg.as_str().is_some_and(|arg| arg.contains('='))),
@@ -155,7 +158,7 @@ fn service(service: &mut Map, env: &Env, main: Option<&str>) {
     }
 
     if let Some(environment) = service.get_mut("environment") {
-        fill_from_environment(environment, env);
+        fill_from_environment(environment, env, budget)?;
     }
 
     for mount in list(service, "volumes") {
@@ -171,23 +174,26 @@ fn service(service: &mut Map, env: &Env, main: Option<&str>) {
             set_default(hook, "image", image.value.clone());
         }
     }
+    Ok(())
 }
 
 /// Fills in the values of variables written in list form, such as `environment: [NAME]`. As in compose-go, variables in
 /// mapping form are filled in later, from the top-level project's environment.
-pub fn resolve_listed_variables(model: &mut Node, env: &Env) {
+pub fn resolve_listed_variables(model: &mut Node, env: &Env, budget: &mut Budget) -> Result<(), Error> {
     for service in model.values_mut("services") {
         if let Some(environment) = service.get_mut("environment").filter(|node| node.as_list().is_some()) {
-            fill_from_environment(environment, env);
+            fill_from_environment(environment, env, budget)?;
         }
     }
+    Ok(())
 }
 
 /// Fills in each variable that has no value with its value in `env`. Also accepts the list form, which an untyped model
 /// may contain.
-fn fill_from_environment(variables: &mut Node, env: &Env) {
+fn fill_from_environment(variables: &mut Node, env: &Env, budget: &mut Budget) -> Result<(), Error> {
     for (name, node) in variables.as_map_mut().into_iter().flatten().filter(|(_, node)| node.is_null()) {
         if let Some(value) = env.get(name) {
+            budget.charge_at(node.span, value.len())?;
             node.value = Value::String(value.clone());
         }
     }
@@ -197,9 +203,11 @@ fn fill_from_environment(variables: &mut Node, env: &Env) {
             && !text.contains('=')
             && let Some(value) = env.get(text)
         {
+            budget.charge_at(item.span, value.len())?;
             *text = format!("{text}={value}");
         }
     }
+    Ok(())
 }
 
 /// Adds the `depends_on` entries implied by `links`, shared namespaces and `volumes_from`.

@@ -154,25 +154,27 @@ impl<'f> Loader<'f> {
         }
 
         if !self.uninterpolated {
-            normalize::resolve_listed_variables(&mut model, env);
-            self.record_env_contents(&model, env);
+            normalize::resolve_listed_variables(&mut model, env, &mut self.budget)?;
+            self.record_env_contents(&model, env)?;
         }
         Ok(model)
     }
 
     /// Records the values of secrets and configs that use `environment:`. They must be resolved now, because an
     /// included file has a separate environment.
-    fn record_env_contents(&mut self, model: &Node, env: &Env) {
+    fn record_env_contents(&mut self, model: &Node, env: &Env) -> Result<(), Error> {
         for section in ["secrets", "configs"] {
             for (key, object) in model.entries(section) {
                 let variable = object.get("environment").and_then(Node::as_str);
                 // The variable name is part of the key, because an including file may override it.
                 if let Some((variable, value)) = variable.and_then(|variable| Some((variable, env.get(variable)?))) {
+                    self.budget.charge_at(object.span, value.len())?;
                     let content_key = (format!("{section}.{key}"), variable.to_owned());
                     self.env_contents.entry(content_key).or_insert_with(|| value.clone());
                 }
             }
         }
+        Ok(())
     }
 
     /// Resolves the paths of a model located in `directory`. They become absolute, or relative to the project directory
@@ -204,7 +206,7 @@ impl<'f> Loader<'f> {
             self.warnings.push(Warning::new(version.key_span, message));
         }
 
-        canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
+        canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated, &mut self.budget)?;
         unicity::enforce(&mut model, &KeyPath::ROOT)?;
         Ok(model)
     }
@@ -232,7 +234,7 @@ impl<'f> Loader<'f> {
             resets.apply(&mut model);
             model = merge::merge(model, document, &KeyPath::ROOT)?;
             unicity::enforce(&mut model, &KeyPath::ROOT)?;
-            canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
+            canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated, &mut self.budget)?;
             last = resets;
         }
         Ok((model, last))

@@ -134,7 +134,8 @@ impl Project {
 
     /// Returns the service `name`, even if it is disabled.
     pub fn any_service(&self, name: &str) -> Option<Service<'_>> {
-        self.all_services().find(|service| service.name == name)
+        let found = self.services.get_key_value(name).or_else(|| self.disabled.get_key_value(name));
+        found.map(|(name, node)| Service { name, node })
     }
 
     /// Returns the enabled services.
@@ -158,7 +159,8 @@ impl Project {
         let mut found: Vec<String> = Vec::new();
         for name in names {
             let known = self.services.contains_key(name) || self.disabled.contains_key(name);
-            let matching = self.service_names().into_iter().filter(|service| !known && glob::is_match(name, service));
+            let candidates = if known { Vec::new() } else { self.service_names() };
+            let matching = candidates.into_iter().filter(|service| glob::is_match(name, service));
             let before = found.len();
             found.extend(matching.map(str::to_owned));
             if found.len() == before {

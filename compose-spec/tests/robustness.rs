@@ -316,9 +316,31 @@ fn small_files_cannot_expand_without_limit() {
         ("variables", format!("services:\n{}", services("{image: $A}")), doubling(20)),
         ("env_file", format!("services:\n{}", services("{image: x, env_file: .env}")), doubling(20)),
         (".env", "services: {}".into(), doubling(30)),
+        ("comments", format!("services:\n{}", services("{image: x, env_file: .env}")), format!("#{text}")),
+        ("listed variables", format!("services:\n{}", services("{image: x, environment: [A]}")), doubling(20)),
+        ("secrets", format!("services: {{}}\nsecrets:\n{}", services("{environment: A}")), doubling(20)),
+        ("expose", format!("services:\n{}", services("{image: x, expose: [1-65535]}")), String::new()),
+        ("ports", format!("services:\n{}", services("{image: x, ports: [1-16000]}")), String::new()),
+        (
+            "hooks",
+            format!("services: {{a: {{image: {text}, pre_start: [{}]}}}}", "{command: [a]},".repeat(2_000)),
+            String::new(),
+        ),
     ] {
         let result = read(&project(&[("compose.yaml", file.as_bytes()), (".env", env.as_bytes())]));
         let message = result.map(drop).expect_err(kind).to_string();
         assert_eq!(message.matches("expands to more than 128 MiB").count(), 1, "{kind}");
     }
+}
+
+#[test]
+fn file_that_many_services_read_cannot_expand_without_limit() {
+    let service = |at| format!("  s{at}: {{image: x, security_opt: [seccomp=profile.json]}}\n");
+    let file = format!("services:\n{}", String::from_iter((0..300).map(service)));
+    let profile = format!("{{}}{}", " ".repeat(500_000));
+    let files = project(&[("compose.yaml", file.as_bytes()), ("profile.json", profile.as_bytes())]);
+
+    let result = translate(&read(&files).unwrap().project, &TranslateOptions::default(), &files);
+    let message = result.map(drop).unwrap_err().to_string();
+    assert_eq!(message.matches("expands to more than 128 MiB").count(), 1, "{message}");
 }

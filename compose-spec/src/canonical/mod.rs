@@ -3,6 +3,7 @@
 pub mod ports;
 pub mod volume;
 
+use crate::budget::Budget;
 use crate::error::{Error, Warning};
 use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Span, Value};
@@ -12,12 +13,17 @@ use crate::node::{Map, Node, Span, Value};
 ///
 /// # Errors
 /// Returns [`Error::Invalid`] for short syntax that does not parse.
-pub fn canonicalize(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -> Result<(), Error> {
+pub fn canonicalize(
+    model: &mut Node,
+    warnings: &mut Vec<Warning>,
+    lenient: bool,
+    budget: &mut Budget,
+) -> Result<(), Error> {
     let root = KeyPath::ROOT;
     let path = root.key("services");
     for (name, service) in model.entries_mut("services") {
         if let Some(map) = service.as_map_mut() {
-            self::service(map, &path.key(name), lenient)?;
+            self::service(map, &path.key(name), lenient, budget)?;
         }
     }
 
@@ -32,7 +38,7 @@ pub fn canonicalize(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool
     Ok(())
 }
 
-fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error> {
+fn service(service: &mut Map, path: &KeyPath, lenient: bool, budget: &mut Budget) -> Result<(), Error> {
     if let Some(build) = service.get_mut("build") {
         self::build(build, &path.key("build"), lenient)?;
     }
@@ -102,7 +108,7 @@ fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error
     }
 
     if let Some(node) = service.get_mut("ports") {
-        try_expand(node, &path.key("ports"), lenient, ports::canonicalize)?;
+        try_expand(node, &path.key("ports"), lenient, |node, path| ports::canonicalize(node, path, budget))?;
     }
 
     if let Some(watch) =

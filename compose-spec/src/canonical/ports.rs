@@ -2,13 +2,14 @@
 
 use model::port::{Mapping, parse_mappings};
 
+use crate::budget::{Budget, PUBLISHED_PORT_BYTES};
 use crate::canonical::object;
 use crate::error::Error;
 use crate::key_path::KeyPath;
 use crate::node::{Node, Value};
 
 /// Expands every item of a `ports` list to long syntax.
-pub fn canonicalize(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
+pub fn canonicalize(node: &mut Node, path: &KeyPath, budget: &mut Budget) -> Result<(), Error> {
     let Some(items) = node.as_list_mut() else { return Ok(()) };
     let mut ports = Vec::with_capacity(items.len());
     for (index, item) in std::mem::take(items).into_iter().enumerate() {
@@ -23,6 +24,8 @@ pub fn canonicalize(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
 
         let mut parsed =
             parse_mappings(&text).map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;
+        budget.charge_at(item.span, parsed.len() * PUBLISHED_PORT_BYTES)?;
+
         // Docker sorts the ports as strings.
         parsed.sort_by_cached_key(|port| port.target.to_string());
         ports.extend(parsed.into_iter().map(|port| long_syntax(port, &item)));

@@ -42,7 +42,7 @@ use std::collections::BTreeMap;
 use model::{NetworkSpec, ServiceSpec, Stack, StackMember, VolumeSpec};
 
 use crate::error::{Error, Errors, Warning};
-use crate::files::Files;
+use crate::files::{ChargedFiles, Files};
 use crate::node::Node;
 use crate::profiles;
 use crate::project::{Project, STACK_ATTRIBUTE};
@@ -106,10 +106,13 @@ pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn File
 
     let mut project = project.clone();
     let mut diagnostics = Diagnostics::default();
-    let mut stack = build_stack(&mut project, options, files, &mut diagnostics);
+    let charged = ChargedFiles::new(files);
+    let mut stack = build_stack(&mut project, options, &charged, &mut diagnostics);
+    charged.check()?;
+
     if options.is_stack && !diagnostics.rejected.is_empty() {
         diagnostics = swarm::ignore_invalid(&mut project, &diagnostics.rejected);
-        stack = build_stack(&mut project, options, files, &mut diagnostics);
+        stack = build_stack(&mut project, options, &ChargedFiles::new(files), &mut diagnostics);
     }
     let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
     check_container_names(&project)?;

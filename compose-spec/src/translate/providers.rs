@@ -1,7 +1,7 @@
 //! Translates the parts of a project that external programs handle instead of containers: `provider` services and
 //! `models`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Dependency, DependencyCondition};
 
@@ -116,10 +116,11 @@ pub fn check_provider(service: Service, fields: Fields, options: &TranslateOptio
 /// provider service's own dependencies.
 pub fn dependencies(project: &Project, service: Service) -> BTreeMap<String, Dependency> {
     let mut found = BTreeMap::new();
-    // This loop terminates because the project has no dependency cycles.
+    let mut visited = BTreeSet::new();
     let mut pending: Vec<(String, Dependency)> = direct_dependencies(service);
     while let Some((name, dependency)) = pending.pop() {
         match project.service(&name).filter(|_| has_provider(project, &name)) {
+            Some(provided) if !visited.insert(provided.name) => {}
             Some(provided) => {
                 pending.extend(direct_dependencies(provided).into_iter().filter(|(name, _)| !found.contains_key(name)))
             }
@@ -137,16 +138,21 @@ fn direct_dependencies(service: Service) -> Vec<(String, Dependency)> {
 
 /// Returns the container services that depend on the provider service `provided`, directly or transitively.
 pub fn all_dependents(project: &Project, provided: &str) -> Vec<String> {
-    let mut found = vec![provided.to_owned()];
-    let depends = |service: &Service, found: &[String]| {
-        !found.iter().any(|name| name == service.name)
-            && service.dependencies().any(|(name, _)| found.iter().any(|known| known == name))
-    };
-    while let Some(next) = project.services().find(|service| depends(service, &found)) {
-        found.push(next.name.to_owned());
+    let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for service in project.services() {
+        for (name, _) in service.dependencies() {
+            dependents.entry(name).or_default().push(service.name);
+        }
     }
-    found.retain(|name| !has_provider(project, name));
-    found
+
+    let mut found = BTreeSet::new();
+    let mut pending = vec![provided];
+    while let Some(name) = pending.pop() {
+        pending.extend(dependents.remove(name).into_iter().flatten().filter(|dependent| found.insert(*dependent)));
+    }
+
+    let names = project.services().map(|service| service.name);
+    names.filter(|name| found.contains(name) && !has_provider(project, name)).map(str::to_owned).collect()
 }
 
 /// Returns the services that depend directly on the provider service `provided`. These services receive the environment
