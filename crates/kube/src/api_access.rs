@@ -1,5 +1,7 @@
 //! Finds the workloads that need the Kubernetes API server.
 
+use std::collections::BTreeMap;
+
 use crate::manifests::Manifests;
 use crate::object::{Field, Object};
 use crate::options::Options;
@@ -11,17 +13,22 @@ const FLAG: &str = "--ignore-api-access";
 pub fn check(manifests: &Manifests, workloads: &[Workload], options: &Options) {
     let bindings = manifests.all().filter(|object| object.kind.ends_with("RoleBinding"));
     let bindings = Vec::from_iter(bindings.filter(|binding| grants_access(binding, manifests)));
+    let mut first_binding = BTreeMap::new();
+    for (position, binding) in bindings.iter().enumerate() {
+        for subject in binding.get("subjects").items() {
+            first_binding.entry(principal(&subject)).or_insert(position);
+        }
+    }
 
     for workload in workloads {
-        let is_bound = |binding: &&&Object| binding.get("subjects").items().iter().any(|it| includes(it, workload));
         if has_token(workload, manifests)
-            && let Some(binding) = bindings.iter().find(is_bound)
+            && let Some(position) = principals(workload).iter().filter_map(|it| first_binding.get(it)).min()
         {
             let reason = format!(
                 "it lets {}/{} use the Kubernetes API server, which Orca does not have",
                 workload.object.kind, workload.object.name
             );
-            binding.root().error_unless(options.ignore_api_access, FLAG, &reason);
+            bindings[*position].root().error_unless(options.ignore_api_access, FLAG, &reason);
         }
 
         let volumes = workload.pod.get("volumes").items();
@@ -53,15 +60,32 @@ fn grants_access(binding: &Object, manifests: &Manifests) -> bool {
     })
 }
 
-fn includes(subject: &Field, workload: &Workload) -> bool {
-    let namespace = workload.object.namespace.as_str();
+/// Whom a binding gives access.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Principal {
+    User(String),
+    Group(String),
+}
+
+fn principal(subject: &Field) -> Principal {
     let name = subject.get("name").required();
     match subject.get("kind").required() {
-        "ServiceAccount" => {
-            name == workload.service_account()
-                && subject.get("namespace").text().unwrap_or(&subject.object.namespace) == namespace
-        }
-        "Group" => name == "system:serviceaccounts" || name == format!("system:serviceaccounts:{namespace}"),
-        _ => name == format!("system:serviceaccount:{namespace}:{}", workload.service_account()),
+        "ServiceAccount" => account(subject.get("namespace").text().unwrap_or(&subject.object.namespace), name),
+        "Group" => Principal::Group(name.to_owned()),
+        _ => Principal::User(name.to_owned()),
     }
+}
+
+/// Returns the user and the groups of a workload's token.
+fn principals(workload: &Workload) -> [Principal; 3] {
+    let namespace = &workload.object.namespace;
+    [
+        account(namespace, workload.service_account()),
+        Principal::Group("system:serviceaccounts".to_owned()),
+        Principal::Group(format!("system:serviceaccounts:{namespace}")),
+    ]
+}
+
+fn account(namespace: &str, name: &str) -> Principal {
+    Principal::User(format!("system:serviceaccount:{namespace}:{name}"))
 }

@@ -72,8 +72,10 @@ fn convert_release(inputs: &[Input], options: &Options) -> Result<(Conversion, V
     let workloads = workload::find(&manifests, options.release);
     let mut document = Document::new(workloads.iter().map(|workload| workload.key.as_str()));
 
-    for workload in &workloads {
-        pod::convert(workload, &manifests, &mut document);
+    let shared = pod::Shared::new(&manifests, &workloads);
+    for workload in workloads.iter() {
+        pod::convert(workload, &manifests, &shared, &mut document);
+        manifests.check_size()?;
         placement::apply(workload, &workloads, &mut document);
         rollout::apply(workload, &mut document);
     }

@@ -1,12 +1,13 @@
 //! Resolves references to ConfigMaps and Secrets.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use base64::Engine;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
 use crate::document::{Content, File, Section};
-use crate::manifests::{INVALID_NAME, Manifests, is_name};
+use crate::manifests::{INVALID_NAME, Manifests, REFERENCE_BYTES, is_name};
 use crate::object::{Field, Object};
 
 const BASE64: GeneralPurpose =
@@ -15,6 +16,7 @@ const INVALID_KEY: &str = "expected a key of letters, digits, -, _ and .";
 
 /// A reference to a ConfigMap or Secret.
 pub struct Source<'a> {
+    manifests: &'a Manifests,
     section: Section,
     /// The field that names the object.
     name: Field<'a>,
@@ -22,7 +24,7 @@ pub struct Source<'a> {
     owner: &'a Object,
     is_optional: bool,
     /// The object's data, if it is in the input.
-    entries: Option<BTreeMap<&'a str, Vec<u8>>>,
+    entries: Option<&'a BTreeMap<String, Rc<[u8]>>>,
 }
 
 impl<'a> Source<'a> {
@@ -40,7 +42,8 @@ impl<'a> Source<'a> {
         }
 
         let object = manifests.find(section.kind(), &name.object.namespace, text);
-        Self { section, owner: object.unwrap_or(name.object), name, is_optional: false, entries: object.map(entries) }
+        let entries = object.map(|object| object.data.get_or_init(|| entries(object)));
+        Self { manifests, section, owner: object.unwrap_or(name.object), name, is_optional: false, entries }
     }
 
     pub fn is_in_input(&self) -> bool {
@@ -50,7 +53,11 @@ impl<'a> Source<'a> {
     /// Returns the value of `key`. It is external if the object is required and not in the input.
     pub fn file(&self, key: &str) -> Option<File> {
         let name = self.name.object.qualify(&format!("{}.{key}", self.name.text()?));
-        let content = match self.entries.as_ref().map(|entries| entries.get(key)) {
+        if !self.manifests.fits(self.name.object, REFERENCE_BYTES + name.len()) {
+            return None;
+        }
+
+        let content = match self.entries.map(|entries| entries.get(key)) {
             _ if !is_key(key) => return self.name.fail(INVALID_KEY),
             Some(Some(bytes)) => Content::Bytes(bytes.clone()),
             Some(None) if self.is_optional => return None,
@@ -74,7 +81,9 @@ impl<'a> Source<'a> {
         if !self.is_in_input() {
             self.report_missing();
         }
-        self.entries.iter().flatten().filter_map(|(key, _)| Some((*key, self.file(key)?))).collect()
+        let keys =
+            self.entries.into_iter().flat_map(BTreeMap::keys).take_while(|_| self.manifests.check_size().is_ok());
+        keys.filter_map(|key| Some((key.as_str(), self.file(key)?))).collect()
     }
 
     fn report_missing(&self) {
@@ -102,7 +111,7 @@ fn is_key(key: &str) -> bool {
     !matches!(key, "" | "." | "..") && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
 }
 
-fn entries(object: &Object) -> BTreeMap<&str, Vec<u8>> {
+fn entries(object: &Object) -> BTreeMap<String, Rc<[u8]>> {
     let (encoded, plain) = if object.kind == "Secret" { ("data", "stringData") } else { ("binaryData", "data") };
     object.get("type").accept();
 
@@ -110,8 +119,9 @@ fn entries(object: &Object) -> BTreeMap<&str, Vec<u8>> {
     for (key, field) in object.get(encoded).entries() {
         let decoded = BASE64.decode(field.text().unwrap_or_default().replace(['\r', '\n'], "")).ok();
         let decoded = decoded.filter(|_| field.peek().is_none_or(|node| node.as_str().is_some()));
-        entries.insert(key, decoded.or_else(|| field.fail("expected a string in base64")).unwrap_or_default());
+        let decoded = decoded.or_else(|| field.fail("expected a string in base64")).unwrap_or_default();
+        entries.insert(key.to_owned(), decoded.into());
     }
-    entries.extend(object.get(plain).strings().into_iter().map(|(key, text)| (key, text.into())));
+    entries.extend(object.get(plain).strings().into_iter().map(|(key, text)| (key.to_owned(), text.as_bytes().into())));
     entries
 }

@@ -1,6 +1,7 @@
 //! The Compose document under construction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use compose_spec::STACK_ATTRIBUTE;
 use model::SecretData;
@@ -46,7 +47,7 @@ pub struct File {
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Content {
-    Bytes(Vec<u8>),
+    Bytes(Rc<[u8]>),
     /// A Go template that each task renders.
     Template(String),
     /// The content is already in the cluster.
@@ -111,7 +112,7 @@ impl Document {
                     Ok(text) if section == Section::Configs && !text.contains('\0') => json!({ "content": text }),
                     _ => {
                         let path = format!("{}/{key}", section.key());
-                        files.insert(path.clone(), SecretData::new(bytes));
+                        files.insert(path.clone(), SecretData::new(bytes.to_vec()));
                         json!({ "file": format!("./{path}") })
                     }
                 },

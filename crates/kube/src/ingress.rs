@@ -3,6 +3,7 @@
 mod auth;
 mod http_route;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use model::RouteSpec;
@@ -14,7 +15,7 @@ use crate::manifests::Manifests;
 use crate::object::{Field, Object, Usage};
 use crate::options::Options;
 use crate::services;
-use crate::workload::Workload;
+use crate::workload::{Workload, Workloads};
 
 /// Parts of the annotations with which ingress controllers restrict access.
 const PROTECTIONS: &str = "access allowlist allow-list auth blacklist block cidr deny filter jwt middleware \
@@ -29,9 +30,17 @@ const HTTPS_SWITCHES: &str = "certificate-arn force-ssl-redirect managed-certifi
 const PRIVATE_NAMES: [&str; 4] = ["internal", "private", "tailscale", "vpn"];
 
 /// Adds the routes of all Ingresses and HTTPRoutes to their workloads.
-pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document, options: &Options) {
-    let mut routes =
-        Routes { manifests, workloads, document, options, by_location: BTreeMap::new(), checks: Vec::new() };
+pub fn apply(manifests: &Manifests, workloads: &Workloads, document: &mut Document, options: &Options) {
+    let mut routes = Routes {
+        manifests,
+        workloads,
+        document,
+        options,
+        by_location: BTreeMap::new(),
+        checks: Vec::new(),
+        ingresses: OnceCell::new(),
+        redirected: OnceCell::new(),
+    };
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_rules(ingress));
     manifests.of_kind("Ingress").for_each(|ingress| routes.add_default_backend(ingress));
     manifests.of_kind("HTTPRoute").for_each(|route| routes.add_http_route(route));
@@ -54,13 +63,17 @@ type Entry<'a> = (&'a str, Value);
 
 struct Routes<'a> {
     manifests: &'a Manifests,
-    workloads: &'a [Workload<'a>],
+    workloads: &'a Workloads<'a>,
     document: &'a mut Document,
     options: &'a Options,
     /// The route and its object for each host and path prefix.
     by_location: BTreeMap<(&'a str, String), (Entry<'a>, &'a Object)>,
     /// The checks that the routes with `forward_auth` need.
     checks: Vec<auth::Check<'a>>,
+    /// The Ingresses that name each host in a rule or under `tls`, by their position in the input.
+    ingresses: OnceCell<BTreeMap<&'a str, BTreeMap<usize, &'a Object>>>,
+    /// The hosts whose requests an HTTPRoute redirects to HTTPS.
+    redirected: OnceCell<Vec<&'a str>>,
 }
 
 impl<'a> Routes<'a> {
@@ -154,6 +167,23 @@ impl<'a> Routes<'a> {
         Some((workload, target))
     }
 
+    /// Returns the Ingresses that name one of `hosts`, in order.
+    fn ingresses_of(&self, hosts: [&str; 2]) -> Vec<&'a Object> {
+        let by_host = self.ingresses.get_or_init(|| {
+            let mut by_host = BTreeMap::<_, BTreeMap<_, _>>::new();
+            for (position, ingress) in self.manifests.of_kind("Ingress").enumerate() {
+                let secured = ingress.get("spec.tls").items().into_iter().flat_map(|entry| entry.get("hosts").texts());
+                for host in secured.chain(self.hosts(ingress)) {
+                    by_host.entry(host).or_default().insert(position, ingress);
+                }
+            }
+            by_host
+        });
+
+        let found = BTreeMap::from_iter(hosts.into_iter().filter_map(|host| by_host.get(host)).flatten());
+        found.into_values().copied().collect()
+    }
+
     /// Returns the `tls` of all routes of a host. Any Ingress can set it.
     fn tls(&mut self, host: &str) -> Option<Value> {
         let wildcard = format!("*.{}", host.split_once('.').map_or("", |(_, parent)| parent));
@@ -161,11 +191,12 @@ impl<'a> Routes<'a> {
             [] => self.hosts(entry.object).contains(&host),
             hosts => hosts.contains(&host) || hosts.contains(&wildcard.as_str()),
         };
-        let entries = self.manifests.of_kind("Ingress").flat_map(|ingress| ingress.get("spec.tls").items());
+        let ingresses = self.ingresses_of([host, &wildcard]);
+        let entries = ingresses.iter().flat_map(|ingress| ingress.get("spec.tls").items());
         let names = Vec::from_iter(entries.filter(covers).map(|entry| entry.get("secretName")));
         if names.is_empty() {
-            let mut ingresses = self.manifests.of_kind("Ingress");
-            let has_https = ingresses.any(|ingress| self.hosts(ingress).contains(&host) && asks_for_https(ingress));
+            let has_https =
+                ingresses.iter().any(|ingress| self.hosts(ingress).contains(&host) && asks_for_https(ingress));
             return (!has_https).then(|| "off".into());
         }
 

@@ -1,13 +1,18 @@
 //! Reads the objects of all inputs.
 
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use compose_spec::node::{Node, Value};
+use compose_spec::{BUDGET_MIB, Budget};
 
 use crate::diagnostic::{Diagnostic, Errors};
 use crate::object::{DEFAULT_NAMESPACE, Object};
 use crate::options::{Input, Options};
 use crate::schema;
+
+/// What one reference to a key, or one workload that a selector finds, adds to a conversion, in bytes.
+pub const REFERENCE_BYTES: usize = 256;
 
 /// The objects of a conversion.
 #[derive(Default)]
@@ -16,6 +21,10 @@ pub struct Manifests {
     objects: BTreeMap<[String; 3], Object>,
     /// Objects that are kept only for their diagnostics.
     skipped: Vec<Object>,
+    /// Limits the parsed inputs, and what references between objects copy.
+    budget: RefCell<Budget>,
+    /// The error about the object that has used up the budget.
+    too_large: OnceCell<Diagnostic>,
 }
 
 impl Manifests {
@@ -24,7 +33,19 @@ impl Manifests {
         let mut manifests = Self::default();
         for input in inputs {
             let documents = compose_spec::parse_manifests(&input.bytes).map_err(|error| syntax_error(input, &error))?;
-            documents.into_iter().for_each(|node| manifests.add(&input.name, node, options));
+            for node in documents {
+                if manifests.budget.get_mut().charge_node(&node).is_err() {
+                    let message = format!("the manifests take more than {BUDGET_MIB} MiB of memory: split the stack");
+                    let file = input.name.clone();
+                    return Err(Errors(vec![Diagnostic {
+                        file,
+                        line: node.span.line,
+                        message,
+                        ..Diagnostic::default()
+                    }]));
+                }
+                manifests.add(&input.name, node, options);
+            }
         }
 
         if manifests.all().any(|object| !object.errors.borrow().is_empty()) {
@@ -84,7 +105,27 @@ impl Manifests {
     }
 
     pub fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Object> {
-        self.all().filter(move |object| object.kind == kind)
+        let from = self.objects.range([kind, "", ""].map(str::to_owned)..);
+        from.map(|(_, object)| object).take_while(move |object| object.kind == kind)
+    }
+
+    /// Counts `bytes` that converting `object` adds, and returns whether they fit. If not, the conversion fails.
+    pub fn fits(&self, object: &Object, bytes: usize) -> bool {
+        let fits = self.budget.borrow_mut().charge(bytes).is_ok();
+        if !fits {
+            self.too_large.get_or_init(|| {
+                object.root().diagnostic(format!(
+                    "the manifests expand to more than {BUDGET_MIB} MiB: repeat less through envFrom, volumes, variables \
+                     or selectors"
+                ))
+            });
+        }
+        fits
+    }
+
+    /// Fails if something did not fit. Other errors may then only be consequences.
+    pub fn check_size(&self) -> Result<(), Errors> {
+        self.too_large.get().map_or(Ok(()), |error| Err(Errors(vec![error.clone()])))
     }
 
     /// Finds an object. The namespace of a cluster-wide one is empty.
@@ -94,6 +135,7 @@ impl Manifests {
 
     /// Fails with the errors that have been reported so far.
     pub fn check(&self) -> Result<(), Errors> {
+        self.check_size()?;
         let mut errors = Vec::from_iter(self.all().chain(&self.skipped).flat_map(|object| object.errors.take()));
         errors.sort();
         if errors.is_empty() { Ok(()) } else { Err(Errors(errors)) }

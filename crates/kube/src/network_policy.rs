@@ -1,5 +1,7 @@
 //! Finds the NetworkPolicies that forbid traffic which a stack's network allows.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use crate::document::Document;
@@ -7,34 +9,47 @@ use crate::manifests::Manifests;
 use crate::object::Field;
 use crate::options::Options;
 use crate::selector;
-use crate::workload::{Workload, protocol, resolve_port};
+use crate::workload::{Workload, Workloads, protocol, resolve_port};
 
 /// A container port, and its protocol unless that is TCP.
 type Port = (u16, Option<String>);
 
 /// Reports each policy that isolates a workload, unless the workload's policies together allow all of its traffic.
 /// Incoming traffic counts only on the ports that the workload declares, if there are any.
-pub fn check(manifests: &Manifests, workloads: &[Workload], document: &Document, options: &Options) {
+pub fn check(manifests: &Manifests, workloads: &Workloads, document: &Document, options: &Options) {
     let policies = Vec::from_iter(manifests.of_kind("NetworkPolicy").map(|policy| policy.get("spec")));
     policies.iter().for_each(Field::accept);
 
-    for workload in workloads {
+    let mut by_workload = BTreeMap::<&str, Vec<&Field>>::new();
+    for policy in &policies {
+        for workload in workloads.selected_by(&policy.get("podSelector")) {
+            by_workload.entry(&workload.key).or_default().push(policy);
+        }
+    }
+
+    // Many workloads share one policy, whose peers need to be compared with the stack only once.
+    let mut known = BTreeMap::new();
+    let mut allows_stack = |peers: Vec<Field>| {
+        let nodes = Vec::from_iter(peers.iter().filter_map(Field::peek).map(std::ptr::from_ref));
+        let includes_all = || workloads.iter().all(|other| peers.iter().any(|peer| includes(peer, other)));
+        *known.entry(nodes).or_insert_with(includes_all)
+    };
+
+    for workload in workloads.iter() {
+        let Some(selecting) = by_workload.get(workload.key.as_str()) else { continue };
         let service = &document.services[&workload.key];
         let ports = declared_ports(workload, service);
         let is_exposed =
             options.network.is_some() || !service["ports"].is_null() || !service["x-orca-routes"].is_null();
 
         for (direction, rules, peers) in [("Ingress", "ingress", "from"), ("Egress", "egress", "to")] {
-            let applies = |it: &&Field| workload.is_selected_by(&it.get("podSelector")) && isolates(it, direction);
-            let isolating = Vec::from_iter(policies.iter().filter(applies));
+            let isolating = Vec::from_iter(selecting.iter().filter(|policy| isolates(policy, direction)));
             let rules = Vec::from_iter(isolating.iter().flat_map(|policy| policy.get(rules).items()));
 
-            let is_open = |port: Option<&Port>| {
+            let mut is_open = |port: Option<&Port>| {
                 let on_port = rules.iter().filter(|rule| covers(rule, port, workload));
                 let peers = Vec::from_iter(on_port.map(|rule| rule.get(peers).items()));
-                let allows_stack =
-                    workloads.iter().all(|other| peers.iter().flatten().any(|peer| includes(peer, other)));
-                peers.iter().any(Vec::is_empty) || direction == "Ingress" && !is_exposed && allows_stack
+                peers.iter().any(Vec::is_empty) || direction == "Ingress" && !is_exposed && allows_stack(peers.concat())
             };
             let has_ports = direction == "Ingress" && !ports.is_empty();
             if is_open(None) || has_ports && ports.iter().all(|port| is_open(Some(port))) {

@@ -1,9 +1,10 @@
 //! A Kubernetes object, and a cursor that records which of its fields have been read.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::ptr;
+use std::rc::Rc;
 
 use compose_spec::node::{Node, Value};
 
@@ -20,6 +21,8 @@ pub struct Object {
     pub namespace: String,
     pub errors: RefCell<BTreeSet<Diagnostic>>,
     pub warnings: RefCell<BTreeSet<Diagnostic>>,
+    /// The decoded data of a ConfigMap or Secret, once something refers to it.
+    pub data: OnceCell<BTreeMap<String, Rc<[u8]>>>,
     file: String,
     /// The box keeps the address of the root stable.
     node: Box<Node>,
@@ -46,6 +49,7 @@ impl Object {
             namespace: text(&["metadata", "namespace"]).unwrap_or(default_namespace).to_owned(),
             errors: RefCell::default(),
             warnings: RefCell::default(),
+            data: OnceCell::new(),
             file: file.to_owned(),
             node: Box::new(node),
             usage: RefCell::default(),
@@ -279,7 +283,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    fn diagnostic(&self, message: impl Display) -> Diagnostic {
+    /// Returns a diagnostic about this field, without reporting it.
+    pub fn diagnostic(&self, message: impl Display) -> Diagnostic {
         let Object { file, kind, name, .. } = self.object;
         Diagnostic {
             file: file.clone(),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::document::{Document, push, set};
 use crate::object::Field;
 use crate::selector;
-use crate::workload::{Kind, Workload};
+use crate::workload::{Kind, Workload, Workloads};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
@@ -13,7 +13,7 @@ const HOSTNAME: &str = "node.hostname";
 const ROLE: &str = "node.role";
 
 /// Adds `deploy.placement` to the workload's service.
-pub fn apply(workload: &Workload, workloads: &[Workload], document: &mut Document) {
+pub fn apply(workload: &Workload, workloads: &Workloads, document: &mut Document) {
     let mut placement = json!({});
     set(&mut placement, "constraints", constraints(&workload.pod));
     for constraint in document.volume_constraints.remove(&workload.key).unwrap_or_default() {
@@ -116,9 +116,10 @@ fn compare(rule: &Field, label: &str, operator: &str, values: &[&str]) -> Vec<St
     }
 }
 
-fn anti_affinity(term: &Field, is_required: bool, own: &Workload, workloads: &[Workload], placement: &mut Value) {
+fn anti_affinity(term: &Field, is_required: bool, own: &Workload, workloads: &Workloads, placement: &mut Value) {
     let topology = attribute(term.get("topologyKey").required());
-    let avoided = Vec::from_iter(workloads.iter().filter(|other| selects(term, other)));
+    let labels = term.get("labelSelector.matchLabels").strings();
+    let avoided = workloads.select(term.object, &labels, |other| selects(term, other));
     if avoided.is_empty() {
         return term.no_effect("it selects no workload");
     }

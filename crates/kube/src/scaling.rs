@@ -1,17 +1,20 @@
 //! Converts HorizontalPodAutoscalers and PodDisruptionBudgets.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::document::{Document, set};
 use crate::manifests::Manifests;
 use crate::object::Field;
 use crate::quantity::{self, Quantity};
-use crate::workload::{Kind, Workload};
+use crate::workload::{Kind, Workload, Workloads};
 
 /// Applies each autoscaler and budget to its workloads.
-pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document) {
+pub fn apply(manifests: &Manifests, workloads: &Workloads, document: &mut Document) {
+    let scaled = BTreeMap::from_iter(workloads.iter().filter_map(|it| Some((std::ptr::from_ref(it.autoscaler?), it))));
     for object in manifests.of_kind("HorizontalPodAutoscaler") {
-        match workloads.iter().find(|workload| workload.autoscaler.is_some_and(|it| std::ptr::eq(it, object))) {
+        match scaled.get(&std::ptr::from_ref(object)) {
             Some(it) => set(document.service(&it.key), "deploy.x-orca-autoscale", autoscale(&object.get("spec"), it)),
             None => {
                 object.root().no_effect("its target is not in the input, has 0 replicas, or has another autoscaler")
@@ -21,8 +24,8 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
 
     for object in manifests.of_kind("PodDisruptionBudget") {
         let selector = object.get("spec.selector");
-        let servers = workloads.iter().filter(|it| selector.exists() && !it.is_job());
-        let selected = Vec::from_iter(servers.filter(|it| it.is_selected_by(&selector)));
+        let mut selected = if selector.exists() { workloads.selected_by(&selector) } else { Vec::new() };
+        selected.retain(|it| !it.is_job());
         match selected.len() {
             0 => object.root().no_effect("it selects no workload"),
             1 => {}

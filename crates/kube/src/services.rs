@@ -1,27 +1,33 @@
 //! Converts Services to endpoints and published ports.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use crate::document::{Document, push, set};
 use crate::manifests::Manifests;
 use crate::object::{Field, Object};
-use crate::workload::{Kind, POD_NAME_LABEL, Workload, protocol, resolve_port};
+use crate::workload::{Kind, POD_NAME_LABEL, Workload, Workloads, protocol, resolve_port};
+
+/// The label with which a Service selects the pods of StatefulSets that have one index.
+const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
 /// Published ports with their protocols.
 type Ports = BTreeSet<(u16, Option<String>)>;
 
 /// Applies each Service to the workloads that it selects. The routes must have been added.
-pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Document) {
+pub fn apply(manifests: &Manifests, workloads: &Workloads, document: &mut Document) {
     let has_routes = document.services.values().any(|service| !service["x-orca-routes"].is_null());
     let mut taken = if has_routes { Ports::from([(80, None), (443, None)]) } else { Ports::new() };
     let container_ports = workloads.iter().flat_map(Workload::ports);
     taken.extend(container_ports.filter_map(|port| Some((port.get("hostPort").port()?, protocol(&port)))));
 
+    let mut counts = BTreeMap::<&str, usize>::new();
+    manifests.of_kind("Service").for_each(|object| *counts.entry(&object.name).or_default() += 1);
+
     for object in manifests.of_kind("Service") {
-        let names = names(object, manifests);
+        let names = names(object, counts[object.name.as_str()] == 1);
         if is_external(object) {
             add_alias(object, &names, workloads, document);
             continue;
@@ -43,7 +49,7 @@ pub fn apply(manifests: &Manifests, workloads: &[Workload], document: &mut Docum
 }
 
 /// Returns the workloads that get a Service's traffic.
-pub fn backends<'a>(service: &Object, workloads: &'a [Workload<'a>]) -> Vec<&'a Workload<'a>> {
+pub fn backends<'a>(service: &Object, workloads: &'a Workloads<'a>) -> Vec<&'a Workload<'a>> {
     let selector = service.get("spec.selector").strings();
     let ports = service.get("spec.ports").items();
     if selector.is_empty() || is_external(service) {
@@ -52,18 +58,23 @@ pub fn backends<'a>(service: &Object, workloads: &'a [Workload<'a>]) -> Vec<&'a 
 
     // A job often has the labels of the server that it sets up, and would refuse its share of the connections.
     let serves = |it: &Workload| !it.is_job() || !it.ports().is_empty() || it.pod.get("subdomain").exists();
-    let candidates = workloads.iter().filter(|it| it.object.namespace == service.namespace && !it.has_host_network());
-    candidates
-        .filter(|it| selector.iter().all(|(key, value)| has_label(it, key, value)) && serves(it))
-        .filter(|it| is_headless(service) || ports.iter().any(|port| target(port, it).is_some()))
-        .collect()
+    let mut shared_labels = selector.clone();
+    shared_labels.retain(|key, _| !matches!(*key, POD_NAME_LABEL | POD_INDEX_LABEL));
+
+    workloads.select(service, &shared_labels, |it| {
+        it.object.namespace == service.namespace
+            && selector.iter().all(|(key, value)| has_label(it, key, value))
+            && !it.has_host_network()
+            && serves(it)
+            && (is_headless(service) || ports.iter().any(|port| target(port, it).is_some()))
+    })
 }
 
 /// Returns the slot of the StatefulSet's replica that has this label, if Kubernetes gives it to only one.
 fn slot_with_label(workload: &Workload, key: &str, value: &str) -> Option<u32> {
     let index = match (workload.kind, key) {
         (Kind::StatefulSet, POD_NAME_LABEL) => value.strip_prefix(workload.object.name.as_str())?.strip_prefix('-')?,
-        (Kind::StatefulSet, "apps.kubernetes.io/pod-index") => value,
+        (Kind::StatefulSet, POD_INDEX_LABEL) => value,
         _ => return None,
     };
     index.parse::<u32>().ok()?.checked_add(1)
@@ -110,10 +121,10 @@ pub fn target(port: &Field, workload: &Workload) -> Option<u16> {
 }
 
 /// Returns every form of a Service's name, because some resolvers ignore search domains. The first one identifies it.
-fn names(service: &Object, manifests: &Manifests) -> Vec<String> {
+fn names(service: &Object, is_name_unique: bool) -> Vec<String> {
     let Object { name, namespace, .. } = service;
     let mut names = [".svc.cluster.local", ".svc", ""].map(|suffix| format!("{name}.{namespace}{suffix}")).to_vec();
-    if manifests.of_kind("Service").filter(|other| other.name == *name).count() == 1 {
+    if is_name_unique {
         names.push(name.clone());
     }
     names

@@ -1,9 +1,10 @@
 //! The objects that run pods.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use crate::document::free_name;
-use crate::manifests::Manifests;
+use crate::manifests::{Manifests, REFERENCE_BYTES};
 use crate::object::{DEFAULT_NAMESPACE, Field, Object};
 use crate::options::Release;
 use crate::selector::{self, Labels};
@@ -52,9 +53,57 @@ pub struct Workload<'a> {
     has_service: bool,
 }
 
+/// The workloads of a release, with an index of their labels.
+pub struct Workloads<'a> {
+    manifests: &'a Manifests,
+    all: Vec<Workload<'a>>,
+    by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
+}
+
+impl<'a> Deref for Workloads<'a> {
+    type Target = [Workload<'a>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl<'a> Workloads<'a> {
+    /// Returns, in order, the workloads that have all of `labels` and that `is_selected` accepts. They count towards
+    /// the size of `owner`.
+    pub fn select(
+        &self,
+        owner: &Object,
+        labels: &Labels,
+        is_selected: impl Fn(&Workload) -> bool,
+    ) -> Vec<&Workload<'a>> {
+        if self.manifests.check_size().is_err() {
+            return Vec::new();
+        }
+
+        let having =
+            labels.iter().map(|(key, value)| self.by_label.get(&(*key, *value)).map_or(&[][..], Vec::as_slice));
+        let mut selected = match having.min_by_key(|positions| positions.len()) {
+            Some(positions) => Vec::from_iter(positions.iter().map(|position| &self.all[*position])),
+            None => Vec::from_iter(&self.all),
+        };
+
+        selected.retain(|it| labels.iter().all(|(key, value)| it.labels.get(*key) == Some(value)) && is_selected(it));
+        if self.manifests.fits(owner, selected.len() * REFERENCE_BYTES) { selected } else { Vec::new() }
+    }
+
+    /// Returns the workloads whose pods a `LabelSelector` selects from within their namespace.
+    pub fn selected_by(&self, selector: &Field) -> Vec<&Workload<'a>> {
+        selector.accept();
+        self.select(selector.object, &selector.get("matchLabels").strings(), |it| it.is_selected_by(selector))
+    }
+}
+
 /// Returns the workloads of the release, with distinct keys.
-pub fn find(manifests: &Manifests, release: Release) -> Vec<Workload<'_>> {
-    let mut workloads = Vec::from_iter(manifests.all().filter_map(|object| Workload::new(object, manifests, release)));
+pub fn find(manifests: &Manifests, release: Release) -> Workloads<'_> {
+    let referrers = Referrers::new(manifests);
+    let workloads = manifests.all().filter_map(|object| Workload::new(object, manifests, &referrers, release));
+    let mut workloads = Vec::from_iter(workloads);
     workloads.sort_by_key(|workload| (workload.phase != Phase::Main, workload.kind));
 
     let mut namespaces = BTreeMap::<_, BTreeSet<_>>::new();
@@ -76,7 +125,14 @@ pub fn find(manifests: &Manifests, release: Release) -> Vec<Workload<'_>> {
         workload.key = free_name(&key, |key| !taken.contains(key));
         taken.insert(workload.key.clone());
     }
-    workloads
+
+    let mut by_label = BTreeMap::<_, Vec<usize>>::new();
+    for (position, workload) in workloads.iter().enumerate() {
+        for (key, value) in &workload.labels {
+            by_label.entry((*key, *value)).or_default().push(position);
+        }
+    }
+    Workloads { manifests, all: workloads, by_label }
 }
 
 /// Returns the phase of a Job or Pod, or `None` if it is a hook of another kind of release.
@@ -102,15 +158,47 @@ fn phase(object: &Object, release: Release) -> Option<Phase> {
     }
 }
 
-fn is_behind_service(pod: &Object, labels: &Labels, manifests: &Manifests) -> bool {
-    manifests.of_kind("Service").filter(|service| service.namespace == pod.namespace).any(|service| {
-        let selector = service.get("spec.selector").strings();
-        !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(*key) == Some(value))
-    })
+/// The objects that refer to workloads.
+struct Referrers<'a> {
+    /// The first autoscaler of each target.
+    autoscalers: BTreeMap<*const Object, &'a Object>,
+    /// The selectors of the Services, by namespace and last label.
+    selectors: BTreeMap<[&'a str; 3], Vec<Labels<'a>>>,
+}
+
+impl<'a> Referrers<'a> {
+    fn new(manifests: &'a Manifests) -> Self {
+        let mut autoscalers = BTreeMap::new();
+        for autoscaler in manifests.of_kind("HorizontalPodAutoscaler") {
+            if let Some(target) = resolve(&autoscaler.get("spec.scaleTargetRef"), manifests) {
+                autoscalers.entry(std::ptr::from_ref(target)).or_insert(autoscaler);
+            }
+        }
+
+        let mut selectors = BTreeMap::<_, Vec<Labels>>::new();
+        for service in manifests.of_kind("Service") {
+            let selector = service.get("spec.selector").strings();
+            if let Some((key, value)) = selector.last_key_value() {
+                selectors.entry([service.namespace.as_str(), *key, *value]).or_default().push(selector);
+            }
+        }
+        Self { autoscalers, selectors }
+    }
+
+    fn has_service(&self, namespace: &'a str, labels: &Labels<'a>) -> bool {
+        let mut selectors =
+            labels.iter().filter_map(|(key, value)| self.selectors.get(&[namespace, key, value])).flatten();
+        selectors.any(|selector| selector.iter().all(|(key, value)| labels.get(*key) == Some(value)))
+    }
+}
+
+/// Returns the object that a mapping with `kind` and `name` refers to.
+fn resolve<'a>(reference: &Field, manifests: &'a Manifests) -> Option<&'a Object> {
+    manifests.find(reference.get("kind").text()?, &reference.object.namespace, reference.get("name").text()?)
 }
 
 impl<'a> Workload<'a> {
-    fn new(object: &'a Object, manifests: &'a Manifests, release: Release) -> Option<Self> {
+    fn new(object: &'a Object, manifests: &'a Manifests, referrers: &Referrers<'a>, release: Release) -> Option<Self> {
         let kind = match object.kind.as_str() {
             "StatefulSet" => Kind::StatefulSet,
             "Deployment" | "ReplicaSet" => Kind::Deployment,
@@ -123,8 +211,7 @@ impl<'a> Workload<'a> {
         let phase = if matches!(kind, Kind::Job | Kind::Pod) { phase(object, release)? } else { Phase::Main };
 
         // The output of `kubectl get all` also has the ReplicaSets and Pods of each Deployment.
-        let resolve = |to: &Field| manifests.find(to.get("kind").text()?, &to.object.namespace, to.get("name").text()?);
-        if object.get("metadata.ownerReferences").items().iter().any(|owner| resolve(owner).is_some()) {
+        if object.get("metadata.ownerReferences").items().iter().any(|owner| resolve(owner, manifests).is_some()) {
             object.root().no_effect("its owner is converted instead");
             return None;
         }
@@ -138,13 +225,11 @@ impl<'a> Workload<'a> {
         }
 
         // As in Kubernetes, a workload without replicas is stopped, and its autoscaler is suspended.
-        let autoscaler = manifests.of_kind("HorizontalPodAutoscaler").find(|autoscaler| {
-            matches!(kind, Kind::Deployment | Kind::StatefulSet)
-                && spec.get("replicas").number() != Some(0)
-                && resolve(&autoscaler.get("spec.scaleTargetRef")).is_some_and(|target| std::ptr::eq(target, object))
+        let autoscaler = referrers.autoscalers.get(&std::ptr::from_ref(object)).copied().filter(|_| {
+            matches!(kind, Kind::Deployment | Kind::StatefulSet) && spec.get("replicas").number() != Some(0)
         });
         let pod = template.get("spec");
-        let has_service = kind == Kind::Pod && is_behind_service(object, &labels, manifests);
+        let has_service = kind == Kind::Pod && referrers.has_service(&object.namespace, &labels);
         Some(Self { object, kind, key: String::new(), phase, spec, metadata, pod, labels, autoscaler, has_service })
     }
 

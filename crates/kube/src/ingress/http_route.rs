@@ -99,10 +99,12 @@ impl<'a> Routes<'a> {
 
     /// Returns whether an HTTPRoute redirects requests for `host` to HTTPS.
     fn is_redirected(&self, host: &str) -> bool {
-        self.manifests.of_kind("HTTPRoute").any(|object| {
-            object.get("spec.rules").items().iter().any(redirects_to_https)
-                && self.listeners(object).keys().any(|other| *other == STACK_HOST || covers(other, host))
-        })
+        let redirected = self.redirected.get_or_init(|| {
+            let redirects = |object: &&Object| object.get("spec.rules").items().iter().any(redirects_to_https);
+            let routes = self.manifests.of_kind("HTTPRoute").filter(redirects);
+            routes.flat_map(|object| self.listeners(object).into_keys()).collect()
+        });
+        redirected.iter().any(|other| *other == STACK_HOST || covers(other, host))
     }
 
     /// Returns the hosts on which the parents of an HTTPRoute serve it.

@@ -16,6 +16,7 @@ type ClaimName = (String, String);
 type Rule = fn(&ClaimName, &Field, &Object) -> bool;
 
 /// The result of binding all claims.
+#[derive(Default)]
 pub struct Bindings<'a> {
     claims: BTreeMap<ClaimName, Field<'a>>,
     bound: BTreeMap<ClaimName, &'a Object>,

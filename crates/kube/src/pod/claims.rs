@@ -4,7 +4,6 @@ use model::{SHARED_VOLUME_LABEL, SINGLE_COPY_LABEL};
 use serde_json::{Value, json};
 
 use super::Pod;
-use super::binding::Bindings;
 use super::mounts::named_volume;
 use crate::manifests::{INVALID_NAME, is_name};
 use crate::object::Field;
@@ -44,7 +43,7 @@ impl Pod<'_> {
         spec.iter().for_each(check_spec);
 
         let namespace = &reference.object.namespace;
-        let bindings = Bindings::new(self.manifests);
+        let bindings = &self.shared.bindings;
         let definition = match (bindings.volume(namespace, name), bindings.volume_name(namespace, name)) {
             (Some(volume), _) => {
                 self.persistent_volume(volume).unwrap_or_else(|| external(&volume.get("spec"), &volume.name))

@@ -37,6 +37,8 @@ impl<'a> Pod<'a> {
         }
 
         set(&mut service, "deploy.resources", resources(&container.get("resources")));
+        // If they do not fit, the conversion fails before the next container.
+        self.manifests.fits(container.object, environment.inserted());
         service
     }
 }

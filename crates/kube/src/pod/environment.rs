@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::text::Text;
-use super::{Pod, downward, service_links};
+use super::{Pod, downward};
 use crate::data::Source;
 use crate::document::{Content, Document, File, Section, set};
+use crate::manifests::REFERENCE_BYTES;
 use crate::object::Field;
 
 /// How many bytes references may insert into a container. Each variable could double the previous one.
@@ -32,8 +33,11 @@ pub struct Environment {
 impl<'a> Pod<'a> {
     pub(super) fn environment(&self, container: &Field<'a>) -> Environment {
         let mut environment = Environment::default();
-        for (name, value) in service_links::variables(self.workload, self.manifests) {
-            environment.variables.insert(name, Variable::Plain(Text::literal(value)));
+        for (name, value) in self.shared.links.variables(self.workload) {
+            if !self.manifests.fits(container.object, REFERENCE_BYTES + name.len() + value.len()) {
+                break;
+            }
+            environment.variables.insert(name.clone(), Variable::Plain(Text::literal(value.clone())));
         }
         if self.workload.is_job() && self.workload.is_indexed() {
             let index = Variable::Plain(Text::template("{{.Task.Index}}"));
@@ -43,7 +47,10 @@ impl<'a> Pod<'a> {
         for entry in container.get("envFrom").items() {
             let prefix = entry.get("prefix").text().unwrap_or_default();
             for (key, file) in self.source(&entry, "Ref").iter().flat_map(|(source, _)| source.files()) {
-                environment.define(&entry, &format!("{prefix}{key}"), from_file(&entry, file));
+                if !self.manifests.fits(entry.object, prefix.len()) {
+                    break;
+                }
+                environment.define(&entry, &format!("{prefix}{key}"), self.variable(&entry, file));
             }
         }
 
@@ -55,7 +62,7 @@ impl<'a> Pod<'a> {
             } else if value.text().is_some() {
                 value.fail("cannot be combined with valueFrom")
             } else if let Some((source, reference)) = self.source(&from, "KeyRef") {
-                source.file(reference.get("key").required()).and_then(|file| from_file(&reference, file))
+                source.file(reference.get("key").required()).and_then(|file| self.variable(&reference, file))
             } else {
                 downward::value(&from, self.workload, container).map(Variable::Plain)
             };
@@ -71,24 +78,33 @@ impl<'a> Pod<'a> {
             reference.exists().then(|| (Source::new(self.manifests, section, &reference), reference))
         })
     }
-}
 
-fn from_file(reference: &Field, file: File) -> Option<Variable> {
-    if file.section == Section::Secrets {
-        return Some(Variable::Secret(file));
-    }
-    let Content::Bytes(bytes) = file.content else {
-        return reference.fail("the ConfigMap is not in the input: add it with -f");
-    };
+    /// Returns the variable that has the content of `file`.
+    fn variable(&self, reference: &Field, file: File) -> Option<Variable> {
+        if file.section == Section::Secrets {
+            return Some(Variable::Secret(file));
+        }
+        let Content::Bytes(bytes) = file.content else {
+            return reference.fail("the ConfigMap is not in the input: add it with -f");
+        };
+        if !self.manifests.fits(reference.object, bytes.len()) {
+            return None;
+        }
 
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    if text.is_none() {
-        reference.warn(format!("{} is binary, so it sets no variable", file.name));
+        let text = str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
+        if text.is_none() {
+            reference.warn(format!("{} is binary, so it sets no variable", file.name));
+        }
+        text.map(|text| Variable::Plain(Text::literal(text)))
     }
-    text.map(|text| Variable::Plain(Text::literal(text)))
 }
 
 impl Environment {
+    /// Returns the number of bytes that references to variables have inserted.
+    pub fn inserted(&self) -> usize {
+        self.inserted.get()
+    }
+
     fn define(&mut self, entry: &Field, name: &str, variable: Option<Variable>) {
         let Some(variable) = variable else { return };
         if name.contains(['=', '\0']) {

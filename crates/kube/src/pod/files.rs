@@ -49,7 +49,7 @@ impl<'a> Pod<'a> {
 
         let text = downward::value(item, self.workload, container)?;
         let content = match text.as_literal() {
-            Some(text) => Content::Bytes(text.into()),
+            Some(text) => Content::Bytes(text.as_bytes().into()),
             None => Content::Template(text.to_template(false)),
         };
         let path = item.get("path").required().replace(|c: char| !c.is_ascii_alphanumeric(), "-");

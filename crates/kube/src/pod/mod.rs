@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
+use self::binding::Bindings;
+use self::service_links::ServiceLinks;
 use crate::document::{COMPLETED, Document, STARTED, depend, free_name, push, set};
 use crate::manifests::{INVALID_NAME, Manifests, is_name};
 use crate::object::Field;
@@ -24,10 +26,30 @@ use crate::workload::{Kind, Phase, Workload, protocol};
 /// The kernel's limit for a domain name, in bytes.
 const DOMAIN_NAME_MAX: usize = 64;
 
+/// What all pods need to know about other objects.
+pub struct Shared<'a> {
+    bindings: Bindings<'a>,
+    links: ServiceLinks<'a>,
+}
+
+impl<'a> Shared<'a> {
+    pub fn new(manifests: &'a Manifests, workloads: &[Workload]) -> Self {
+        let has_claims = |workload: &Workload| {
+            let volumes = workload.pod.get("volumes").items();
+            workload.spec.get("volumeClaimTemplates").exists()
+                || volumes.iter().filter_map(Field::peek).any(|volume| volume.get("persistentVolumeClaim").is_some())
+        };
+
+        let bindings = if workloads.iter().any(has_claims) { Bindings::new(manifests) } else { Bindings::default() };
+        Self { bindings, links: ServiceLinks::new(manifests) }
+    }
+}
+
 /// What the conversion of a container reads and writes.
 struct Pod<'a> {
     workload: &'a Workload<'a>,
     manifests: &'a Manifests,
+    shared: &'a Shared<'a>,
     document: &'a mut Document,
 }
 
@@ -40,12 +62,12 @@ enum Role {
 }
 
 /// Adds a service for each container of the workload.
-pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Document) {
+pub fn convert(workload: &Workload, manifests: &Manifests, shared: &Shared, document: &mut Document) {
     check_names(&workload.containers());
     check_names(&workload.pod.get("volumes").items());
     check_names_of_templates(workload);
 
-    let mut pod = Pod { workload, manifests, document };
+    let mut pod = Pod { workload, manifests, shared, document };
     let mut previous: Option<(String, Role)> = None;
     let mut pid_mode = workload.pod.get("hostPID").is_true().then(|| "host".to_owned());
     if workload.pod.get("shareProcessNamespace").is_true() && pid_mode.is_none() {
@@ -57,6 +79,10 @@ pub fn convert(workload: &Workload, manifests: &Manifests, document: &mut Docume
     let containers = start_order(workload);
     let has_sidecars = containers.iter().any(|(_, role)| matches!(role, Role::Sidecar | Role::CompletingSidecar));
     for (container, role) in containers {
+        if manifests.check_size().is_err() {
+            return;
+        }
+
         let mut service = pod.container(&container);
         let mut key = workload.key.clone();
         if role == Role::Main {

@@ -88,7 +88,11 @@ impl<'a> Pod<'a> {
             let mut entry = json!({ "source": self.document.declare(file), "target": target });
             set(&mut entry, "mode", format!("{mode:04o}"));
             set(&mut entry, "gid", group.map(|group| group.to_string()));
-            push(service, section, entry);
+            // Each target is new, so there is no need to search the list as `push` does.
+            match &mut service[section] {
+                Value::Array(entries) => entries.push(entry),
+                absent => *absent = json!([entry]),
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use model::CREATE_DEVICE_LABEL;
 use serde_json::{Value, json};
 
 use super::Pod;
-use super::binding::{Bindings, template_claims};
+use super::binding::template_claims;
 use super::files::clean;
 use super::mounts::nfs;
 use crate::document::escape_braces;
@@ -36,7 +36,7 @@ impl Pod<'_> {
 
     /// Returns one definition for the volumes of all replicas, if claims of the template bind to PersistentVolumes.
     pub(super) fn persistent_template(&mut self, template: &Field, name: &str) -> Option<Value> {
-        let bindings = Bindings::new(self.manifests);
+        let bindings = &self.shared.bindings;
         let namespace = &template.object.namespace;
         let claims = template_claims(template.object, name);
         let volumes = Vec::from_iter(claims.iter().filter_map(|claim| bindings.volume(namespace, claim)));

@@ -9,18 +9,46 @@ use crate::manifests::Manifests;
 use crate::object::Object;
 use crate::workload::Workload;
 
-/// Returns the mentioned variables of the Services in the workload's namespace.
-pub fn variables(workload: &Workload, manifests: &Manifests) -> BTreeMap<String, String> {
-    let is_near = |object: &&Object| object.namespace == workload.object.namespace;
-    let maps = manifests.of_kind("ConfigMap").filter(is_near).filter_map(|map| map.root().peek());
-    let mut mentioned = BTreeSet::new();
-    maps.chain(workload.pod.peek()).for_each(|node| find_mentions(node, &mut mentioned));
-    if mentioned.is_empty() || workload.pod.get("enableServiceLinks").boolean() == Some(false) {
-        return BTreeMap::new();
+type Variables = BTreeMap<String, String>;
+
+/// The variables of the Services, by namespace.
+pub struct ServiceLinks<'a>(BTreeMap<&'a str, Namespace<'a>>);
+
+#[derive(Default)]
+struct Namespace<'a> {
+    variables: Variables,
+    /// The names in `variables` that a ConfigMap mentions.
+    mentioned: BTreeSet<&'a str>,
+}
+
+impl<'a> ServiceLinks<'a> {
+    pub fn new(manifests: &'a Manifests) -> Self {
+        let mut namespaces = BTreeMap::<&str, Namespace>::new();
+        for service in manifests.of_kind("Service") {
+            namespaces.entry(&service.namespace).or_default().variables.extend(of_service(service));
+            service.reset_usage();
+        }
+
+        for map in manifests.of_kind("ConfigMap") {
+            let Some(namespace) = namespaces.get_mut(map.namespace.as_str()) else { continue };
+            let mut mentioned = BTreeSet::new();
+            map.root().peek().inspect(|node| find_mentions(node, &mut mentioned));
+            namespace.mentioned.extend(mentioned.into_iter().filter(|name| namespace.variables.contains_key(*name)));
+        }
+        Self(namespaces)
     }
 
-    let all = manifests.of_kind("Service").filter(is_near).flat_map(of_service);
-    all.filter(|(name, _)| mentioned.contains(name.as_str())).collect()
+    /// Returns the mentioned variables of the Services in the workload's namespace.
+    pub fn variables(&self, workload: &Workload) -> Vec<(&String, &String)> {
+        let Some(namespace) = self.0.get(workload.object.namespace.as_str()) else { return Vec::new() };
+        let mut mentioned = namespace.mentioned.clone();
+        workload.pod.peek().inspect(|node| find_mentions(node, &mut mentioned));
+        if mentioned.is_empty() || workload.pod.get("enableServiceLinks").boolean() == Some(false) {
+            return Vec::new();
+        }
+
+        mentioned.into_iter().filter_map(|name| namespace.variables.get_key_value(name)).collect()
+    }
 }
 
 fn find_mentions<'a>(node: &'a Node, found: &mut BTreeSet<&'a str>) {

@@ -78,3 +78,19 @@ fn only_a_pod_with_a_token_and_a_role_needs_the_api_server() {
 fn an_unused_secret_must_be_valid() {
     assert_rejected(&(web("", "") + &object("v1", "Secret", "db", "data: {a: 'hunter2!'}")), "base64");
 }
+
+#[test]
+fn small_manifests_cannot_expand_without_limit() {
+    let many =
+        |count: usize, each: &dyn Fn(String) -> String| String::from_iter((0..count).map(|at| each(format!("n{at}"))));
+    let map = object("v1", "ConfigMap", "big", &format!("data: {{KEY: {}}}", "x".repeat(900_000)));
+    let users = |pod: &str, container: &str| many(200, &|name| workload("Deployment", &name, ["", pod, container]));
+
+    let copied = users("", "envFrom: [{configMapRef: {name: big}}]");
+    let message = attempt(&(map.clone() + &copied), &Options::default()).unwrap_err().to_string();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    assert!(message.contains("expand to more than 128 MiB"), "{message}");
+
+    let mounted = users("volumes: [{name: v, configMap: {name: big}}]", "volumeMounts: [{name: v, mountPath: /v}]");
+    assert_eq!(converted(&(map + &mounted)).document["configs"].as_object().unwrap().len(), 1);
+}
