@@ -64,14 +64,37 @@ impl ServiceGraph {
 
     /// Returns the services that a service depends on, directly or transitively.
     pub(crate) fn needs(&self, key: &str) -> BTreeSet<&str> {
-        let mut found = BTreeSet::new();
-        let mut pending = Vec::from_iter(self.dependencies(key));
-        while let Some((other, _)) = pending.pop() {
-            if found.insert(other.as_str()) {
-                pending.extend(self.dependencies(other));
+        self.needed_by([key])
+    }
+
+    /// Returns the services that any of `keys` depends on, directly or transitively.
+    fn needed_by<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> BTreeSet<&str> {
+        let direct = |key: &str| Vec::from_iter(self.dependencies(key).map(|(other, _)| other.as_str()));
+        reachable(keys.into_iter().flat_map(direct).collect(), direct)
+    }
+
+    /// Returns the services that depend on any of `keys`, directly or transitively.
+    pub(crate) fn needing<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> BTreeSet<&str> {
+        let dependents = self.dependents();
+        let direct = |key: &str| dependents.get(key).cloned().unwrap_or_default();
+        reachable(keys.into_iter().flat_map(direct).collect(), direct)
+    }
+
+    /// Returns the services that depend directly on each service.
+    fn dependents(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (key, node) in &self.0 {
+            for other in node.depends_on.keys() {
+                dependents.entry(other).or_default().push(key);
             }
         }
-        found
+        dependents
+    }
+
+    /// Returns whether `other` has every direct dependency of this graph.
+    pub(crate) fn is_covered_by(&self, other: &Self) -> bool {
+        let has = |key: &str, on: &String| other.0.get(key).is_some_and(|node| node.depends_on.contains_key(on));
+        self.0.iter().all(|(key, node)| node.depends_on.keys().all(|on| has(key, on)))
     }
 
     /// Adds a service, or replaces its dependencies.
@@ -107,7 +130,10 @@ impl ServiceGraph {
     }
 
     /// Returns the direct dependencies of a service.
-    pub(crate) fn dependencies(&self, key: &str) -> impl Iterator<Item = (&String, &Dependency)> {
+    pub(crate) fn dependencies<'a>(
+        &'a self,
+        key: &str,
+    ) -> impl Iterator<Item = (&'a String, &'a Dependency)> + use<'a> {
         self.0.get(key).into_iter().flat_map(|node| &node.depends_on)
     }
 
@@ -121,17 +147,17 @@ impl ServiceGraph {
 
     /// Keeps only the named services.
     pub fn only(self, named: &[String]) -> Self {
-        self.keep_related(named, |_, _, _| false)
+        self.keep_related(named, |_, _| BTreeSet::new())
     }
 
     /// Keeps the named services and the services that they depend on, directly or transitively.
     pub fn with_dependencies(self, named: &[String]) -> Self {
-        self.keep_related(named, |graph, kept, other| graph.dependencies(kept).any(|(key, _)| key == other))
+        self.keep_related(named, |graph, keys| graph.needed_by(keys.iter().map(String::as_str)))
     }
 
     /// Keeps the named services and the services that depend on them, directly or transitively.
     pub fn with_dependents(self, named: &[String]) -> Self {
-        self.keep_related(named, |graph, kept, other| graph.dependencies(other).any(|(key, _)| key == kept))
+        self.keep_related(named, |graph, keys| graph.needing(keys.iter().map(String::as_str)))
     }
 
     /// Keeps only the edges with `restart: true`.
@@ -140,13 +166,11 @@ impl ServiceGraph {
         self
     }
 
-    fn keep_related(mut self, named: &[String], is_related: impl Fn(&Self, &str, &str) -> bool) -> Self {
-        let mut pending = self.keys(named);
-        let mut kept: BTreeSet<String> = pending.iter().cloned().collect();
-        while let Some(key) = pending.pop() {
-            let related = self.0.keys().filter(|other| is_related(&self, &key, other));
-            pending.extend(related.filter(|other| kept.insert((*other).clone())).cloned());
-        }
+    fn keep_related(mut self, named: &[String], related: for<'a> fn(&'a Self, &[String]) -> BTreeSet<&'a str>) -> Self {
+        let keys = self.keys(named);
+        let mut kept = BTreeSet::from_iter(related(&self, &keys).into_iter().map(str::to_owned));
+        kept.extend(keys);
+
         self.0.retain(|key, _| kept.contains(key));
         self.without_dangling_edges()
     }
@@ -154,19 +178,41 @@ impl ServiceGraph {
     /// Groups the keys into levels, each of which depends only on earlier levels. Services blocked by a dependency
     /// cycle form the last level.
     pub(crate) fn levels(&self) -> Vec<Vec<String>> {
-        let mut left: BTreeSet<&String> = self.0.keys().collect();
+        let dependents = self.dependents();
+        let count = |node: &Node| node.depends_on.keys().filter(|other| self.contains(other)).count();
+        let mut waiting = BTreeMap::from_iter(self.0.iter().map(|(key, node)| (key.as_str(), count(node))));
+        let mut level = Vec::from_iter(waiting.extract_if(.., |_, count| *count == 0).map(|(key, _)| key));
+
         let mut levels = Vec::new();
-        while !left.is_empty() {
-            let is_ready = |key: &&String| !self.dependencies(key).any(|(other, _)| left.contains(other));
-            let mut level: Vec<String> = left.iter().copied().filter(is_ready).cloned().collect();
-            if level.is_empty() {
-                level = left.iter().copied().cloned().collect();
+        while !level.is_empty() {
+            let mut next = Vec::new();
+            for dependent in level.iter().filter_map(|key| dependents.get(key)).flatten() {
+                let Some(count) = waiting.get_mut(dependent) else { continue };
+                *count -= 1;
+                if *count == 0 {
+                    waiting.remove(dependent);
+                    next.push(*dependent);
+                }
             }
-            left.retain(|key| !level.contains(key));
-            levels.push(level);
+
+            next.sort_unstable();
+            levels.push(std::mem::replace(&mut level, next));
         }
-        levels
+
+        levels.extend((!waiting.is_empty()).then(|| waiting.into_keys().collect()));
+        levels.into_iter().map(|level| level.into_iter().map(str::to_owned).collect()).collect()
     }
+}
+
+/// Returns the `pending` keys, and all that can be reached from them through `next`.
+fn reachable<'a>(mut pending: Vec<&'a str>, next: impl Fn(&str) -> Vec<&'a str>) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    while let Some(key) = pending.pop() {
+        if found.insert(key) {
+            pending.extend(next(key));
+        }
+    }
+    found
 }
 
 #[cfg(test)]
@@ -187,6 +233,12 @@ mod tests {
         let file = graph(&[("a", "b"), ("b", ""), ("c", "a")]);
         let deployed = graph(&[("a", "b"), ("b", "c orphan"), ("c", ""), ("orphan", "")]);
         assert_eq!(file.merged_with(deployed).levels(), [["orphan"], ["b"], ["a"], ["c"]]);
+    }
+
+    #[test]
+    fn services_behind_a_cycle_form_the_last_level() {
+        let graph = graph(&[("a", "b z"), ("b", "a"), ("c", "b"), ("x", "y z absent"), ("y", "z"), ("z", "")]);
+        assert_eq!(graph.levels(), [vec!["z"], vec!["y"], vec!["x"], vec!["a", "b", "c"]]);
     }
 
     #[test]

@@ -425,10 +425,10 @@ pub(crate) fn dependents_among(
 ) -> Vec<Task> {
     let key_of = |task: &Task| service_key(view, task);
     let running = || tasks.iter().filter(|task| is_active(task) && task.run.is_none());
-    let keys = BTreeSet::from_iter(running().filter_map(key_of));
+    let dependents = graph.needing(running().filter_map(key_of));
 
     let is_dependent =
-        |task: &&Task| key_of(task).is_some_and(|key| is_selected(key, task) && !graph.needs(key).is_disjoint(&keys));
+        |task: &&Task| key_of(task).is_some_and(|key| is_selected(key, task) && dependents.contains(key));
     running().filter(is_dependent).cloned().collect()
 }
 

@@ -99,8 +99,9 @@ impl Startup {
     /// Returns the reason why a service cannot start.
     pub fn advance(&mut self, view: &ProjectState, progress: &mut Progress) -> Result<Requests, String> {
         let mut requests = Requests::default();
-        for key in self.order.clone() {
-            let service = view.service(&key).filter(|_| self.observer.as_ref() != Some(&key));
+        let services = BTreeMap::from_iter(view.services.iter().rev().map(|service| (service.spec.key(), service)));
+        for key in Vec::from_iter(self.order.iter().filter(|key| !self.has_started(key)).cloned()) {
+            let service = services.get(key.as_str()).copied().filter(|_| self.observer.as_ref() != Some(&key));
             if !self.stages.contains_key(&key) {
                 let tasks = service.map(|service| view.replicas(service)).unwrap_or_default();
                 let is_scaled_to_zero = service.is_some() && tasks.is_empty();

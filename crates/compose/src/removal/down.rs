@@ -125,7 +125,7 @@ pub async fn remove_services(
     let has_new_dependency =
         |key: &String| (&graph.needs(key) - &deployed.needs(key)).iter().any(|it| deployed.contains(it));
     let stops_first = lifecycle.timeout.is_some()
-        || request.services.iter().any(has_new_dependency)
+        || !graph.is_covered_by(&deployed) && request.services.iter().any(has_new_dependency)
         || view.tasks_of_keys(keys).any(has_stop_hook);
     let stopped = if stops_first { lifecycle.stop(&graph, keys, progress).await } else { Ok(()) };
     let requested = match stopped {
