@@ -8,6 +8,9 @@ use oci::manifest::{Platform, RunConfig};
 use super::suggest::hint;
 use super::{Dockerfile, Expander, Instruction, Kind, Mount, ParseError, Scope, Stage, platform_args};
 
+/// The maximum number of stages in one build.
+const STAGES_MAX: usize = 1000;
+
 /// The caller's options for a build.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -91,7 +94,8 @@ impl Graph {
     /// Plans the stages that the target needs.
     ///
     /// # Errors
-    /// Fails if the target does not exist, a base name is empty, or stages have a circular dependency.
+    /// Fails if the target does not exist, a base name is empty, stages have a circular dependency, or too many
+    /// stages are needed.
     pub fn plan(file: &Dockerfile, options: &Options) -> Result<Graph, ParseError> {
         let target = target(file, options)?;
         let global = global_scope(file, options)?;
@@ -105,7 +109,31 @@ impl Graph {
     /// # Errors
     /// See [`Graph::plan`].
     pub fn add_stage(&mut self, file: &Dockerfile, options: &Options, stage: usize) -> Result<(), ParseError> {
-        self.visit(file, options, stage, &mut Vec::new())
+        // A depth-first search. `path` has the open stages, each with its dependencies that are still to visit.
+        let mut path: Vec<(usize, PlannedStage, Vec<usize>)> = Vec::new();
+        let mut next = Some(stage);
+        loop {
+            if let Some(at) = next.filter(|at| self.stages[*at].is_none()) {
+                if path.iter().any(|(open, _, _)| *open == at) {
+                    return Err(circular(file, at));
+                }
+                if self.order.len() + path.len() == STAGES_MAX {
+                    let message = format!("the build needs more than {STAGES_MAX} stages");
+                    return Err(ParseError::at(file.stages[at].span, message));
+                }
+
+                let planned = self.plan_stage(file, options, at)?;
+                let pending = planned.dependencies.iter().rev().copied().collect();
+                path.push((at, planned, pending));
+            }
+
+            let Some((_, _, pending)) = path.last_mut() else { return Ok(()) };
+            next = pending.pop();
+            if let Some((at, planned, _)) = path.pop_if(|_| next.is_none()) {
+                self.stages[at] = Some(planned);
+                self.order.push(at);
+            }
+        }
     }
 
     /// Adds the dependencies of the ONBUILD triggers that a planned stage inherits from its base.
@@ -120,8 +148,9 @@ impl Graph {
         triggers: &[Instruction],
     ) -> Result<(), ParseError> {
         let Some(mut planned) = self.stages[stage].clone() else { return Ok(()) };
+        let earlier = planned.dependencies.clone();
         planned.add_sources(file, options, triggers)?;
-        for dependency in &planned.dependencies {
+        for dependency in planned.dependencies.difference(&earlier) {
             self.add_stage(file, options, *dependency)?;
             if self.depends_on(*dependency, stage) {
                 return Err(circular(file, stage));
@@ -144,32 +173,6 @@ impl Graph {
             }
         }
         false
-    }
-
-    fn visit(
-        &mut self,
-        file: &Dockerfile,
-        options: &Options,
-        at: usize,
-        open: &mut Vec<usize>,
-    ) -> Result<(), ParseError> {
-        if self.stages[at].is_some() {
-            return Ok(());
-        }
-        if open.contains(&at) {
-            return Err(circular(file, at));
-        }
-
-        open.push(at);
-        let planned = self.plan_stage(file, options, at)?;
-        for dependency in &planned.dependencies {
-            self.visit(file, options, *dependency, open)?;
-        }
-
-        open.pop();
-        self.stages[at] = Some(planned);
-        self.order.push(at);
-        Ok(())
     }
 
     fn plan_stage(&self, file: &Dockerfile, options: &Options, at: usize) -> Result<PlannedStage, ParseError> {

@@ -39,6 +39,23 @@ fn plans_only_stages_the_target_needs() {
 }
 
 #[test]
+fn chains_of_stages_are_limited() {
+    for link in ["FROM sN", "FROM scratch\nCOPY --from=sN / /", "FROM scratch\nRUN --mount=from=sN,target=/a b"] {
+        let chain = |stages: usize| {
+            let stage = |number: usize| {
+                let (from, rest) = link.split_once('\n').unwrap_or((link, ""));
+                format!("{from} AS s{number}\n{rest}\n").replace("sN", &format!("s{}", number - 1))
+            };
+            let text = format!("FROM scratch AS s0\n{}", String::from_iter((1..stages).map(stage)));
+            plan(&text, &options(None, &[], &[]))
+        };
+
+        assert_eq!(chain(1000).unwrap().order, Vec::from_iter(0..1000));
+        assert!(chain(1001).unwrap_err().ends_with("the build needs more than 1000 stages"), "{link}");
+    }
+}
+
+#[test]
 fn named_contexts_override_stages_and_images() {
     let graph = plan(FILE, &options(None, &[], &["base", "busybox:1"])).unwrap();
     assert!(graph.stages[0].is_none());
