@@ -99,7 +99,7 @@ pub struct CacheEntry {
     pub record: CacheRecord,
     /// Time of last use, in seconds since the Unix epoch.
     pub last_used: i64,
-    /// Size in bytes of the layer, or of the files in the cache mount.
+    /// Size in bytes of the layer's archive and unpacked files, or of the files in the cache mount.
     pub size: u64,
 }
 
@@ -131,11 +131,11 @@ impl Store {
         Ok(true)
     }
 
-    /// Like [`Store::cache_mount`], for the files that clients have sent for the build context `key` of `image`.
-    pub fn context_cache(&self, key: &CacheKey, image: &str, now: i64) -> Result<(PathBuf, Lease)> {
+    /// Like [`Store::cache_mount`], for the files that clients have sent for the build context `key` of `name`.
+    pub fn context_cache(&self, key: &CacheKey, name: &str, now: i64) -> Result<(PathBuf, Lease)> {
         // The ID of a cache mount is UTF-8, so no Dockerfile can mount this directory.
         let id = [&[0xff_u8][..], key.hex().as_bytes()].concat();
-        self.cache_directory(Digest::sha256(&id), format!("build context of {image}"), now)
+        self.cache_directory(Digest::sha256(&id), format!("build context of {name}"), now)
     }
 
     fn cache_directory(&self, key: CacheKey, description: String, now: i64) -> Result<(PathBuf, Lease)> {
@@ -249,7 +249,7 @@ impl Store {
                 let used =
                     fs::metadata(&path).and_then(|metadata| metadata.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
                 let used = used.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
-                let size = record.layer.as_ref().map_or(0, |layer| layer.size);
+                let size = self.stored_size(&record);
                 entries.push(CacheEntry { key, record, last_used: i64::try_from(used).unwrap_or(i64::MAX), size });
             }
         }
@@ -258,17 +258,17 @@ impl Store {
         Ok(entries)
     }
 
+    /// Returns the bytes of a record's layer. It is kept as an archive for pushes, and unpacked once it is used.
+    fn stored_size(&self, record: &CacheRecord) -> u64 {
+        let Some(layer) = &record.layer else { return 0 };
+        let is_unpacked = record.chain.is_some_and(|chain| self.snapshots.dir(&chain).exists());
+        layer.descriptor.size.saturating_add(if is_unpacked { layer.size } else { 0 })
+    }
+
     /// Returns the keys of the most recently used records whose total size is at most `bytes`. A record that exceeds
     /// the remaining budget is skipped.
     pub fn recent_cache(&self, bytes: u64) -> Result<BTreeSet<CacheKey>> {
-        let mut sum = 0u64;
-        let fits = |entry: &CacheEntry| {
-            let total = sum.saturating_add(entry.size);
-            let fits = total <= bytes;
-            sum = if fits { total } else { sum };
-            fits
-        };
-        Ok(self.cache_entries()?.into_iter().filter(fits).map(|entry| entry.key).collect())
+        Ok(fitting(&self.cache_entries()?, bytes))
     }
 
     fn disk(&self) -> Result<rustix::fs::StatVfs> {
@@ -288,9 +288,11 @@ impl Store {
         let size = disk.f_blocks.saturating_mul(disk.f_frsize);
         // A filesystem may report no size.
         let limit = if size == 0 { CACHE_BYTES } else { CACHE_BYTES.clamp(size / 10, size / 5) };
-        let kept = self.recent_cache(limit)?;
-        if kept.len() < self.cache_records()?.len() {
-            self.prune_cache(|entry| !kept.contains(&entry.key))?;
+        let entries = self.cache_entries()?;
+        let kept = fitting(&entries, limit);
+        if kept.len() < entries.len() {
+            let evicted = BTreeSet::from_iter(entries.iter().map(|entry| entry.key).filter(|key| !kept.contains(key)));
+            self.prune_cache(|entry| evicted.contains(&entry.key))?;
         }
         Ok(())
     }
@@ -323,6 +325,12 @@ impl Store {
         let digests: BTreeSet<Digest> = self.cache_records()?.iter().flat_map(|entry| entry.record.digests()).collect();
         Ok(GcRefs { blobs: digests.clone(), snapshots: digests })
     }
+}
+
+/// Returns the keys of the first `entries` that fit into `bytes`, skipping those that do not.
+fn fitting(entries: &[CacheEntry], mut bytes: u64) -> BTreeSet<CacheKey> {
+    let fits = |entry: &&CacheEntry| bytes.checked_sub(entry.size).inspect(|left| bytes = *left).is_some();
+    entries.iter().filter(fits).map(|entry| entry.key).collect()
 }
 
 /// Treats a `NotFound` error as success.
@@ -358,6 +366,19 @@ mod tests {
         drop(used);
         assert_eq!((store.prune_cache(|_| true).unwrap().len(), first.exists()), (1, false));
         assert_eq!(fs::read_dir(dir.path().join("image/staging")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn unpacked_layer_counts_in_addition_to_its_archive() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let (layer, _lease) = store.add_layer(&[0; 1024][..]).unwrap();
+        let chain = layer.diff_id;
+        store.cache_put(&chain, &CacheRecord::new("RUN".to_owned(), Some(layer), Some(chain), 7)).unwrap();
+        assert_eq!(store.cache_entries().unwrap()[0].size, 1024);
+
+        fs::create_dir_all(store.snapshots.dir(&chain)).unwrap();
+        assert_eq!(store.cache_entries().unwrap()[0].size, 2048);
     }
 
     #[test]
