@@ -35,6 +35,31 @@ const MULTI_STAGE_DOCKERFILE: &str = "ARG V=1\nFROM busybox AS builder\nARG V\nW
     COPY <<EOT /etc/conf\nvalue $A\nEOT\nRUN <<EOT\nset -e\ncat /etc/conf\nEOT\nUSER user\nENTRYPOINT [\"cat\"]\nCMD [\"/data/out\", \"/etc/conf\"]\n";
 
 #[test]
+fn cached_context_is_never_stale_and_can_be_pruned() {
+    let node = node_with_context(&[("Dockerfile", "FROM busybox\nCOPY kept edited /\n"), ("kept", "kept ")]);
+    let edited = node.file("ctx/edited", "old");
+    let mtime = std::fs::metadata(&edited).unwrap().modified().unwrap();
+    let built_files = || {
+        // A file that has changed just now is read anyway.
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        build(&node, &["-t", "app", "ctx"]);
+        node.ok(&["run", "--rm", "app", "cat", "/kept", "/edited"])
+    };
+    assert_eq!(built_files(), "kept old");
+
+    // The file keeps its inode, size and modification time.
+    std::fs::write(&edited, "new").unwrap();
+    std::fs::File::open(&edited).unwrap().set_modified(mtime).unwrap();
+    assert_eq!(built_files(), "kept new");
+
+    let cached_contexts = || node.ok(&["buildx", "du", "--verbose"]).matches("build context of").count();
+    assert_eq!(cached_contexts(), 1);
+    node.ok(&["builder", "prune", "-f"]);
+    assert_eq!(cached_contexts(), 0);
+    assert_eq!(built_files(), "kept new");
+}
+
+#[test]
 fn multi_stage_build_is_cached_and_runs() {
     let node = node_with_context(&[
         ("Dockerfile", MULTI_STAGE_DOCKERFILE),
@@ -245,6 +270,11 @@ fn build_errors_report_dockerfile_line() {
     // The error is longer than an HTTP/2 header may be.
     let long_lines = format!("true {}; \\\n", "x".repeat(2000)).repeat(15);
     fails(&format!("FROM busybox\nRUN {long_lines}exit 42\n"), &["bytes omitted", "exit code: 42"]);
+
+    let chain = |stages: usize| String::from_iter((1..stages).map(|at| format!("FROM s{} AS s{at}\n", at - 1)));
+    fails(&format!("FROM busybox AS s0\n{}", chain(5000)), &["needs more than 1000 stages"]);
+    let large = format!("ENV A={}", "a".repeat(600_000));
+    fails(&format!("FROM busybox AS s0\n{large}\n{}", chain(500)), &["all stages exceed 256 MiB"]);
 
     fails("FROM busybox\nCOPY missing /\n", &["Dockerfile:2", "\"/missing\": not found"]);
     fails("FROM busybox\nCOPY ../../etc/passwd /\n", &["\"/../../etc/passwd\": not found"]);

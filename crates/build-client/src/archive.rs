@@ -53,7 +53,8 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write, mut limits: Conte
 /// Reads `source` to the end and returns its digest.
 pub fn hash(mut source: impl Read) -> io::Result<Digest> {
     let mut hasher = Hasher::new();
-    let mut buffer = vec![0; 128 << 10];
+    // Most files are small, and clearing a larger buffer would cost more than hashing them.
+    let mut buffer = [0; 32 << 10];
     loop {
         match source.read(&mut buffer) {
             Ok(0) => return Ok(hasher.finish()),

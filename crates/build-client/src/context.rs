@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::image::{BuildFile, BuildFileKind, BuildFileXattr};
+use api::image::{BuildFile, BuildFileKind, BuildFileXattr, BuildFiles};
 use image_io::content::Spool;
 use model::dockerignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 
@@ -19,6 +19,7 @@ use super::entry::{ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use super::spool::spool;
+use super::stamp::Stamper;
 
 /// The maximum number of bytes of file content in one message to the daemon.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -59,11 +60,23 @@ pub enum BuildContext {
 pub trait LazyContext: Send {
     /// Returns the context, in which at least the files with the indexes `needed` can be read.
     fn load(&mut self, needed: &[u32]) -> Result<&mut BuildContext>;
+
+    /// Lists all files. If they come from a directory, also identifies that directory.
+    fn listing(&mut self) -> Result<BuildFiles>;
 }
 
 impl LazyContext for BuildContext {
     fn load(&mut self, _needed: &[u32]) -> Result<&mut BuildContext> {
         Ok(self)
+    }
+
+    fn listing(&mut self) -> Result<BuildFiles> {
+        let directory = match self {
+            BuildContext::Directory { root, .. } => root.canonicalize().ok(),
+            BuildContext::Archive { .. } => None,
+        };
+        let context_id = directory.map(|path| path.display().to_string()).unwrap_or_default();
+        Ok(BuildFiles { files: self.list()?, context_id })
     }
 }
 
@@ -81,7 +94,7 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<IgnoreR
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             file => file.map_err(Error::file("open", &path))?,
         };
-        let text = model::text::read(file.take(IGNORE_SIZE_LIMIT)).map_err(Error::file("read", &path))?;
+        let text = model::text::read_within(file, IGNORE_SIZE_LIMIT).map_err(Error::file("read", &path))?;
         return IgnoreRules::parse(&text).map_err(|reason| Error::Input(format!("{}: {reason}", path.display())));
     }
     Ok(IgnoreRules::default())
@@ -174,12 +187,8 @@ impl BuildContext {
                 continue;
             }
 
-            let mut content = Vec::new();
-            self.open(index)?
-                .take(DOCKERFILE_SIZE_LIMIT as u64 + 1)
-                .read_to_end(&mut content)
-                .map_err(Error::file("read", Path::new(path)))?;
-            return Ok(Some(content));
+            let content = model::input::read(self.open(index)?, DOCKERFILE_SIZE_LIMIT as u64);
+            return content.map(Some).map_err(Error::file("read", path));
         }
         Err(Error::Input(format!("cannot read {path} in the build context: too many levels of symlinks")))
     }
@@ -236,6 +245,41 @@ impl BuildContext {
     pub fn digest(&self, index: usize) -> Result<String> {
         let digest = hash(self.open(index)?).map_err(|error| Error::Input(format!("{}: {error}", self.name(index))))?;
         Ok(digest.hex())
+    }
+
+    /// Passes the concatenated contents of files to `send` in chunks, and stops early if `send` returns `false`. Each
+    /// file has exactly the size that was listed.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or has shrunk.
+    pub fn send_contents(&self, indexes: &[u32], mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut filled = 0;
+        for index in indexes.iter().map(|index| *index as usize) {
+            let mut source = self.open(index)?;
+            let mut left = self.size(index);
+            while left > 0 {
+                let count = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES - filled);
+                source.read_exact(&mut buffer[filled..filled + count]).map_err(|error| match error.kind() {
+                    std::io::ErrorKind::UnexpectedEof => {
+                        Error::Input(format!("{} was truncated while it was being read", self.name(index)))
+                    }
+                    _ => Error::Input(format!("{}: {error}", self.name(index))),
+                })?;
+
+                left -= count as u64;
+                filled = (filled + count) % CHUNK_BYTES;
+                if filled == 0 && !send(buffer.clone()) {
+                    return Ok(());
+                }
+            }
+        }
+
+        if filled > 0 {
+            buffer.truncate(filled);
+            send(buffer);
+        }
+        Ok(())
     }
 
     /// Returns the file size that was reported to the daemon, in bytes.
@@ -304,7 +348,8 @@ fn archive_build_file(file: &TarFile) -> BuildFile {
     let uid = entry.uid;
     let gid = entry.gid;
     let mtime = entry.mtime;
-    BuildFile { path, kind: kind.into(), mode, uid, gid, mtime, size, target, xattrs: xattrs_to_send(entry.xattrs) }
+    let xattrs = xattrs_to_send(entry.xattrs);
+    BuildFile { path, kind: kind.into(), mode, uid, gid, mtime, size, target, xattrs, stamp: Vec::new() }
 }
 
 fn walk(
@@ -326,6 +371,7 @@ fn walk(
     }
 
     names.sort();
+    let stamper = Stamper::start();
     for name in names {
         let path = relative.join(&name);
         let bytes = path.as_os_str().as_bytes();
@@ -343,7 +389,7 @@ fn walk(
 
         let kind = metadata.file_type();
         if (!ignored || kind.is_dir())
-            && let Some(file) = build_file(&full_path, bytes, &metadata)?
+            && let Some(file) = build_file(&full_path, bytes, &metadata, stamper)?
         {
             let taken = limits.consume(file.path.len() + file.target.len());
             taken.map_err(|error| Error::Input(format!("{}: {error}", root.display())))?;
@@ -377,7 +423,12 @@ fn walk(
 
 /// Returns the metadata to send to the daemon, with root as the owner. Returns `None` for file types that cannot be
 /// copied.
-fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Result<Option<BuildFile>> {
+fn build_file(
+    full_path: &Path,
+    path: &[u8],
+    metadata: &std::fs::Metadata,
+    stamper: Stamper,
+) -> Result<Option<BuildFile>> {
     let kind = metadata.file_type();
     let (kind, size, target) = if kind.is_dir() {
         (BuildFileKind::Directory, 0, Vec::new())
@@ -390,10 +441,18 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
         return Ok(None);
     };
 
-    let mode = metadata.mode() & 0o7777;
-    let mtime = metadata.mtime();
-    let xattrs = xattrs_to_send(read_xattrs(full_path));
-    Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target, xattrs }))
+    Ok(Some(BuildFile {
+        path: path.to_vec(),
+        kind: kind.into(),
+        mode: metadata.mode() & 0o7777,
+        uid: 0,
+        gid: 0,
+        mtime: metadata.mtime(),
+        size,
+        target,
+        xattrs: xattrs_to_send(read_xattrs(full_path)),
+        stamp: if metadata.is_file() { stamper.stamp_local(metadata) } else { Vec::new() },
+    }))
 }
 
 /// Reads the extended attributes of `path`, sorted by name. Skips those that are unreadable or too large to send.
@@ -435,30 +494,6 @@ pub fn send_all(source: &mut dyn Read, name: &str, mut send: impl FnMut(Vec<u8>)
     }
 }
 
-/// Sends exactly `size` bytes of `source` in chunks, ignoring any extra bytes.
-///
-/// # Errors
-/// Fails if reading fails or `source` has fewer than `size` bytes.
-pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
-    let mut left = size;
-    while left > 0 {
-        let mut chunk = vec![0; usize::try_from(left).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES)];
-        let count = match source.read(&mut chunk) {
-            Ok(0) => return Err(Error::Input(format!("{name} was truncated while it was being read"))),
-            Ok(count) => count,
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(Error::Input(format!("{name}: {error}"))),
-        };
-
-        chunk.truncate(count);
-        left -= count as u64;
-        if !send(chunk) {
-            return Ok(());
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -474,6 +509,30 @@ mod tests {
             (rules.ignores(b"all"), rules.ignores(b"own"))
         };
         assert_eq!((ignored("D"), ignored("Dockerfile")), ((false, true), (true, false)));
+    }
+
+    #[test]
+    fn small_files_share_a_chunk_and_keep_their_listed_size() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("a"), "a").unwrap();
+        std::fs::write(dir.path().join("b"), vec![b'b'; CHUNK_BYTES]).unwrap();
+        std::fs::write(dir.path().join("c"), "c").unwrap();
+        let mut context = BuildContext::from_directory(dir.path(), IgnoreRules::default()).unwrap();
+        context.list().unwrap();
+
+        std::fs::write(dir.path().join("c"), "c has grown").unwrap();
+        let mut chunks = Vec::new();
+        let send = |chunk| {
+            chunks.push(chunk);
+            true
+        };
+        context.send_contents(&[0, 1, 2], send).unwrap();
+        assert_eq!(chunks.len(), 2);
+        assert_eq!(chunks[1], b"bc");
+
+        std::fs::write(dir.path().join("c"), "").unwrap();
+        let error = context.send_contents(&[2], |_| true).unwrap_err();
+        assert_eq!(error.to_string(), "c was truncated while it was being read");
     }
 
     #[test]

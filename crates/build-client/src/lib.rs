@@ -2,6 +2,7 @@
 //!
 //! - `input`: finds the Dockerfile and the main context
 //! - `context`: context files from a directory or an archive
+//! - `stamp`: tells the daemon which files are unchanged
 //! - `remote`: repositories and URLs, which a [`Fetcher`] downloads
 //! - `images`: external build caches and OCI layouts
 //! - `outputs`: the options of outputs and external caches
@@ -25,6 +26,7 @@ mod registries;
 mod remote;
 mod session;
 mod spool;
+mod stamp;
 
 pub use cache_filter::CacheFilter;
 pub use context::{BuildContext, LazyContext, ignore_rules};
@@ -38,6 +40,7 @@ pub use registries::registry_dialer;
 pub use remote::Remote;
 pub use session::{BuildStream, Keyring, Resources, Session};
 pub use spool::spool;
+pub use stamp::Stamper;
 
 /// The release of BuildKit in Docker 27, whose API version Orca has.
 pub const BUILDKIT_VERSION: &str = "v0.17.0+orca";

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::context::{BuildContext, LazyContext, send_all, send_exactly};
+use super::context::{BuildContext, LazyContext, send_all};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use super::images::{ImageSource, read_image};
@@ -141,22 +141,22 @@ impl Responder {
         let content = |bytes| send(Input::Content(bytes));
         match request.what.as_ref().ok_or_else(unknown)? {
             What::Files(_) => {
-                for files in self.context(request, &[])?.list()?.chunks(BATCH_SIZE) {
-                    send(Input::Files(BuildFiles { files: files.to_vec() }));
+                let BuildFiles { files, mut context_id } = self.context(request)?.listing()?;
+                let mut files = files.into_iter();
+                while files.len() > 0 {
+                    let batch = files.by_ref().take(BATCH_SIZE).collect();
+                    send(Input::Files(BuildFiles { files: batch, context_id: std::mem::take(&mut context_id) }));
                 }
             }
             What::Digests(numbers) => {
-                let tree = self.context(request, &numbers.indexes)?;
+                let tree = self.context(request)?.load(&numbers.indexes)?;
                 for numbers in numbers.indexes.chunks(BATCH_SIZE) {
                     let digests = numbers.iter().map(|number| tree.digest(*number as usize)).collect::<Result<_>>()?;
                     send(Input::Digests(BuildDigests { digests }));
                 }
             }
             What::Contents(numbers) => {
-                let tree = self.context(request, &numbers.indexes)?;
-                for number in numbers.indexes.iter().map(|number| *number as usize) {
-                    send_exactly(&mut *tree.open(number)?, tree.size(number), &tree.name(number), content)?;
-                }
+                self.context(request)?.load(&numbers.indexes)?.send_contents(&numbers.indexes, content)?;
             }
             What::Version(_) => {
                 let fetcher = self.resources.fetcher.clone();
@@ -195,10 +195,10 @@ impl Responder {
         })
     }
 
-    fn context(&mut self, request: &BuildSessionRequest, needed: &[u32]) -> Result<&mut BuildContext> {
+    fn context(&mut self, request: &BuildSessionRequest) -> Result<&mut dyn LazyContext> {
         if !request.remote {
             let missing = || Error::Input(format!("unknown build context {:?}", request.context));
-            return self.resources.contexts.get_mut(&request.context).ok_or_else(missing)?.load(needed);
+            return Ok(self.resources.contexts.get_mut(&request.context).ok_or_else(missing)?.as_mut());
         }
         let fetcher = self.resources.fetcher.clone();
         let (remote, tree) = self.remote(request)?;

@@ -25,6 +25,16 @@ impl Digest {
         hasher.finish()
     }
 
+    /// Creates a digest from the output of SHA-256.
+    pub fn from_bytes(bytes: [u8; 32]) -> Digest {
+        Digest(bytes)
+    }
+
+    /// Returns the output of SHA-256.
+    pub fn to_bytes(self) -> [u8; 32] {
+        self.0
+    }
+
     /// Returns the 64 hex digits without the algorithm prefix.
     pub fn hex(&self) -> String {
         hex::encode(self.0)
@@ -68,7 +78,11 @@ impl FromStr for Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sha256:{}", self.hex())
+        let mut digits = [0; 64];
+        hex::encode_to_slice(self.0, &mut digits).map_err(|_| fmt::Error)?;
+
+        f.write_str("sha256:")?;
+        f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }
 }
 

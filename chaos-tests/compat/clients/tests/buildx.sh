@@ -36,6 +36,17 @@ prints hello docker run --rm archived
 docker build --target files --platform linux/amd64,linux/arm64 -o platforms context
 prints hello cat platforms/linux_arm64/dir/greeting
 
+# A rebuild takes unchanged files from the cache, but not those whose time says nothing.
+mkdir cached
+printf 'FROM busybox\nCOPY kept edited dated /\nCMD ["cat", "kept", "edited", "dated"]\n' >cached/Dockerfile
+printf kept >cached/kept
+for version in 1 2; do
+  printf %s "$version" | tee cached/edited >cached/dated
+  touch -d @1 cached/dated
+  sleep 0.2
+  prints "kept$version$version" output cached
+done
+
 # Contexts
 tar -czf www/context.tgz -C context .
 printf 'FROM busybox\nADD http://127.0.0.1:8000/word /\nCMD ["cat", "word"]\n' >www/Dockerfile

@@ -11,11 +11,10 @@ use sys::git::Access;
 use sys::keyed_lock::KeyedLocks;
 use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::job::Job;
 use super::proto::{Attrs, SolveRequest};
-use super::session::Client;
+use super::session::{Client, Link};
 use super::status::{Events, Progress};
 use super::table::Table;
 use crate::client::{BuildContext, ConfinedFetch, Fetcher, Keyring};
@@ -26,7 +25,7 @@ const RUNNING_MAX: usize = 64;
 
 /// The builds and sessions of all callers.
 pub struct State {
-    pub sessions: Table<Channel>,
+    pub sessions: Table<Link>,
     pub solves: Table<Arc<Solve>>,
     /// The progress of each `Control.Solve`, until `Control.Status` takes it.
     pub events: Table<Arc<Mutex<Option<Events>>>>,
@@ -109,12 +108,12 @@ impl Frontend {
 
     /// Returns the client of one of the caller's sessions. With an empty ID, the client offers no services.
     pub async fn client(&self, session: &str, fetcher: &Fetcher) -> Result<Client, Status> {
-        let channel = match session {
+        let link = match session {
             "" => None,
             id => Some(self.state.sessions.wait(self.engine.caller(), id).await?),
         };
 
-        let mut client = Client { channel, fetcher: fetcher.clone(), logins: Default::default() };
+        let mut client = Client { link, fetcher: fetcher.clone(), logins: Default::default() };
         let keyring = client.clone();
         client.fetcher.secrets = Some(Arc::new(move |id: &str| keyring.secret(id)));
         Ok(client)

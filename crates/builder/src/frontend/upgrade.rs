@@ -12,12 +12,13 @@ use docker_api::http::{ApiError, Engine, Hijack, RawStream, Result};
 use futures::stream::{self, BoxStream, StreamExt};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Status, Streaming};
 
 use super::proto::SessionData;
 use super::proto::control_server::ControlServer;
 use super::proto::gateway::llb_bridge_server::LlbBridgeServer;
+use super::session::Link;
 use super::state::{Frontend, State};
 use super::table::Registration;
 
@@ -91,10 +92,7 @@ pub async fn tunnel_session(
 }
 
 /// Registers the session that `headers` name. Returns the pipe to connect to the client.
-async fn open_session(
-    frontend: &Frontend,
-    headers: &HeaderMap,
-) -> Result<(DuplexStream, Registration<Channel>), Status> {
+async fn open_session(frontend: &Frontend, headers: &HeaderMap) -> Result<(DuplexStream, Registration<Link>), Status> {
     let id = headers.get("x-docker-expose-session-uuid").and_then(|id| id.to_str().ok()).unwrap_or_default();
     let (inner, outer) = tokio::io::duplex(BUFFER_BYTES);
     let mut inner = Some(TokioIo::new(inner));
@@ -106,7 +104,11 @@ async fn open_session(
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await;
     let channel = channel.map_err(|error| Status::internal(format!("cannot open session {id}: {error}")))?;
-    Ok((outer, frontend.state.sessions.register(frontend.engine.caller(), id, channel)?))
+
+    let caller = frontend.engine.caller();
+    let key = headers.get("x-docker-expose-session-sharedkey").filter(|key| !key.is_empty());
+    let shared_key = key.map(|key| format!("{}: {}", caller.name, String::from_utf8_lossy(key.as_bytes())));
+    Ok((outer, frontend.state.sessions.register(caller, id, Link { channel, shared_key })?))
 }
 
 fn require_h2c(hijack: &Hijack) -> Result<()> {

@@ -1,11 +1,9 @@
-//! The client's build context. Paths and metadata are held in memory; content is stored in a spool directory once it is
-//! received.
+//! The client's build context. Paths and metadata are held in memory. Contents are appended to one file as they are
+//! received, because a file for each would cost more than the transfer.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, BufWriter, Read, Write};
 
 use build_client::entry::{ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 use image::archive::Kind;
@@ -15,30 +13,37 @@ use image::{Error, Result};
 use oci::{Digest, Hasher};
 use parking_lot::Mutex;
 
+use super::cache_key::KeyWriter;
+use super::context_cache::{BUFFER_BYTES, ContextCache, Index, Place};
 use super::files::{FileInfo, FileTree};
 
 /// The files of a client's build context.
 pub struct Context {
     pub(crate) limits: ContextLimits,
-    files: BTreeMap<Vec<u8>, (u32, FileInfo)>,
+    files: HashMap<Vec<u8>, (u32, FileInfo)>,
     children: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     /// The directories that the client has no permission to read.
     unreadable: BTreeSet<Vec<u8>>,
-    /// Directory that holds the file contents, each named by its file number.
-    spool: PathBuf,
-    digests: Mutex<BTreeMap<u32, Digest>>,
-    received: Mutex<BTreeSet<u32>>,
+    /// Holds the file contents if there is no cache.
+    spool: File,
+    cache: Option<ContextCache>,
+    /// What identifies a file across builds, by file number.
+    fingerprints: Vec<(u32, Digest)>,
+    digests: Mutex<HashMap<u32, Digest>>,
+    received: Mutex<HashMap<u32, Place>>,
 }
 
 impl Context {
-    /// Creates an empty context. `spool` must be an existing directory that only this context uses.
-    pub fn new(spool: PathBuf) -> Context {
+    /// Creates an empty context. `spool` must be an empty file that only this context uses.
+    pub fn new(spool: File) -> Context {
         Context {
             limits: ContextLimits::default(),
-            files: BTreeMap::new(),
+            files: HashMap::new(),
             children: HashMap::new(),
             unreadable: BTreeSet::new(),
             spool,
+            cache: None,
+            fingerprints: Vec::new(),
             digests: Mutex::default(),
             received: Mutex::default(),
         }
@@ -85,30 +90,57 @@ impl Context {
         let mtime = entry.mtime;
         let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: entry.xattrs, inode: None };
 
-        for depth in 1..parts.len() {
-            let dir = parts[..depth].join(&b'/');
-            let known = match self.files.entry(dir) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    self.limits.consume(new.key().len())?;
-                    new.insert((u32::MAX, implicit_directory()))
-                }
-            };
-            if !known.1.is_dir() {
-                return Err(Error::entry(&entry.path, "its parent is not a directory"));
-            }
-            self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
-        }
-
-        let name = parts[parts.len() - 1].to_vec();
-        let dirs = parts[..parts.len() - 1].join(&b'/');
+        let name = parts[parts.len() - 1];
+        let parent = &path[..(path.len() - name.len()).saturating_sub(1)];
         if !info.is_dir() && self.children.contains_key(&path) {
             return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
         }
 
-        self.children.entry(dirs).or_default().insert(name);
+        if let Some(siblings) = self.children.get_mut(parent) {
+            siblings.insert(name.to_vec());
+        } else {
+            self.add_parents(&parts, &entry.path)?;
+            self.children.insert(parent.to_vec(), BTreeSet::from([name.to_vec()]));
+        }
         self.files.insert(path, (number, info));
         Ok(())
+    }
+
+    /// Adds the missing directories above the file `path`, which has the components `parts`.
+    fn add_parents(&mut self, parts: &[&[u8]], path: &[u8]) -> Result<()> {
+        for depth in 1..parts.len() {
+            let dir = parts[..depth].join(&b'/');
+            match self.files.get(&dir) {
+                Some((_, info)) if info.is_dir() => continue,
+                Some(_) => return Err(Error::entry(path, "its parent is not a directory")),
+                None => self.limits.consume(dir.len())?,
+            }
+
+            self.files.insert(dir, (u32::MAX, implicit_directory()));
+            self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
+        }
+        Ok(())
+    }
+
+    /// Records the stamp of a regular file. The client promises another stamp for any other content.
+    pub fn set_stamp(&mut self, number: u32, path: &[u8], size: u64, stamp: &[u8]) {
+        let mut fingerprint = KeyWriter::new("file");
+        fingerprint.field(path).field(size.to_le_bytes()).field(stamp);
+        self.fingerprints.push((number, fingerprint.finish()));
+    }
+
+    /// Uses what earlier builds have left in `cache`. Call this after adding all files, and before receiving any.
+    /// Unless `trusts_stamps` is set, the client must still report every digest.
+    pub fn use_cache(&mut self, cache: ContextCache, trusts_stamps: bool) {
+        if trusts_stamps {
+            let known = |(number, fingerprint): &(u32, Digest)| Some((*number, *cache.index.digests.get(fingerprint)?));
+            self.digests.get_mut().extend(self.fingerprints.iter().filter_map(known));
+        }
+        self.cache = Some(cache);
+    }
+
+    fn contents(&self) -> &File {
+        self.cache.as_ref().map_or(&self.spool, |cache| &cache.contents)
     }
 
     /// Records that the client cannot read the directory `path`, so that looking into it fails.
@@ -137,7 +169,7 @@ impl Context {
         let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
         for path in paths {
             if let Some((number, FileInfo { kind: Kind::File(size), .. })) = self.files.get(path)
-                && !received.contains(number)
+                && !received.contains_key(number)
             {
                 sizes.insert(*number, *size);
             }
@@ -156,86 +188,87 @@ impl Context {
         self.digests.lock().insert(number, digest);
     }
 
-    /// Takes a file's content from a directory that [`Context::save`] has filled. Returns whether it was there.
-    pub fn restore(&self, number: u32, size: u64, cache: &Path) -> bool {
-        let Some(digest) = self.digests.lock().get(&number).copied() else { return false };
-        let saved = cache.join(digest.hex());
-        let Ok(file) = File::open(&saved) else { return false };
-
-        // The cache is not synced, so a power loss may have damaged the file.
-        let has_size = file.metadata().is_ok_and(|metadata| metadata.len() == size);
-        if !has_size || super::hash(file).ok() != Some(digest) {
-            let _ = std::fs::remove_file(&saved);
-            return false;
-        }
-
-        let is_linked = std::fs::hard_link(&saved, self.spool.join(number.to_string())).is_ok();
-        if is_linked {
-            self.received.lock().insert(number);
-        }
-        is_linked
+    /// Takes the contents of the `wanted` files from the cache, and returns the files that it lacks.
+    pub fn restore(&self, mut wanted: Vec<(u32, u64)>) -> Vec<(u32, u64)> {
+        let Some(cache) = &self.cache else { return wanted };
+        let mut buffer = vec![0; BUFFER_BYTES];
+        wanted.retain(|(number, size)| {
+            let saved = self.digests.lock().get(number).and_then(|digest| cache.index.places.get(digest));
+            let Some(place) = saved.filter(|it| it.size == *size && it.is_intact(&cache.contents, &mut buffer)) else {
+                return true;
+            };
+            self.received.lock().insert(*number, *place);
+            false
+        });
+        wanted
     }
 
-    /// Links the received files into `cache` under their digests, and deletes those that the context no longer has.
-    pub fn save(&self, cache: &Path) -> io::Result<()> {
-        let digests = self.digests.lock().clone();
-        let mut missing = BTreeSet::from_iter(digests.values().copied());
-        std::fs::create_dir_all(cache)?;
-        for entry in std::fs::read_dir(cache)? {
-            let entry = entry?;
-            if !Digest::from_hex(&entry.file_name().to_string_lossy()).is_ok_and(|digest| missing.remove(&digest)) {
-                std::fs::remove_file(entry.path())?;
-            }
-        }
-
-        let received = self.received.lock().clone();
-        for (number, digest) in digests {
-            if received.contains(&number) && missing.remove(&digest) {
-                std::fs::hard_link(self.spool.join(number.to_string()), cache.join(digest.hex()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads exactly `size` bytes of a file's content from `source`, and verifies them against the digest that the
-    /// client reported.
+    /// Leaves the known digests and contents in the cache, without those that the context no longer has. Call this
+    /// once, when the build ends.
     ///
     /// # Errors
-    /// Returns [`oci::Error::DigestMismatch`] if the file has changed in the meantime, or [`Error::Io`].
-    pub fn receive(&self, number: u32, size: u64, source: &mut impl Read) -> Result<()> {
-        let path = self.spool.join(number.to_string());
-        let failed = |error| Error::io("write", path.display(), error);
-        let file = File::create(&path).map_err(failed)?;
-        let mut file = Spool::new(&file);
-        let mut hasher = Hasher::new();
-        let mut left = size;
-        let mut buffer = vec![0; 128 << 10];
-        while left > 0 {
-            let want = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-            match source.read(&mut buffer[..want]) {
-                Ok(0) => return Err(Error::io("read", "the context", io::Error::from(io::ErrorKind::UnexpectedEof))),
-                Ok(count) => {
-                    hasher.update(&buffer[..count]);
-                    file.write_all(&buffer[..count]).map_err(failed)?;
-                    left -= count as u64;
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(Error::io("read", "the context", error)),
+    /// Fails if the cache cannot be written.
+    pub fn save(&self) -> io::Result<()> {
+        let Some(cache) = &self.cache else { return Ok(()) };
+        let digests = self.digests.lock().clone();
+        let received = self.received.lock().clone();
+
+        let known = |(number, fingerprint): &(u32, Digest)| Some((*fingerprint, *digests.get(number)?));
+        let kept = digests.values().filter_map(|digest| Some((*digest, *cache.index.places.get(digest)?)));
+        let added = received.iter().filter_map(|(number, place)| Some((*digests.get(number)?, *place)));
+        cache.save(Index {
+            digests: self.fingerprints.iter().filter_map(known).collect(),
+            places: kept.chain(added).collect(),
+        })
+    }
+
+    /// Reads the concatenated contents of the `wanted` files from `source`, and verifies them against the digests that
+    /// are known. `wanted` lists each file's number and size. Calls must not overlap.
+    ///
+    /// # Errors
+    /// Returns [`oci::Error::DigestMismatch`] if a file has changed in the meantime, or [`Error::Io`].
+    pub fn receive(&self, wanted: &[(u32, u64)], source: &mut impl Read) -> Result<()> {
+        let mut offset = self.contents().metadata().map_err(write_error)?.len();
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, Spool::new(self.contents()));
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let mut places = Vec::with_capacity(wanted.len());
+        for &(number, size) in wanted {
+            let mut hasher = Hasher::new();
+            let mut checksum = crc32fast::Hasher::new();
+            let mut left = size;
+            while left > 0 {
+                let chunk = &mut buffer[..usize::try_from(left).unwrap_or(usize::MAX).min(BUFFER_BYTES)];
+                source.read_exact(chunk).map_err(|error| Error::io("read", "the context", error))?;
+                hasher.update(chunk);
+                checksum.update(chunk);
+                writer.write_all(chunk).map_err(write_error)?;
+                left -= chunk.len() as u64;
             }
+
+            self.check_digest(number, hasher.finish())?;
+            places.push((number, Place { offset, size, crc32: checksum.finalize() }));
+            offset += size;
         }
 
-        let digest = hasher.finish();
-        let reported = self.digests.lock().insert(number, digest);
-        if let Some(expected) = reported.filter(|reported| *reported != digest) {
-            let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
-            let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
-            let what = format!("{name} in the build context (the file has changed while being read)");
-            return Err(Error::Oci(oci::Error::DigestMismatch { what, expected, actual: digest }));
-        }
-
-        self.received.lock().insert(number);
+        writer.flush().map_err(write_error)?;
+        self.received.lock().extend(places);
         Ok(())
     }
+
+    /// Records the digest of a received file, and fails if another one was expected.
+    fn check_digest(&self, number: u32, actual: Digest) -> Result<()> {
+        let reported = self.digests.lock().insert(number, actual);
+        let Some(expected) = reported.filter(|reported| *reported != actual) else { return Ok(()) };
+
+        let path = self.files.iter().filter(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice()).min();
+        let name = String::from_utf8_lossy(path.unwrap_or_default());
+        let what = format!("{name} in the build context (the file has changed while being read)");
+        Err(Error::Oci(oci::Error::DigestMismatch { what, expected, actual }))
+    }
+}
+
+fn write_error(error: io::Error) -> Error {
+    Error::io("write", "the build context", error)
 }
 
 /// Returns default metadata for a directory that the client did not list.
@@ -260,10 +293,10 @@ impl FileTree for Context {
     }
 
     fn open(&self, path: &[u8]) -> Result<Box<dyn Read + '_>> {
-        let display_path = || String::from_utf8_lossy(path).into_owned();
-        let (number, _) = self.files.get(path).ok_or_else(|| Error::NotFoundInRootfs { path: display_path() })?;
-        let file = File::open(self.spool.join(number.to_string()));
-        Ok(Box::new(file.map_err(|error| Error::io("open", display_path(), error))?))
+        let place = self.files.get(path).and_then(|(number, _)| self.received.lock().get(number).copied());
+        let place =
+            place.ok_or_else(|| Error::NotFoundInRootfs { path: String::from_utf8_lossy(path).into_owned() })?;
+        Ok(Box::new(place.reader(self.contents())))
     }
 
     fn digest(&self, path: &[u8]) -> Result<Digest> {
@@ -282,7 +315,7 @@ mod tests {
 
     #[test]
     fn unreadable_directory_fails_only_a_copy_that_looks_into_it() {
-        let mut context = Context::new(PathBuf::new());
+        let mut context = Context::new(tempfile::tempfile().unwrap());
         for (number, path) in [(0, "app"), (1, "pgdata")] {
             let kind = ContextKind::Directory;
             let entry =

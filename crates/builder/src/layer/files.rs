@@ -1,10 +1,11 @@
 //! The file trees that a build copies from and to: the client's context and the merged view of layers.
 
+use std::cell::RefCell;
 use std::io::Read;
 
 use image::archive::Kind;
 use image::fs_archive::entry_from_fd;
-use image::rootfs::{MergedEntry, MergedRoot};
+use image::rootfs::{MergedDir, MergedEntry, MergedRoot};
 use image::symlink::{ResolveError, follow};
 use image::{Error, Result};
 use oci::Digest;
@@ -86,7 +87,45 @@ pub fn dir_exists(files: &dyn FileTree, path: &[u8]) -> Result<bool> {
     Ok(files.stat(&resolve(files, path, true)?)?.is_some_and(|info| info.is_dir()))
 }
 
-impl FileTree for MergedRoot {
+/// The files of unpacked layers, which must not change.
+pub struct LayerTree {
+    root: MergedRoot,
+    /// The parent of the latest path, and that directory if it exists. Opening it again for each of its files would
+    /// cost several system calls for each layer.
+    parent: RefCell<Option<(Vec<u8>, Option<MergedDir>)>>,
+}
+
+impl LayerTree {
+    pub fn new(root: MergedRoot) -> LayerTree {
+        LayerTree { root, parent: RefCell::default() }
+    }
+
+    /// Creates a tree without layers.
+    pub fn empty() -> LayerTree {
+        LayerTree::new(MergedRoot::new(Vec::new()))
+    }
+
+    fn lookup(&self, path: &[u8]) -> Result<Option<MergedEntry>> {
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        if name.is_empty() {
+            return self.root.lookup(path);
+        }
+
+        let parent = &path[..path.len() - name.len()];
+        let mut latest = self.parent.borrow_mut();
+        if latest.as_ref().is_none_or(|(known, _)| known != parent) {
+            let dir = if let Some(MergedEntry::Dir(dir)) = self.root.lookup(parent)? { Some(dir) } else { None };
+            *latest = Some((parent.to_vec(), dir));
+        }
+
+        match &*latest {
+            Some((_, Some(dir))) => dir.lookup(name, &String::from_utf8_lossy(path)),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl FileTree for LayerTree {
     fn stat(&self, path: &[u8]) -> Result<Option<FileInfo>> {
         let display_path = String::from_utf8_lossy(path);
         let (entry, inode) = match self.lookup(path)? {

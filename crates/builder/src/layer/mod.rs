@@ -2,6 +2,7 @@
 //!
 //! - [`FileTree`]: a file tree to copy from or to
 //! - [`Context`]: the client's build context, held as metadata until content is needed
+//! - [`ContextCache`]: what earlier builds have received of a context
 //! - [`select`]: selects the sources of a COPY
 //! - [`write`]: writes the resulting layer
 //! - [`chmod`]: `--chmod` modes
@@ -11,6 +12,7 @@
 mod cache_key;
 mod chmod;
 mod context;
+mod context_cache;
 mod files;
 pub mod inline_cache;
 mod repeats;
@@ -24,7 +26,8 @@ pub use build_client::entry::{ContextEntry, ContextKind, ContextLimits, is_conte
 pub use cache_key::{KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
 pub use context::Context;
-pub use files::{FileInfo, FileTree, dir_exists, resolve};
+pub use context_cache::ContextCache;
+pub use files::{FileInfo, FileTree, LayerTree, dir_exists, resolve};
 pub use repeats::remove_repeats;
 pub use select::{Selection, SourceItem, select, select_path};
 pub use write::{CopyOptions, InlineFile, create_dirs, locate_destination, pack_trees, write};

@@ -10,8 +10,8 @@ use super::*;
 use crate::dockerfile::IgnoreRules;
 
 /// Creates a context with these files. The content of each file is its path.
-fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
-    let mut context = Context::new(dir.to_owned());
+fn context(paths: &[&str]) -> Context {
+    let mut context = Context::new(tempfile::tempfile().unwrap());
     for (number, path) in (0..).zip(paths) {
         let (path, kind) = match path.split_once(" -> ") {
             Some((path, target)) => (path, ContextKind::Symlink(target.into())),
@@ -31,25 +31,104 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
 
         context.add(number, entry).unwrap();
         if let ContextKind::File(size) = kind {
-            context.receive(number, size, &mut path.as_bytes()).unwrap();
+            context.receive(&[(number, size)], &mut path.as_bytes()).unwrap();
         }
     }
     context
 }
 
-#[test]
-fn only_current_and_intact_files_are_restored() {
-    let [cache, first, second, third] = [(); 4].map(|()| tempfile::tempdir().unwrap());
-    context(first.path(), &["old", "own"]).save(cache.path()).unwrap();
-    context(second.path(), &["own", "bad"]).save(cache.path()).unwrap();
-    std::fs::write(cache.path().join(Digest::sha256(b"bad").hex()), [0; 3]).unwrap();
+/// What a build has requested from its client.
+#[derive(Debug, PartialEq, Eq)]
+struct Requested {
+    digests: Vec<u32>,
+    contents: Vec<u32>,
+}
 
-    let next = Context::new(third.path().to_owned());
-    for (number, content) in (0..).zip(["own", "old", "bad"]) {
-        next.set_digest(number, Digest::sha256(content.as_bytes()));
-        assert_eq!(next.restore(number, 3, cache.path()), content == "own", "{content}");
+/// Copies `files`, each a name, a stamp and a content, with the cache in `directory`. Asserts that they arrive intact.
+fn cached_build(directory: &std::path::Path, files: &[(&str, &str, &str)], trusts_stamps: bool) -> Requested {
+    let mut context = context(&[]);
+    for (number, (name, stamp, content)) in (0..).zip(files) {
+        let kind = ContextKind::File(content.len() as u64);
+        let entry = ContextEntry { path: (*name).into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() };
+        context.add(number, entry).unwrap();
+        context.set_stamp(number, name.as_bytes(), content.len() as u64, stamp.as_bytes());
     }
-    assert_eq!(std::fs::read(third.path().join("0")).unwrap(), b"own");
+    context.use_cache(ContextCache::open(directory).unwrap().unwrap(), trusts_stamps);
+    assert!(ContextCache::open(directory).unwrap().is_none(), "the cache is in use");
+
+    let selection = selected(&context, &["."], false, &[]).unwrap();
+    let digests = context.without_digest(selection.paths());
+    for number in &digests {
+        context.set_digest(*number, Digest::sha256(files[*number as usize].2.as_bytes()));
+    }
+
+    let missing = context.restore(context.without_content(selection.paths()));
+    let upload = String::from_iter(missing.iter().map(|(number, _)| files[*number as usize].2));
+    context.receive(&missing, &mut upload.as_bytes()).unwrap();
+    for (name, _, content) in files {
+        assert_eq!(std::io::read_to_string(context.open(name.as_bytes()).unwrap()).unwrap(), *content);
+    }
+
+    context.save().unwrap();
+    Requested { digests, contents: missing.into_iter().map(|(number, _)| number).collect() }
+}
+
+fn requested(digests: &[u32], contents: &[u32]) -> Requested {
+    Requested { digests: digests.to_vec(), contents: contents.to_vec() }
+}
+
+#[test]
+fn later_builds_request_only_what_has_changed() {
+    let cache = tempfile::tempdir().unwrap();
+    let build = |files| cached_build(cache.path(), files, true);
+    assert_eq!(build(&[("a", "1", "one"), ("b", "1", "two")]), requested(&[0, 1], &[0, 1]));
+    assert_eq!(build(&[("a", "1", "one"), ("b", "1", "two")]), requested(&[], &[]));
+    assert_eq!(build(&[("a", "1", "one"), ("b", "2", "new")]), requested(&[1], &[1]));
+    assert_eq!(build(&[("a", "1", "longer"), ("c", "2", "new")]), requested(&[0, 1], &[0]));
+
+    let unnoticed = [("a", "1", "LONGER"), ("c", "2", "new")];
+    assert_eq!(cached_build(cache.path(), &unnoticed, false), requested(&[0, 1], &[0]));
+    assert_eq!(build(&unnoticed), requested(&[], &[]));
+}
+
+#[test]
+fn damaged_cache_is_not_used() {
+    let cache = tempfile::tempdir().unwrap();
+    let build = || cached_build(cache.path(), &[("a", "1", "one"), ("b", "1", "two")], true);
+    build();
+
+    std::fs::write(cache.path().join("contents"), "one").unwrap();
+    assert_eq!(build(), requested(&[], &[1]));
+    assert_eq!(build(), requested(&[], &[]));
+
+    let mut index = std::fs::read(cache.path().join("index-1")).unwrap();
+    index[10] ^= 1;
+    std::fs::write(cache.path().join("index-1"), index).unwrap();
+    assert_eq!(build(), requested(&[0, 1], &[0, 1]));
+}
+
+#[test]
+fn unfinished_transfer_leaves_nothing_in_the_cache() {
+    let cache = tempfile::tempdir().unwrap();
+    cached_build(cache.path(), &[("a", "1", "kept")], true);
+
+    let mut context = context(&[]);
+    context.use_cache(ContextCache::open(cache.path()).unwrap().unwrap(), true);
+    context.receive(&[(0, 3), (1, 9)], &mut &b"one, t"[..]).unwrap_err();
+    drop(context);
+    assert_eq!(std::fs::read(cache.path().join("contents")).unwrap(), b"kept");
+}
+
+#[test]
+fn cache_stays_within_about_twice_the_context() {
+    let cache = tempfile::tempdir().unwrap();
+    cached_build(cache.path(), &[("a", "1", "kept")], true);
+
+    for version in (1000..1020).map(|number: u32| number.to_string()) {
+        let files = [("a", "1", "kept"), ("b", version.as_str(), version.as_str())];
+        assert_eq!(cached_build(cache.path(), &files, true), requested(&[1], &[1]));
+        assert!(std::fs::metadata(cache.path().join("contents")).unwrap().len() <= 16);
+    }
 }
 
 fn selected(context: &Context, sources: &[&str], parents: bool, exclude: &[&str]) -> Result<Selection, image::Error> {
@@ -91,8 +170,7 @@ fn to(destination: &str) -> CopyOptions {
 
 #[test]
 fn selects_files_directories_patterns_and_symlinks() {
-    let dir = tempfile::tempdir().unwrap();
-    let build_context = context(dir.path(), &["a.txt", "b.txt", "d/x", "d/y/z", "l -> d", "out -> ../../etc"]);
+    let build_context = context(&["a.txt", "b.txt", "d/x", "d/y/z", "l -> d", "out -> ../../etc"]);
     let names = |sources: &[&str]| -> Vec<String> {
         let selection = selected(&build_context, sources, false, &[]).unwrap();
         selection.paths().map(|path| String::from_utf8_lossy(path).into_owned()).collect()
@@ -115,9 +193,7 @@ fn selects_files_directories_patterns_and_symlinks() {
 
 #[test]
 fn double_star_is_recursive_only_with_parents() {
-    let dir = tempfile::tempdir().unwrap();
-    let build_context =
-        context(dir.path(), &["p.json", "a/p.json", "a/b/p.json", "a/b/src/x", "a/b/src/src/y", "l -> a"]);
+    let build_context = context(&["p.json", "a/p.json", "a/b/p.json", "a/b/src/x", "a/b/src/src/y", "l -> a"]);
     let names = |source: &str, parents: bool| -> Vec<String> {
         let selection = selected(&build_context, &[source], parents, &[]).unwrap();
         selection.paths().map(|path| String::from_utf8_lossy(path).into_owned()).collect()
@@ -136,10 +212,8 @@ fn double_star_is_recursive_only_with_parents() {
 
 #[test]
 fn copy_destinations_match_docker() {
-    let from = tempfile::tempdir().unwrap();
-    let base = tempfile::tempdir().unwrap();
-    let build_context = context(from.path(), &["a", "d/x", "d/l -> x"]);
-    let image = context(base.path(), &["app/", "lib -> usr/lib", "usr/lib/", "file"]);
+    let build_context = context(&["a", "d/x", "d/l -> x"]);
+    let image = context(&["app/", "lib -> usr/lib", "usr/lib/", "file"]);
     let copied = |sources: &[&str], destination: &str| {
         layer(&build_context, &selected(&build_context, sources, false, &[]).unwrap(), &image, &to(destination))
     };
@@ -168,7 +242,7 @@ fn copy_destinations_match_docker() {
 #[test]
 fn context_limits_file_count_and_path_bytes() {
     let add = |files, names| {
-        let mut context = Context::new(std::path::PathBuf::new());
+        let mut context = context(&[]);
         context.limits = ContextLimits::new(files, names);
         let path = b"a/b".to_vec();
         let kind = ContextKind::Symlink(b"c".to_vec());
@@ -184,10 +258,8 @@ fn context_limits_file_count_and_path_bytes() {
 
 #[test]
 fn copy_applies_chown_chmod_and_parents() {
-    let from = tempfile::tempdir().unwrap();
-    let base = tempfile::tempdir().unwrap();
-    let build_context = context(from.path(), &["x/y/z.txt", "x/y/w"]);
-    let image = context(base.path(), &[]);
+    let build_context = context(&["x/y/z.txt", "x/y/w"]);
+    let image = context(&[]);
     let selection = selected(&build_context, &["x/y/*.txt"], true, &[]).unwrap();
     let with = CopyOptions { owner: Some((5, 6)), chmod: Some(Chmod::parse("u+x,go=").unwrap()), ..to("/o/") };
     assert_eq!(
@@ -222,19 +294,18 @@ fn copy_applies_chown_chmod_and_parents() {
 #[test]
 fn copy_from_image_preserves_hard_links() {
     let tree = tempfile::tempdir().unwrap();
-    let base = tempfile::tempdir().unwrap();
     let path = |name: &str| tree.path().join(name);
     for name in ["a", "c"] {
         std::fs::write(path(name), name).unwrap();
     }
 
     std::fs::hard_link(path("a"), path("b")).unwrap();
-    let root = MergedRoot::new(vec![tree.path().to_owned()]);
+    let root = LayerTree::new(MergedRoot::new(vec![tree.path().to_owned()]));
     let copied = |sources: &[&str]| {
         let sources: Vec<String> = sources.iter().map(|source| (*source).to_owned()).collect();
         let selection = select(&root, &sources, false, &IgnoreRules::default()).unwrap();
         let mut out = Vec::new();
-        write(&root, &selection, &[], &context(base.path(), &["d/"]), &to("/d/"), &mut out).unwrap();
+        write(&root, &selection, &[], &context(&["d/"]), &to("/d/"), &mut out).unwrap();
         let last = |entry: String| entry.rsplit(' ').next().unwrap_or_default().to_owned();
         entries(&out).into_iter().map(last).collect::<Vec<_>>()
     };
@@ -268,9 +339,7 @@ fn chmod_accepts_octal_and_symbolic_modes() {
 
 #[test]
 fn add_follows_image_symlinks_without_escaping_root() {
-    let from = tempfile::tempdir().unwrap();
-    let base = tempfile::tempdir().unwrap();
-    let image = context(base.path(), &["lib -> usr/lib", "usr/lib/", "etc -> /usr"]);
+    let image = context(&["lib -> usr/lib", "usr/lib/", "etc -> /usr"]);
     let archive = |paths: &[(&str, Kind)]| {
         let mut tar = TarWriter::new(Vec::new());
         for (path, kind) in paths {
@@ -289,12 +358,12 @@ fn add_follows_image_symlinks_without_escaping_root() {
     };
 
     let added = |bytes: &[u8]| {
-        let mut build_context = Context::new(from.path().to_owned());
+        let mut build_context = context(&[]);
         let kind = ContextKind::File(bytes.len() as u64);
         let entry =
             ContextEntry { path: b"t.tar".to_vec(), kind, mode: 0o644, uid: 7, gid: 8, mtime: 0, xattrs: Vec::new() };
         build_context.add(0, entry).unwrap();
-        build_context.receive(0, bytes.len() as u64, &mut &bytes[..]).unwrap();
+        build_context.receive(&[(0, bytes.len() as u64)], &mut &bytes[..]).unwrap();
         let selection = selected(&build_context, &["t.tar"], false, &[]).unwrap();
         let with = CopyOptions { unpack: true, ..to("/") };
         layer(&build_context, &selection, &image, &with)
@@ -360,8 +429,7 @@ fn add_follows_image_symlinks_without_escaping_root() {
 #[test]
 fn cache_key_covers_names_and_modes_but_not_mtimes() {
     let key = |paths: &[&str], mtime: i64, mode: u32| {
-        let dir = tempfile::tempdir().unwrap();
-        let mut build_context = Context::new(dir.path().to_owned());
+        let mut build_context = context(&[]);
         for (number, path) in (0..).zip(paths) {
             let kind = ContextKind::File(path.len() as u64);
             build_context
@@ -378,7 +446,7 @@ fn cache_key_covers_names_and_modes_but_not_mtimes() {
                     },
                 )
                 .unwrap();
-            build_context.receive(number, path.len() as u64, &mut path.as_bytes()).unwrap();
+            build_context.receive(&[(number, path.len() as u64)], &mut path.as_bytes()).unwrap();
         }
 
         let mut key = KeyWriter::new("copy");
@@ -402,8 +470,7 @@ fn cache_key_covers_names_and_modes_but_not_mtimes() {
 
 #[test]
 fn context_rejects_invalid_paths_and_changed_files() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut build_context = context(dir.path(), &["f", "d/"]);
+    let mut build_context = context(&["f", "d/"]);
     let mut add = |path: &str, kind: ContextKind| {
         build_context
             .add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() })
@@ -415,14 +482,13 @@ fn context_rejects_invalid_paths_and_changed_files() {
     assert!(add("h", ContextKind::HardLink(b"none".to_vec())).contains("hard link"));
 
     build_context.set_digest(5, Digest::sha256(b"told"));
-    assert!(build_context.receive(5, 3, &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));
-    assert!(build_context.receive(6, 9, &mut &b"short"[..]).is_err());
+    assert!(build_context.receive(&[(5, 3)], &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));
+    assert!(build_context.receive(&[(6, 9)], &mut &b"short"[..]).is_err());
 }
 
 #[test]
 fn mount_source_is_one_literal_path_inside_the_tree() {
-    let dir = tempfile::tempdir().unwrap();
-    let context = context(dir.path(), &["etc/passwd", "pages/[id].js", "out -> /etc/passwd", "up -> ../../etc"]);
+    let context = context(&["etc/passwd", "pages/[id].js", "out -> /etc/passwd", "up -> ../../etc"]);
     let paths = |path: &str| {
         let selection = select_path(&context, path).map_err(|error| error.to_string())?;
         Ok::<_, String>(selection.paths().map(|path| String::from_utf8_lossy(path).into_owned()).collect::<Vec<_>>())
@@ -435,8 +501,7 @@ fn mount_source_is_one_literal_path_inside_the_tree() {
 
 #[test]
 fn patterns_over_symlink_cycles_are_bounded() {
-    let dir = tempfile::tempdir().unwrap();
-    let context = context(dir.path(), &["a -> .", "b -> .", "c -> ."]);
+    let context = context(&["a -> .", "b -> .", "c -> ."]);
     let select = |pattern: String| {
         super::select::select_with_limits(
             &context,

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, Read, Write};
 
 use image::archive::{Decoder, Entry, Kind, Limits, TarReader, TarWriter};
-use image::rootfs::MergedRoot;
 use image::{Error, Result};
 
 use super::chmod::Chmod;
-use super::files::{FileInfo, FileTree, resolve};
+use super::files::{FileInfo, FileTree, LayerTree, resolve};
 use super::select::{Selection, SourceItem, join};
 
 /// The destination and options for copying files into an image.
@@ -128,9 +127,9 @@ pub fn create_dirs(below: &dyn FileTree, path: &str, options: &CopyOptions, out:
 
 /// Writes several trees as one archive, each in a directory with its name. A tree with an empty name is written at the
 /// root.
-pub fn pack_trees(trees: &[(String, MergedRoot)], max_mtime: Option<i64>, out: impl Write) -> Result<()> {
+pub fn pack_trees(trees: &[(String, LayerTree)], max_mtime: Option<i64>, out: impl Write) -> Result<()> {
     let options = CopyOptions { max_mtime, ..CopyOptions::default() };
-    let nothing = MergedRoot::new(Vec::new());
+    let nothing = LayerTree::empty();
     let mut writer = LayerWriter::new(&nothing, &options, out);
     for (name, files) in trees {
         // Trees may share layers, but each must be self-contained, so hard links must not cross trees.

@@ -52,6 +52,7 @@ pub async fn run(job: Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
     };
 
     let done = build_and_export(&job, names).await;
+    job.save_contexts().await;
     done.map_err(|failure| failure.with_excerpt(&job.start.name, &job.text))
 }
 

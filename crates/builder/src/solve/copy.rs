@@ -101,7 +101,7 @@ impl Builder {
             return Ok(state.key("layers").finish());
         }
 
-        let root = self.root(state).await?;
+        let root = self.tree(state).await?;
         let path = part.destination.clone();
         let location = blocking("looking for a destination", move || Ok(locate_destination(&root, &path)?)).await?;
         let mut key = KeyWriter::new("destination");
@@ -112,7 +112,7 @@ impl Builder {
     /// Adds the contents of the part's source files to `key`.
     async fn hash_sources(&self, source: &Source, part: &CopyPart, key: KeyWriter) -> Result<KeyWriter> {
         let selection = self.select_sources(source, part.sources.clone(), part.parents, part.exclude.clone()).await?;
-        self.hash_selection(source, &selection, key).await
+        self.hash_selection(source, selection, key).await
     }
 
     /// Splits an instruction into parts, each of which becomes one layer. Each remote source of `ADD` is a separate
@@ -180,7 +180,7 @@ impl Builder {
         let selection = self.select_sources(&source, part.sources, part.parents, part.exclude).await?;
         self.fetch(&source, &selection).await?;
         let files = self.files(&source).await?;
-        let root = self.root(&state).await?;
+        let root = self.tree(&state).await?;
         let unpacked_owner = match &part.chown {
             Some(text) => Some(self.owner(&state, text).await?),
             None => None,

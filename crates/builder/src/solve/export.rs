@@ -145,7 +145,7 @@ impl Builder {
         let mut temporary = TemporaryImages { node: self.node.clone(), ids: Vec::new() };
         for other in others {
             let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
-            if self.store.inspect(&image_id.to_string()).is_err() {
+            if self.store.summary(&image_id.to_string()).is_err() {
                 temporary.ids.push(image_id);
             }
             images.push(self.store_image(other, Vec::new()).await?.0.to_string());
@@ -193,7 +193,7 @@ impl Builder {
         let mut trees = Vec::new();
         for target in targets {
             let platform = target.config.platform().normalize().to_string().replace('/', "_");
-            trees.push((if is_split { platform } else { String::new() }, self.root(target).await?));
+            trees.push((if is_split { platform } else { String::new() }, self.tree(target).await?));
         }
 
         let sender = self.client.sender();
@@ -219,7 +219,7 @@ impl Drop for TemporaryImages {
     fn drop(&mut self) {
         for id in &self.ids {
             // Another user may have named the image during the push.
-            let details = self.node.images.inspect(&id.to_string());
+            let details = self.node.images.summary(&id.to_string());
             if details.is_ok_and(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty()) {
                 continue;
             }

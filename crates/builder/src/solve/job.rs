@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use agent::Node;
 use agent::images::{check_lookup, is_cluster_image};
@@ -18,7 +19,6 @@ use oci::Reference;
 use oci::manifest::Platform;
 use parking_lot::Mutex;
 use registry::PullRequest;
-use sys::redact::redact_url;
 use tokio::sync::OnceCell;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -56,8 +56,10 @@ pub struct BuildJob {
     pub(super) scratch: ScratchDir,
     /// The build time in seconds since the Unix epoch, or `SOURCE_DATE_EPOCH` if it is set.
     pub(super) now: i64,
-    contexts: Mutex<BTreeMap<Origin, SharedCell<Arc<Context>>>>,
-    /// Held while files arrive, so that no stage rewrites a file that another one already reads.
+    /// The memory that the states of all stages use, in bytes.
+    pub(super) stage_bytes: AtomicUsize,
+    pub(super) contexts: Mutex<BTreeMap<Origin, SharedCell<Arc<Context>>>>,
+    /// Held while files arrive, because they are appended to one file.
     pub(super) transfer: tokio::sync::Mutex<()>,
     /// Resolved images, by name and platform.
     images: Mutex<BTreeMap<(String, String), SharedCell<Image>>>,
@@ -116,6 +118,7 @@ impl BuildJob {
             text,
             file,
             checks,
+            stage_bytes: AtomicUsize::new(0),
             contexts: Mutex::default(),
             transfer: tokio::sync::Mutex::default(),
             images: Mutex::default(),
@@ -148,37 +151,6 @@ impl BuildJob {
     /// Moves a cache key into the client's part of the cache. A client can import any result for its keys.
     pub(super) fn own_key(&self, key: CacheKey) -> CacheKey {
         self.confinement.as_ref().map_or(key, |stack| stack.cache_key(&key))
-    }
-
-    /// Returns the build context for `origin`, requesting its file list from the client on first use.
-    pub(super) async fn context(&self, origin: &Origin) -> Result<Arc<Context>> {
-        if *origin == Origin::default()
-            && let Some(problem) = &self.start.context_error
-        {
-            return Err(BuildError::invalid(problem.clone()));
-        }
-
-        let cell = self.contexts.lock().entry(origin.clone()).or_default().clone();
-        let loaded = cell.get_or_try_init(|| async {
-            let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
-            tokio::fs::create_dir_all(&spool).await.map_err(Error::io("create", &spool))?;
-            let mut context = Context::new(spool);
-            if let Some(stack) = &self.confinement {
-                context.limits = stack.context_limits.clone();
-            }
-
-            let title = match (origin.remote, origin.name.as_str()) {
-                (true, source) => format!("[internal] fetch {}", redact_url(source)),
-                (false, "") => "[internal] load build context".to_owned(),
-                (false, name) => format!("[context {name}] load files"),
-            };
-
-            let step = self.client.start_step(title).await?;
-            self.client.files(origin, &mut context).await?;
-            self.client.finish_step(step, false, None).await?;
-            Ok::<_, BuildError>(Arc::new(context))
-        });
-        loaded.await.cloned()
     }
 
     /// Returns the secret `id`, if the client has it.

@@ -1,12 +1,13 @@
 //! Executes a Dockerfile for the `Build` RPC.
 //!
-//! The client sends the Dockerfile and then only responds to requests: the names of its files, the digests of files
-//! that a `COPY` uses, the contents of files for uncached steps, and registry credentials. Stages are built
+//! The client sends the Dockerfile and then only responds to requests: the names of its files, the digests of changed
+//! files that a `COPY` uses, their contents for uncached steps, and registry credentials. Stages are built
 //! concurrently, each as soon as its base is ready. A `RUN` is an ordinary container that is hidden from listings.
 //!
 //! - [`job`]: state of the entire build.
 //! - [`builder`]: the build for one platform.
 //! - [`session`]: requests to the client.
+//! - [`contexts`]: the client's files, and their cache.
 //! - [`stage`], [`state`]: one stage and its result so far.
 //! - [`copy`], [`run`], [`mounts`]: the steps.
 //! - [`export`]: build outputs.
@@ -16,6 +17,7 @@
 
 mod builder;
 mod confinement;
+mod contexts;
 mod copy;
 mod error;
 mod export;

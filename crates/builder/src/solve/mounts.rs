@@ -164,7 +164,7 @@ impl Builder {
                 }
                 _ => {
                     let selection = self.select_mount_path(&source, path).await?;
-                    key = self.hash_selection(&source, &selection, key).await?;
+                    key = self.hash_selection(&source, selection, key).await?;
                 }
             }
         }

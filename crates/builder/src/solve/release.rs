@@ -1,5 +1,5 @@
-//! The builds of `stack deploy --build`. They keep the deployed image if its source is unchanged, request
-//! only changed files, and move no tag.
+//! The builds of `stack deploy --build`. They keep the deployed image if its source is unchanged, and move no
+//! tag.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +15,8 @@ use wire::build_output::Output;
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::job::BuildJob;
-use super::session::Origin;
 use super::state::StageState;
-use crate::layer::{Context, KeyWriter};
+use crate::layer::KeyWriter;
 
 impl Builder {
     /// Hashes the inputs of all required stages. In a dry run, these depend on no step's result and on no timestamp.
@@ -149,42 +148,6 @@ impl BuildJob {
         fetched
             .inspect_err(|error| tracing::warn!(%name, %error, "failed to copy an image for a build"))
             .unwrap_or(false)
-    }
-
-    /// Requests those of the `wanted` files that no earlier build of the same repository has received.
-    pub(super) async fn fetch_changed(
-        &self,
-        origin: &Origin,
-        context: &Arc<Context>,
-        mut wanted: Vec<(u32, u64)>,
-    ) -> Result<()> {
-        let name = self.start.tags.first().map_or("", String::as_str).parse::<Reference>()?.name();
-        let mut key = KeyWriter::new("sent files");
-        key.field(&name).field(&origin.name);
-        let key = self.own_key(key.finish());
-
-        let store = self.store.clone();
-        let files = context.clone();
-        let now = self.now;
-        let restored = blocking("reading the build cache", move || {
-            let (directory, lease) = store.context_cache(&key, &name, now)?;
-            wanted.retain(|(number, size)| !files.restore(*number, *size, &directory));
-            Ok((directory, lease, wanted))
-        });
-        let (directory, _lease, changed) = restored.await?;
-        if changed.is_empty() {
-            return Ok(());
-        }
-
-        let step = self.client.start_step(format!("[internal] send changed files: {}", changed.len())).await?;
-        self.client.contents(origin, context, changed).await?;
-        self.client.finish_step(step, false, None).await?;
-
-        let files = context.clone();
-        if let Err(error) = blocking("caching build files", move || Ok(files.save(&directory))).await? {
-            tracing::warn!(%error, "failed to cache a build context; the next build will request it again");
-        }
-        Ok(())
     }
 
     /// Adds the choices of a stack to the error for a platform that this node cannot execute.

@@ -146,18 +146,23 @@ impl BuildSession {
         }
     }
 
-    /// Requests the list of all files in a build context.
-    pub async fn files(&self, origin: &Origin, context: &mut Context) -> Result<()> {
+    /// Requests the list of all files in a build context. Returns the context's ID, which is empty if it has none.
+    pub async fn files(&self, origin: &Origin, context: &mut Context) -> Result<String> {
         let mut inputs = self.inputs.lock().await;
         self.request(origin, What::Files(true)).await?;
         let mut number = 0;
+        let mut id = None;
         loop {
             match BuildSession::next(&mut inputs).await? {
-                Input::End(_) => return Ok(()),
+                Input::End(_) => return Ok(id.unwrap_or_default()),
                 Input::Files(files) => {
+                    id.get_or_insert(files.context_id);
                     for file in files.files {
                         if file.kind() == wire::BuildFileKind::UnreadableDirectory {
                             context.set_unreadable(file.path.clone());
+                        }
+                        if file.kind() == wire::BuildFileKind::File && !file.stamp.is_empty() {
+                            context.set_stamp(number, &file.path, file.size, &file.stamp);
                         }
                         context.add(number, entry(file)).map_err(BuildError::from)?;
                         number += 1;
@@ -202,13 +207,8 @@ impl BuildSession {
 
         let indexes = wanted.iter().map(|(number, _)| *number).collect();
         let own = context.clone();
-        self.stream(origin, What::Contents(wire::FileIndexes { indexes }), move |mut upload| {
-            for (number, size) in wanted {
-                own.receive(number, size, &mut upload)?;
-            }
-            Ok(())
-        })
-        .await
+        let receive = move |mut upload| Ok(own.receive(&wanted, &mut upload)?);
+        self.stream(origin, What::Contents(wire::FileIndexes { indexes }), receive).await
     }
 
     /// Imports a step, including its layer, from a remote cache into the local build cache.

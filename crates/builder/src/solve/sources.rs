@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use agent::offload::blocking;
-use image::MergedRoot;
 use image::store::{BuiltLayer, CacheKey};
 
 use super::builder::Builder;
@@ -11,7 +10,7 @@ use super::error::{BuildError, Result};
 use super::session::Origin;
 use super::state::StageState;
 use crate::dockerfile::{FromSource, Graph, IgnoreRules};
-use crate::layer::{Context, CopyOptions, FileTree, KeyWriter, Selection, select, select_path, write};
+use crate::layer::{Context, CopyOptions, FileTree, KeyWriter, LayerTree, Selection, select, select_path, write};
 
 /// A file tree that an instruction reads from.
 #[derive(Clone)]
@@ -59,7 +58,7 @@ impl Builder {
     pub(super) async fn context_key(&self, name: &str) -> Result<CacheKey> {
         let source = self.context_source(Origin::context(name)).await?;
         let selection = self.select_mount_path(&source, "/").await?;
-        Ok(self.hash_selection(&source, &selection, KeyWriter::new("context")).await?.finish())
+        Ok(self.hash_selection(&source, selection, KeyWriter::new("context")).await?.finish())
     }
 
     /// Copies `path` from a source into a separate layer. Also returns whether `path` is a single file, in which case
@@ -75,7 +74,7 @@ impl Builder {
         let builder = self.clone();
         let is_file = selection.items.first().is_some_and(|item| !item.is_dir);
         let written = blocking("writing a layer", move || {
-            let nothing = MergedRoot::new(Vec::new());
+            let nothing = LayerTree::empty();
             let now = builder.now;
             let max_mtime = builder.start.source_date_epoch;
             let destination = if is_file { "/file" } else { "/" }.to_owned();
@@ -94,7 +93,7 @@ impl Builder {
     pub(super) async fn files(&self, source: &Source) -> Result<Box<dyn FileTree + Send>> {
         match source {
             Source::Context(_, context) => Ok(Box::new(SharedContext(context.clone()))),
-            Source::Layers(state) => Ok(Box::new(self.root(state).await?)),
+            Source::Layers(state) => Ok(Box::new(self.tree(state).await?)),
         }
     }
 
@@ -147,14 +146,13 @@ impl Builder {
     pub(super) async fn hash_selection(
         &self,
         source: &Source,
-        selection: &Selection,
+        selection: Selection,
         mut key: KeyWriter,
     ) -> Result<KeyWriter> {
         if let Source::Context(origin, context) = source {
             self.client.digests(origin, context, context.without_digest(selection.paths())).await?;
         }
         let files = self.files(source).await?;
-        let selection = selection.clone();
         let key = blocking("reading files", move || {
             selection.hash_into(files.as_ref(), &mut key)?;
             Ok(key)
@@ -167,10 +165,7 @@ impl Builder {
         let Source::Context(origin, context) = source else { return Ok(()) };
         let _turn = self.transfer.lock().await;
         let wanted = context.without_content(selection.paths());
-        if self.start.release.is_some() {
-            return self.fetch_changed(origin, context, wanted).await;
-        }
-        self.client.contents(origin, context, wanted).await
+        self.fetch_changed(origin, context, wanted).await
     }
 }
 

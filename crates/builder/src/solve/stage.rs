@@ -1,6 +1,7 @@
 //! Builds one stage: resolves its base, then runs its instructions in order.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use agent::clock;
 use agent::offload::blocking;
@@ -8,13 +9,16 @@ use futures::future::BoxFuture;
 use image::MergedRoot;
 use image::layout::SCHEME;
 use image::store::{BuiltLayer, CacheKey, CacheRecord, Lease};
-use oci::manifest::Platform;
+use oci::manifest::{Platform, RunConfig};
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
 use crate::dockerfile::{self, Base, Expander, Instruction, Kind, Stage, parse_trigger, set_working_dir};
-use crate::layer::{CopyOptions, create_dirs, dir_exists, key_with_epoch};
+use crate::layer::{CopyOptions, LayerTree, create_dirs, dir_exists, key_with_epoch};
+
+/// The memory that the states of all stages of a build may use. Each stage copies the state of its base.
+const STAGES_MAX_MIB: usize = 256;
 
 /// The layer that a step produced, with its lease, or `None` if the step changed nothing.
 pub type StepLayer = Option<(BuiltLayer, Lease)>;
@@ -52,6 +56,7 @@ impl Builder {
         let stage = &self.file.stages[index];
         self.report_instruction(&stage.text).await?;
         let mut state = self.base(index).await.map_err(|failure| failure.at(stage.span))?;
+        let mut charged = self.charge_growth(&state, 0).map_err(|failure| failure.at(stage.span))?;
         let triggers = std::mem::take(&mut state.config.config.on_build);
         let triggers: std::result::Result<Vec<Instruction>, String> =
             triggers.iter().map(|text| parse_trigger(text, stage.span)).collect();
@@ -72,11 +77,24 @@ impl Builder {
                 self.report_instruction(&instruction.text).await?;
             }
             let done = self.instruction(&mut cursor, &mut state, instruction).await;
-            done.map_err(|failure| failure.at(instruction.span))?;
+            let done = done.and_then(|()| self.charge_growth(&state, charged));
+            charged = done.map_err(|failure| failure.at(instruction.span))?;
             // Yield so that thousands of metadata-only instructions, which never await, do not block a daemon thread.
             tokio::task::yield_now().await;
         }
         Ok(state)
+    }
+
+    /// Counts what a stage uses beyond the bytes that it was `charged` earlier, and returns its new charge.
+    fn charge_growth(&self, state: &StageState, charged: usize) -> Result<usize> {
+        let growth = state.weight().saturating_sub(charged);
+        if self.stage_bytes.fetch_add(growth, Ordering::Relaxed) + growth > STAGES_MAX_MIB << 20 {
+            return Err(BuildError::invalid(format!(
+                "the settings, variables and history of all stages exceed {STAGES_MAX_MIB} MiB: use fewer stages, or \
+                 set less in their bases"
+            )));
+        }
+        Ok(charged + growth)
     }
 
     /// Returns the display name of the next step, such as `[builder 2/5] RUN make`. In a multi-platform build the name
@@ -173,14 +191,14 @@ impl Builder {
         let escape = self.file.directives.escape;
         match kind {
             Kind::Arg(args) => {
-                let config = state.config.config.clone();
-                let declared = state.scope.declare(args, &self.options.args, &self.graph().global, &config, escape);
+                let config = &state.config.config;
+                let declared = state.scope.declare(args, &self.options.args, &self.graph().global, config, escape);
                 declared.map_err(BuildError::invalid)?;
             }
             Kind::Maintainer(author) => state.config.author = Some(author.clone()),
             kind => {
                 let scope = state.scope.clone();
-                let before = state.config.config.clone();
+                let before = RunConfig { env: state.config.config.env.clone(), ..RunConfig::default() };
                 let lookup = |name: &str| scope.value(&before, name);
                 let expander = Expander::new(&lookup, escape);
                 dockerfile::apply(&mut state.config.config, kind, &expander).map_err(BuildError::invalid)?;
@@ -225,7 +243,7 @@ impl Builder {
         let step = Step { name, created_by: format!("WORKDIR {path}"), key: key.finish(), content_key: None };
         let snapshot = state.clone();
         self.execute_step(cursor, state, step, |_| async {
-            let root = self.root(&snapshot).await?;
+            let root = self.tree(&snapshot).await?;
             let owner = Some(self.owner(&snapshot, &user).await?);
             let builder = self.clone();
             let layer = blocking("creating the working directory", move || {
@@ -264,6 +282,11 @@ impl Builder {
         let root = root.await?;
         drop(held);
         Ok(root)
+    }
+
+    /// Like [`Self::root`], for copying many files.
+    pub(super) async fn tree(&self, state: &StageState) -> Result<LayerTree> {
+        self.root(state).await.map(LayerTree::new)
     }
 
     /// Runs a step, or reuses its cached result. A step that several stages or platforms need runs only once.

@@ -47,6 +47,24 @@ impl StageState {
         StageState { config, layers, scope: Scope::default(), created, has_cmd: false }
     }
 
+    /// Estimates the memory that the settings, variables and history use, in bytes.
+    pub fn weight(&self) -> usize {
+        const ENTRY_BYTES: usize = 64;
+        const HISTORY_ENTRY_BYTES: usize = 256;
+
+        let run = &self.config.config;
+        let commands = [&run.cmd, &run.entrypoint, &run.shell].into_iter().flatten().flatten();
+        let lists = run.env.iter().chain(&run.on_build).chain(run.volumes.keys()).chain(commands);
+        let labels = run.labels.iter().flat_map(|(name, value)| [name, value]);
+        let texts = lists.chain(labels).chain([&run.user, &run.working_dir]).map(String::as_str);
+        let arguments = self.scope.names().chain(self.scope.values().map(|(_, value)| value));
+        let history = self.config.history.iter().map(|entry| entry.created_by.as_ref().map_or(0, String::len));
+
+        texts.chain(arguments).map(|text| text.len() + ENTRY_BYTES).sum::<usize>()
+            + history.map(|bytes| bytes + HISTORY_ENTRY_BYTES).sum::<usize>()
+            + run.exposed_ports.len() * ENTRY_BYTES
+    }
+
     /// Returns the chain ID of the layers.
     pub fn chain(&self) -> Option<Digest> {
         self.chain_with(None)

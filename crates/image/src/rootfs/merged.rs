@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use image_io::create::stat_at;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, Stat};
@@ -19,12 +19,12 @@ use crate::xattr::opaque_xattr;
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
 /// empty.
 pub struct MergedDir {
-    pub(super) fds: Vec<Rc<OwnedFd>>,
+    pub(super) fds: Vec<Arc<OwnedFd>>,
 }
 
 /// A non-directory entry, located in the layer that provides it.
 pub struct Leaf {
-    pub(super) dir: Rc<OwnedFd>,
+    pub(super) dir: Arc<OwnedFd>,
     pub(super) name: CString,
     pub stat: Stat,
 }
@@ -51,7 +51,7 @@ impl MergedDir {
             let fd = open_dir(CWD, layer);
             let fd = fd.map_err(|error| Error::io("open", layer.display(), error))?;
             let opaque = is_opaque(&fd).map_err(|error| Error::io("read the xattrs of", layer.display(), error))?;
-            fds.push(Rc::new(fd));
+            fds.push(Arc::new(fd));
             if opaque {
                 break;
             }
@@ -89,14 +89,14 @@ impl MergedDir {
 
             if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
                 if merged.is_empty() {
-                    return Ok(Some(MergedEntry::Leaf(Leaf { dir: Rc::clone(dir), name, stat })));
+                    return Ok(Some(MergedEntry::Leaf(Leaf { dir: Arc::clone(dir), name, stat })));
                 }
                 break;
             }
 
             let fd = open_dir(dir.as_ref(), &name).map_err(failed)?;
             let opaque = is_opaque(&fd).map_err(failed)?;
-            merged.push(Rc::new(fd));
+            merged.push(Arc::new(fd));
             if opaque {
                 break;
             }

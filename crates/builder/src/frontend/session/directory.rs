@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::ops::Range;
 
+use api::image::BuildFiles;
 use futures::StreamExt;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use image::archive::Limits;
@@ -14,7 +15,7 @@ use image::content::Spool;
 use tonic::Streaming;
 
 use super::{Client, stat};
-use crate::client::{BuildContext, Error, LazyContext, Result, spool};
+use crate::client::{BuildContext, Error, LazyContext, Result, Stamper, spool};
 use crate::frontend::proto::session::{Packet, PacketKind};
 use crate::layer::{ContextKind, TarFile};
 
@@ -84,6 +85,20 @@ impl LazyContext for Directory {
         self.client.fetcher.run(transfer.fetch(needed))?;
         Ok(&mut transfer.context)
     }
+
+    fn listing(&mut self) -> Result<BuildFiles> {
+        let mut files = self.load(&[])?.list()?;
+        let Some(key) = self.client.link.as_ref().and_then(|link| link.shared_key.as_ref()) else {
+            return Ok(BuildFiles { files, context_id: String::new() });
+        };
+
+        // A job that runs again gets the same stamps, because it reads the same transfer.
+        let stamps = self.transfer.iter().flat_map(|transfer| &transfer.stamps);
+        for (file, stamp) in files.iter_mut().zip(stamps) {
+            file.stamp.clone_from(stamp);
+        }
+        Ok(BuildFiles { files, context_id: format!("{key} ({})", self.name) })
+    }
 }
 
 /// Returns the patterns of an ignore file, normalized as the client expects them.
@@ -103,6 +118,8 @@ struct Transfer {
     requests: UnboundedSender<u32>,
     packets: Streaming<Packet>,
     context: BuildContext,
+    /// The stamp of each file, by index in the context.
+    stamps: Vec<Vec<u8>>,
     /// The context's sparse spool file, which has room for every listed file.
     spool: File,
     /// The ID and the place in the spool of each file that has not arrived, by index in the context.
@@ -111,15 +128,18 @@ struct Transfer {
 
 impl Transfer {
     async fn list(client: &Client, metadata: Vec<(&'static str, String)>) -> Result<Transfer> {
+        let stamper = Stamper::start();
         let (requests, ids) = unbounded();
         let ids = ids.map(|id| Packet { kind: PacketKind::Request.into(), id, ..Packet::default() }).boxed();
         let mut packets = client.call("/moby.filesync.v1.FileSync/DiffCopy", metadata, ids).await?;
         let mut files = Vec::new();
+        let mut stamps = Vec::new();
         let mut missing = BTreeMap::new();
         let mut limits = client.fetcher.context_limits();
         let mut end = 0_u64;
         for id in 0_u32.. {
             let Some(stat) = next_packet(&mut packets, PacketKind::Stat).await?.stat else { break };
+            let stamp = stamper.stamp(stat.mtime_nanos.into(), &[stat.mode.into()]);
             let entry = stat::to_entry(stat);
             let offset = end;
             limits.consume(entry.as_ref().map_or(0, |entry| entry.heap_bytes()))?;
@@ -129,11 +149,12 @@ impl Transfer {
                 missing.insert(files.len() as u32, (id, offset..end));
             }
             files.push(TarFile { entry, offset });
+            stamps.push(stamp);
         }
 
         let spool = spool(&client.fetcher.temp_dir)?;
         let context = BuildContext::Archive { spool: spool.try_clone().map_err(store_error)?, files };
-        Ok(Transfer { requests, packets, context, spool, missing })
+        Ok(Transfer { requests, packets, context, stamps, spool, missing })
     }
 
     /// Receives the files with these indexes. The client interleaves their packets.

@@ -28,11 +28,19 @@ use crate::client::{Error, Fetcher, Keyring, Result};
 /// The maximum size of a secret or of an SSH agent's response, in bytes. BuildKit limits secrets to the same size.
 const SECRET_MAX: usize = 500 << 10;
 
+/// An open session.
+#[derive(Clone)]
+pub struct Link {
+    pub channel: Channel,
+    /// Identifies the user and the directory across sessions. buildx names the directory and its own installation.
+    pub shared_key: Option<String>,
+}
+
 /// The client of a build.
 #[derive(Clone)]
 pub struct Client {
     /// The client's session, if it has one.
-    pub channel: Option<Channel>,
+    pub link: Option<Link>,
     pub fetcher: Fetcher,
     /// The credentials in `X-Registry-Config`, which take precedence over those of the session.
     pub logins: RegistryConfig,
@@ -48,7 +56,7 @@ impl Client {
         requests: BoxStream<'static, Q>,
     ) -> Result<Streaming<R>, Status> {
         let missing = || Status::unimplemented("this build needs a session: open one with POST /session");
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone().ok_or_else(missing)?);
+        let mut grpc = tonic::client::Grpc::new(self.link.as_ref().ok_or_else(missing)?.channel.clone());
         let mut request = Request::new(Requests(requests));
         for (key, value) in metadata {
             let invalid = |_| Status::invalid_argument(format!("invalid {key} {value:?}"));
