@@ -37,6 +37,7 @@ pub fn hello(
         description: Some(super::outgoing::description(description)),
         is_clone,
         table_digests,
+        accepts_compressed_tables: true,
         tasks: tasks.into_iter().map(Into::into).collect(),
     })
 }

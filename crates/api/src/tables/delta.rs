@@ -1,11 +1,15 @@
 //! Deltas between two encoded tables. A row is one top-level protobuf field.
 
 use std::collections::HashMap;
+use std::io::Read;
 
 use prost::Message;
 
 use crate::client::MESSAGE_MAX;
 use crate::dispatcher::{TableDelta, TableEdit};
+
+/// Most of what remains at this level is random IDs, which no level can shrink.
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// Returns the encoded delta that builds `new` from nothing.
 pub fn whole(new: &[u8]) -> Vec<u8> {
@@ -41,6 +45,19 @@ pub fn apply(old: &[u8], delta: &[u8]) -> Option<Vec<u8>> {
         }
     }
     Some(new)
+}
+
+/// Compresses an encoded delta. Returns `None` if that does not make it smaller.
+pub fn compress(delta: &[u8]) -> Option<Vec<u8>> {
+    zstd::bulk::compress(delta, COMPRESSION_LEVEL).ok().filter(|compressed| compressed.len() < delta.len())
+}
+
+/// Reverses [`compress`]. Returns `None` if the input is malformed or the result exceeds [`MESSAGE_MAX`].
+pub fn decompress(compressed: &[u8]) -> Option<Vec<u8>> {
+    let decoder = zstd::Decoder::with_buffer(compressed).ok()?;
+    let mut delta = Vec::new();
+    decoder.take(MESSAGE_MAX as u64 + 1).read_to_end(&mut delta).ok()?;
+    (delta.len() <= MESSAGE_MAX).then_some(delta)
 }
 
 /// Returns each row with its offset.

@@ -1,7 +1,8 @@
 //! The parts of the assignments that are the same for many nodes: peers, address prefixes and endpoints.
 //!
 //! The leader builds and encodes each [`Table`] once, and all sessions share it. An agent receives only the rows that
-//! changed. When it reconnects, it lists the digests of its tables and does not receive those tables again.
+//! changed, which are also compressed only once. When it reconnects, it lists the digests of its tables and does not
+//! receive those tables again.
 
 mod delta;
 mod receiver;
@@ -86,8 +87,23 @@ impl Content {
 pub struct Table {
     content: Content,
     encoded: OnceLock<Encoded>,
-    /// The encoded deltas that lead to this version, by the digest of the version that they start from.
-    deltas: Mutex<BTreeMap<Digest, Vec<u8>>>,
+    /// The deltas that lead to this version, by the digest of the version that they start from, if any.
+    deltas: Mutex<BTreeMap<(Option<Digest>, Compression), Delta>>,
+}
+
+/// Whether an agent accepts compressed deltas.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Compression {
+    #[default]
+    None,
+    Zstd,
+}
+
+/// A [`TableDelta`](crate::dispatcher::TableDelta) as it is sent.
+#[derive(Debug, Clone, Default)]
+struct Delta {
+    bytes: Vec<u8>,
+    is_compressed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -126,11 +142,24 @@ impl Table {
         })
     }
 
-    fn delta_from(&self, old: &Encoded) -> Vec<u8> {
+    /// Returns the delta from `old` to this version, or from nothing.
+    fn delta_from(&self, old: Option<&Encoded>, compression: Compression) -> Delta {
+        let key = (old.map(|old| old.digest), compression);
         let mut deltas = self.deltas.lock();
-        if deltas.len() >= CACHED_DELTAS_MAX && !deltas.contains_key(&old.digest) {
-            deltas.pop_first();
+        if deltas.len() >= CACHED_DELTAS_MAX && !deltas.contains_key(&key) {
+            deltas.pop_last();
         }
-        deltas.entry(old.digest).or_insert_with(|| delta::between(&old.rows, &self.encoded().rows)).clone()
+        deltas.entry(key).or_insert_with(|| self.encode_delta(old, compression)).clone()
+    }
+
+    fn encode_delta(&self, old: Option<&Encoded>, compression: Compression) -> Delta {
+        let rows = &self.encoded().rows;
+        let plain = old.map_or_else(|| delta::whole(rows), |old| delta::between(&old.rows, rows));
+
+        let compressed = match compression {
+            Compression::None => None,
+            Compression::Zstd => delta::compress(&plain),
+        };
+        Delta { is_compressed: compressed.is_some(), bytes: compressed.unwrap_or(plain) }
     }
 }

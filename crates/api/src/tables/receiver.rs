@@ -34,13 +34,14 @@ impl AssignmentReceiver {
     /// Fails if an update is malformed or does not match its digest. The session must end, and the next one delivers
     /// that table in full.
     pub fn stage(&mut self, message: TableUpdates) -> Result<(), Error> {
-        for TableUpdate { table, digest, delta, version } in message.updates {
+        for TableUpdate { table, digest, delta, version, is_compressed } in message.updates {
             let id = TableId::try_from(table.ok_or(Error::Missing("table"))?)?;
             self.staged.insert(id);
             let old = self.tables.remove(&id).unwrap_or_default();
             if digest == old.digest {
                 self.tables.insert(id, Encoded { version, ..old });
             } else if !digest.is_empty() {
+                let delta = if is_compressed { delta::decompress(&delta).ok_or_else(|| damaged(id))? } else { delta };
                 let new =
                     delta::apply(&old.rows, &delta).map(|rows| Encoded { digest: id.digest(&rows), rows, version });
                 self.tables.insert(id, new.filter(|new| digest == new.digest).ok_or_else(|| damaged(id))?);

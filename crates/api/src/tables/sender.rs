@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::{DIGESTS_MAX, Digest, Table, delta};
+use super::{Compression, DIGESTS_MAX, Delta, Digest, Table};
 use crate::dispatcher::{TableUpdate, TableUpdates};
 
 /// The size in bytes at which a message is complete. A gRPC stream keeps a buffer as large as its largest message.
@@ -18,6 +18,7 @@ pub struct TableSender {
     sent: Vec<Arc<Table>>,
     /// The tables that the agent had when it connected. Empty after the first update.
     held: BTreeSet<Digest>,
+    compression: Compression,
 }
 
 enum Change {
@@ -33,22 +34,23 @@ enum Change {
 
 impl TableSender {
     /// Creates the sender for an agent whose hello message has these `table_digests`.
-    pub fn new(table_digests: &[u8]) -> Self {
+    pub fn new(table_digests: &[u8], compression: Compression) -> Self {
         let (digests, _): (&[Digest], _) = table_digests.as_chunks();
-        Self { sent: Vec::new(), held: digests.iter().take(DIGESTS_MAX).copied().collect() }
+        Self { sent: Vec::new(), held: digests.iter().take(DIGESTS_MAX).copied().collect(), compression }
     }
 
     /// Returns the messages after which the agent has exactly `tables`, which must be sorted by ID. Each message is
     /// built on demand, so that a slow agent holds little of the manager's memory.
     pub fn update(&mut self, tables: &[Arc<Table>]) -> impl Iterator<Item = TableUpdates> + use<> {
         let mut changes = self.changes(tables).into_iter();
+        let compression = self.compression;
         std::iter::from_fn(move || {
             let mut updates = Vec::new();
             let mut bytes = 0;
             while bytes < BATCH_BYTES
                 && let Some(change) = changes.next()
             {
-                let update = change.encode();
+                let update = change.encode(compression);
                 bytes += update.encoded_len();
                 updates.push(update);
             }
@@ -80,14 +82,21 @@ impl TableSender {
 }
 
 impl Change {
-    fn encode(&self) -> TableUpdate {
+    fn encode(&self, compression: Compression) -> TableUpdate {
         let (table, delta) = match self {
-            Self::Added(table) => (table, delta::whole(&table.encoded().rows)),
-            Self::Kept(table) => (table, Vec::new()),
-            Self::Replaced { old, new } => (new, new.delta_from(old.encoded())),
+            Self::Added(table) => (table, table.delta_from(None, compression)),
+            Self::Kept(table) => (table, Delta::default()),
+            Self::Replaced { old, new } => (new, new.delta_from(Some(old.encoded()), compression)),
             Self::Removed(table) => return TableUpdate { table: Some(table.id().into()), ..TableUpdate::default() },
         };
+
         let encoded = table.encoded();
-        TableUpdate { table: Some(table.id().into()), digest: encoded.digest.to_vec(), delta, version: encoded.version }
+        TableUpdate {
+            table: Some(table.id().into()),
+            digest: encoded.digest.to_vec(),
+            delta: delta.bytes,
+            version: encoded.version,
+            is_compressed: delta.is_compressed,
+        }
     }
 }

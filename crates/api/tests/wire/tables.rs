@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::diff_parts::{DiffJoiner, DiffSplitter};
 use api::dispatcher::{TableDelta, TableEdit, TableUpdates};
-use api::tables::{AssignmentReceiver, Content, Table, TableSender};
+use api::tables::{AssignmentReceiver, Compression, Content, Table, TableSender};
 use model::{Assignments, AssignmentsDiff, Backend, NodeId, TaskId};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -32,7 +32,8 @@ struct Session {
 
 impl Session {
     fn reconnect(&mut self) {
-        (self.sender, self.has_full_set) = (TableSender::new(&self.receiver.start_session()), false);
+        self.sender = TableSender::new(&self.receiver.start_session(), Compression::Zstd);
+        self.has_full_set = false;
     }
 
     /// Checks that exactly `tables` arrive, and returns the number of bytes sent.
@@ -117,6 +118,59 @@ fn manager_without_tables_delivers_everything_in_diffs() {
     let mut expected = Assignments::default();
     expected.apply(samples::mesh_diff());
     assert_eq!(*session.receiver.apply(node(), samples::mesh_diff(), true).unwrap(), expected);
+}
+
+/// Returns an endpoint whose backends have random IDs, as in a real cluster.
+fn realistic_endpoint(replicas: u32) -> Vec<Arc<Table>> {
+    let random = |seed: u32| {
+        let digest = ring::digest::digest(&ring::digest::SHA256, &seed.to_le_bytes());
+        u128::from_le_bytes(*digest.as_ref().first_chunk().unwrap())
+    };
+    let backend = |slot: u32| {
+        let task = TaskId::from_random(random(slot));
+        let address = std::net::Ipv4Addr::from(0x0a80_0402 + 16 * (slot * 37 % 500));
+        let network = model::NetworkId::from_random(random(0));
+        Backend {
+            task,
+            spec_version: 1,
+            name: format!("shop_web.{slot}.{task}"),
+            slot: Some(slot),
+            hostname: None,
+            node: NodeId::from_random(random(u32::MAX - slot)),
+            attachments: vec![model::Attachment { network, addresses: vec![address.into()] }],
+            is_serving: true,
+            is_canary: false,
+            is_unready: false,
+        }
+    };
+
+    let mut endpoint = samples::assignments_diff().upserts.endpoints.into_values().next().unwrap();
+    endpoint.backends = (1..=replicas).map(backend).collect();
+    vec![Arc::new(Table::new(Content::Endpoint(Box::new(endpoint))))]
+}
+
+#[test]
+fn tables_are_compressed_only_for_agents_that_accept_it() {
+    let mut old = Session::default();
+    let mut new = Session::default();
+    new.reconnect();
+
+    // The whole table, and then a delta.
+    for replicas in [100, 200] {
+        let tables = realistic_endpoint(replicas);
+        let compressed = new.transfer(&tables);
+        let plain = old.transfer(&tables);
+        assert!(plain > 100 * 140, "{plain} bytes");
+        assert!(compressed * 5 < plain * 2, "{compressed} of {plain} bytes");
+    }
+}
+
+#[test]
+fn damaged_compressed_table_is_rejected() {
+    let mut sender = TableSender::new(&[], Compression::Zstd);
+    let mut message = sender.update(&realistic_endpoint(100)).next().unwrap();
+    message.updates[0].delta.truncate(1000);
+    assert!(AssignmentReceiver::default().stage(message).is_err());
 }
 
 /// Agents verify digests, so their definition must not change between releases.

@@ -1,6 +1,6 @@
 //! Delivers assignments to agents as the dispatcher does, and compares them with a computation from scratch.
 
-use api::tables::{AssignmentReceiver, TableSender};
+use api::tables::{AssignmentReceiver, Compression, TableSender};
 use model::{AssignmentsDiff, NodeId};
 use prost::Message;
 
@@ -24,7 +24,8 @@ impl TestAgents {
     pub fn fail_over(&mut self) {
         (self.state, self.shared) = Default::default();
         for (_, tracker, sender, receiver) in &mut self.sessions {
-            (*tracker, *sender) = (AssignmentTracker::default(), TableSender::new(&receiver.start_session()));
+            *tracker = AssignmentTracker::default();
+            *sender = TableSender::new(&receiver.start_session(), Compression::Zstd);
         }
     }
 

@@ -12,7 +12,7 @@ use api::dispatcher::{
     AgentMessage, Assignments as WireAssignments, ClusterView, Hello, Lease, ManagerMessage, SessionAccepted,
 };
 use api::held_task::{self, HeldTask};
-use api::tables::TableSender;
+use api::tables::{Compression, TableSender};
 use api::version::{SESSION, Versions};
 use futures::Stream;
 use model::{NodeDescription, NodeId, NodeRole, NodeState};
@@ -203,6 +203,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         description,
         is_clone,
         table_digests,
+        accepts_compressed_tables,
         tasks,
     } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
@@ -213,6 +214,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let description = description
         .ok_or_else(|| Status::invalid_argument("protocol error: the hello message has no node description"))?;
     let boot_id = description.boot_id;
+    let compression = if accepts_compressed_tables { Compression::Zstd } else { Compression::None };
 
     Ok(ParsedHello {
         node,
@@ -223,7 +225,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
             is_prerelease,
             feature_level,
             boot_id,
-            tables: TableSender::new(&table_digests),
+            tables: TableSender::new(&table_digests, compression),
         },
         tasks,
     })
