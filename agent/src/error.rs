@@ -182,7 +182,12 @@ pub enum Error {
     #[error("network {0} is not attachable: only services may join it; declare it attachable")]
     NotAttachable(String),
     #[error("cannot allocate an address in network {network} on this node: {reason}")]
-    NoAddress { network: String, reason: String },
+    NoAddress {
+        network: String,
+        reason: String,
+        /// The network's ID, if it would help if the managers leased this node another block.
+        full_lease: Option<model::NetworkId>,
+    },
     #[error("bind for {address}:{port}/{protocol} failed: port is already allocated to {holder}")]
     PortAllocated { address: String, port: u16, protocol: model::Protocol, holder: String },
     #[error("no free port in {first}-{last} to publish {target}/{protocol}")]

@@ -307,6 +307,7 @@ impl Session {
         let volumes = self.volumes.node_local_names();
         // A standalone node omits these lists, because they only matter when there are several nodes.
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
+        let address_demand = if is_standalone { BTreeMap::new() } else { self.containers.address_demand() };
         let handovers = if is_standalone { BTreeMap::new() } else { self.volumes.handovers() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(oci::Digest::short).collect();
@@ -332,6 +333,7 @@ impl Session {
             replaced_volumes: self.volumes.replaced(),
             move_reports,
             attached,
+            address_demand,
             images,
             ..self.description.borrow().clone()
         }

@@ -171,15 +171,16 @@ impl ContainerManagerInner {
     /// Assigns a container's name, addresses and ports, and stores its record. The record is on disk when this returns.
     async fn register(
         &self,
-        mut record: ContainerRecord,
+        record: ContainerRecord,
         name: Option<String>,
         machine: StateMachine,
         run: &RunConfig,
     ) -> Result<ContainerRecord> {
         let id = record.id;
-        let (record, created) = {
+        let attempt = || {
             let mut state = self.state.lock();
-            record.name = choose_name(&state, name)?;
+            let mut record = record.clone();
+            record.name = choose_name(&state, name.clone())?;
             state.resolve_namespace_owners(&mut record.spec)?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
@@ -195,9 +196,10 @@ impl ContainerManagerInner {
             let volumes = self.executor.volumes();
             let (uses, created) = ensure_volumes(volumes, required_volumes(&record, run, volumes, &BTreeSet::new())?)?;
             record.volumes = uses;
-            state.entries.insert(id, Entry::new(record.clone(), machine));
-            (record, created)
+            state.entries.insert(id, Entry::new(record.clone(), machine.clone()));
+            Ok((record, created))
         };
+        let (record, created) = self.with_free_addresses(attempt).await?;
 
         let volumes = self.executor.volumes().get_all(record.volume_names());
         if let Err(error) = self.db.create_container(&record, &volumes).await {

@@ -50,6 +50,7 @@ impl ContainerManager {
             }
         }
 
+        self.shared.notify_addresses_changed();
         self.reattach_stranded();
     }
 

@@ -162,7 +162,7 @@ impl ContainerManager {
                 return Err(Error::AlreadyConnected { container: record.name.clone(), network: name });
             }
 
-            let spec = AttachmentSpec { network: name, local: !view.assigned, ..spec };
+            let spec = AttachmentSpec { network: name, local: !view.assigned, ..spec.clone() };
             if let Some(index) = existing {
                 let interface_name = spec.interface_name.or(specs[index].interface_name.take());
                 specs[index] = AttachmentSpec { interface_name, ..spec };
@@ -240,8 +240,20 @@ impl ContainerManager {
     }
 
     /// Applies a network change to a container's record and, if the container is running, to the kernel and its `/etc`
-    /// files. The change is rolled back if any step fails.
+    /// files. The change is rolled back if any step fails, and waits if the node needs another address block.
     async fn change_networks(
+        &self,
+        id: ContainerId,
+        change: impl Fn(&ContainerManagerInner, &State, &mut ContainerRecord) -> Result<()>,
+    ) -> Result<()> {
+        let mut wait = self.shared.address_wait();
+        while let Err(error) = self.change_networks_once(id, &change).await {
+            wait.before_retry(error).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_networks_once(
         &self,
         id: ContainerId,
         change: impl FnOnce(&ContainerManagerInner, &State, &mut ContainerRecord) -> Result<()>,

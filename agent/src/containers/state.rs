@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Weak;
 
-use model::{AddressClaim, ContainerId, NetworkMode, TaskId, TaskStatus, Timestamp};
+use model::{AddressClaim, ContainerId, NetworkId, NetworkMode, TaskId, TaskStatus, Timestamp};
 
 use super::entry::Entry;
 use super::index::{ContainerIndex, IndexKey};
@@ -20,6 +20,8 @@ pub struct State {
     /// The last statuses of tasks whose container was removed or never created.
     pub reports: BTreeMap<TaskId, TaskStatus>,
     pub claims: Claims,
+    /// The network of each container that waits for a free address.
+    pub awaited_networks: Vec<Weak<NetworkId>>,
     /// The latest walk over the storage of each task that the managers ask about.
     pub walks: BTreeMap<TaskId, Walk>,
     /// Whether the swarm's tasks have been compared with what a manager assigns since this daemon started.

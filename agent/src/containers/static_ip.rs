@@ -36,7 +36,7 @@ pub struct ClaimGuard<'a> {
 impl Drop for ClaimGuard<'_> {
     fn drop(&mut self) {
         drop(self.record.take());
-        self.shared.notify_claims_changed();
+        self.shared.notify_addresses_changed();
     }
 }
 
@@ -63,7 +63,7 @@ impl ContainerManager {
 
     /// Wakes the tasks that wait on claims. Call this when the managers send a claim update.
     pub(crate) fn on_claims_updated(&self) {
-        self.shared.notify_claims_changed();
+        self.shared.notify_addresses_changed();
         self.reattach_stranded();
     }
 
@@ -88,7 +88,7 @@ impl ContainerManager {
             let mut claimants = entries.with_key(&IndexKey::StaticIp).filter(|it| it.record.name == claim.container);
             if claimants.any(|entry| matches!(entry.machine.state(), ContainerState::Running { .. })) {
                 claim.ticket += 1;
-                self.shared.notify_claims_changed();
+                self.shared.notify_addresses_changed();
             }
         }
     }
@@ -130,8 +130,8 @@ impl ContainerManagerInner {
         allocated
     }
 
-    /// Wakes the task that reports claims to the managers, and the tasks that wait for a decision.
-    fn notify_claims_changed(&self) {
+    /// Wakes the task that asks the managers for addresses, and the tasks that wait for them.
+    pub(super) fn notify_addresses_changed(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -213,7 +213,7 @@ impl ContainerManagerInner {
     ) -> Result<Option<(AddressClaim, Option<ReservationStatus>)>> {
         let mut changes = self.changes.subscribe();
         let deadline = Instant::now() + GRANT_TIMEOUT;
-        self.notify_claims_changed();
+        self.notify_addresses_changed();
 
         while let Some((claim, status)) = self.first_ungranted_claim(record) {
             // Managers never decide on claims for a network that is not attachable, so fail early.
@@ -240,7 +240,7 @@ impl ContainerManagerInner {
             None => "must be granted by the managers, but they are not responding".into(),
         };
         let network = self.executor.networks().get_by_id(claim.network).map(|it| it.name).unwrap_or_default();
-        Error::NoAddress { network, reason: format!("address {} {detail}", claim.address) }
+        Error::NoAddress { network, reason: format!("address {} {detail}", claim.address), full_lease: None }
     }
 
     /// Returns the container's first claim that is not granted, with the managers' decision if there is one.

@@ -13,7 +13,7 @@ use net::plan::Family;
 use super::claims::remote_claims;
 use super::config_only::configure;
 use super::inputs::{Sandbox, SandboxAttachment};
-use super::ip_allocator;
+use super::ip_allocator::{self, AllocationError};
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController};
 use crate::record::ContainerRecord;
@@ -152,7 +152,7 @@ impl NetworkController {
         network: &ResolvedNetwork,
         held: &HeldAddresses,
     ) -> Result<Attachment> {
-        let fail = |reason: String| Error::NoAddress { network: network.name.clone(), reason };
+        let fail = |reason: String| Error::NoAddress { network: network.name.clone(), reason, full_lease: None };
         if spec.mac_address.is_some() && matches!(network.link.link, NetworkDriver::Ipvlan { .. }) {
             return Err(fail(
                 "interfaces on an ipvlan network use the MAC address of their parent; do not specify a MAC address"
@@ -224,13 +224,24 @@ impl NetworkController {
 
             let choose_without = |used: &[IpAddr]| choose(&subnets, &blocks, (used, &avoided), fixed, kept);
             let chosen = choose_without(&[&used[..], &recent].concat()).or_else(|_| choose_without(&used));
-            addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
+            addresses.push(chosen.map_err(|error| allocation_error(network, is_local, &error))?);
         }
 
         if addresses.is_empty() {
             return Err(fail("the network has no subnet".into()));
         }
         Ok(Attachment { network: network.id, addresses })
+    }
+}
+
+fn allocation_error(network: &ResolvedNetwork, is_local: bool, error: &AllocationError) -> Error {
+    let is_lease_full = !is_local && matches!(error, AllocationError::Exhausted(_));
+    let hint = if is_lease_full { " (the managers did not give this node more addresses)" } else { "" };
+
+    Error::NoAddress {
+        network: network.name.clone(),
+        reason: format!("{error}{hint}"),
+        full_lease: is_lease_full.then_some(network.id),
     }
 }
 
@@ -265,7 +276,7 @@ fn choose(
     (used, avoided): (&[IpAddr], &[IpAddr]),
     fixed: Option<IpAddr>,
     kept: Option<IpAddr>,
-) -> std::result::Result<IpAddr, ip_allocator::AllocationError> {
+) -> std::result::Result<IpAddr, AllocationError> {
     let wanted = fixed.or(kept.filter(|address| !used.contains(address)));
     let choose_excluding =
         |others: &[IpAddr], wanted| ip_allocator::allocate(subnets, blocks, &others.iter().copied().collect(), wanted);

@@ -183,6 +183,38 @@ fn project_uses_only_what_the_swarm_shares_with_its_node() {
 }
 
 #[test]
+fn containers_and_tasks_fill_an_attachable_network_beyond_their_nodes_first_block() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let (manager, worker) = (cluster.host(1), cluster.host(2));
+
+    // The subnet has eight blocks of eight addresses. Each node starts with one, and VIPs with two.
+    run(manager, "network create -d overlay --attachable --subnet 10.77.0.0/26 open");
+    cluster.wait_for("the worker has the network", || run(worker, "network ls").contains("open"));
+    let project = |replicas: usize| {
+        format!(
+            "services: {{web: {{{SERVICE}, deploy: {{replicas: {replicas}}}}}}}\n\
+             networks: {{default: {{name: open, external: true}}}}"
+        )
+    };
+
+    pipe(worker, "up -d -p far -f -", &project(28)).unwrap();
+    assert_eq!(run(worker, "ps -q").lines().count(), 28);
+    run(worker, "down -p far");
+
+    // This needs blocks that the worker no longer uses.
+    pipe(manager, "up -d -p near -f -", &project(30)).unwrap();
+    run(manager, "run -d --name=last --stop-timeout=0 busybox sleep 600");
+    run(manager, "network connect open last");
+    assert_eq!(run(manager, "ps -q").lines().count(), 31);
+
+    run(manager, "service create --name=api --network=open --replicas=2 --stop-grace-period=0s busybox sleep 600");
+    let ping = ["run", "--rm", "--network=open", "busybox", "ping", "-c1", "-W1", "last"];
+    cluster.wait_for("the worker reaches the last container", || worker.orca(&ping).status.success());
+}
+
+#[test]
 fn stack_waits_for_the_volume_of_a_project_with_its_name() {
     let mut cluster = start(1);
     with_busybox(&cluster);

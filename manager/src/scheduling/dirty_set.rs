@@ -7,15 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
-use model::{Meta, Network, Node, NodeId, Service, ServiceId, SlotKey};
+use model::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, SlotKey, Task};
 
-use crate::state::State;
+use super::address_space::Layout;
+use super::service_changes::{drops_references, has_same_claims};
+use crate::state::{ServiceProperty, State};
 
 fn new_value<'a, K, V>(item: DiffItem<'_, 'a, K, V>) -> Option<&'a V> {
     match item {
         DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => Some(new),
         DiffItem::Remove(..) => None,
     }
+}
+
+/// Returns what a task shows about the use of its node's addresses.
+fn address_use(task: &Task) -> impl PartialEq + '_ {
+    (task.node, task.needs_networks(), task.status.container.as_ref().map(|container| &container.attachments))
 }
 
 /// The parts of the state that need reconciling.
@@ -28,6 +35,8 @@ pub struct DirtySet {
     /// Slots whose tasks or nodes changed.
     slots: BTreeMap<ServiceId, BTreeSet<SlotKey>>,
     nodes: BTreeSet<NodeId>,
+    /// Networks that may have become full, or in which a block may have become idle.
+    networks: BTreeSet<NetworkId>,
     /// Whether a service's ports or addresses changed, which may create or resolve conflicts with other services.
     claims_changed: bool,
     /// Whether garbage collection is needed, because a network, secret or config may no longer be in use.
@@ -86,6 +95,14 @@ impl DirtySet {
         }
     }
 
+    /// Returns the networks in which nodes may have to give up idle address blocks.
+    pub fn networks<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Network> + 'a> {
+        match self.everything {
+            true => Box::new(state.networks.values()),
+            false => Box::new(self.networks.iter().filter_map(|id| state.networks.get(id))),
+        }
+    }
+
     /// Returns whether garbage collection is needed, because a network, secret or config may no longer be in use.
     pub fn needs_gc(&self) -> bool {
         self.everything || self.needs_gc
@@ -111,12 +128,13 @@ impl DirtySet {
 
     /// Adds everything in `other` to this set.
     pub fn merge(&mut self, other: Self) {
-        let Self { everything, services, slots, nodes, claims_changed, needs_gc, served } = other;
+        let Self { everything, services, slots, nodes, networks, claims_changed, needs_gc, served } = other;
         self.add_served(served);
         self.everything |= everything;
         self.services.extend(services);
         slots.into_iter().for_each(|(service, slots)| self.slots.entry(service).or_default().extend(slots));
         self.nodes.extend(nodes);
+        self.networks.extend(networks);
         self.claims_changed |= claims_changed;
         self.needs_gc |= needs_gc;
     }
@@ -172,6 +190,11 @@ impl DirtySet {
                 self.nodes.extend(left.and_then(|old| old.node));
             }
 
+            if old.map(address_use) != new.map(address_use) {
+                let attachments = old.into_iter().chain(new).flat_map(|task| task.spec.network.attachments());
+                self.networks.extend(attachments.filter_map(|on| after.network_of(on)).map(|network| network.id));
+            }
+
             // Removing a task frees nothing if its service references the same objects. The spec version proves that
             // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
             let is_declared = |service: &Service| {
@@ -215,16 +238,30 @@ impl DirtySet {
                 _ => false,
             };
 
-            self.claims_changed |= !declares_the_same;
+            self.claims_changed |= !has_same_claims(old, new);
+            self.mark_vip_changes(before, old, after, new);
             // A service that is pinned to a node keeps that node's address blocks allocated.
             self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
-            self.needs_gc |= old.is_some() && !declares_the_same;
+            self.needs_gc |= !declares_the_same && old.is_some_and(|old| drops_references(old, new));
             has_left |= old.is_some_and(is_leaving) && !new.is_some_and(is_leaving);
         }
 
         if has_left {
-            let waiting = after.services.values().filter(|service| super::renames::may_replace(service));
+            let waiting = after.services_with(ServiceProperty::NotStarted).filter(|it| super::renames::may_replace(it));
             self.services.extend(waiting.map(|service| service.id));
+        }
+    }
+
+    /// Marks the networks in which a service has got or lost a VIP. Others may wait for a lost one, or for its block.
+    fn mark_vip_changes(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
+        let [was, is] = [old, new].map(|service| service.map_or(&[][..], |it| &it.endpoint.vips));
+        self.networks.extend(is.iter().filter(|vip| !was.contains(vip)).map(|vip| vip.network));
+
+        for vip in was.iter().filter(|vip| !is.contains(vip)) {
+            let Some(network) = before.networks.get(&vip.network) else { continue };
+            if Layout::all(before, network).any(|layout| layout.is_scarce()) {
+                self.mark_users_of(after, network);
+            }
         }
     }
 
@@ -276,11 +313,14 @@ impl DirtySet {
         for task in changed.iter().copied().chain(stopping).flat_map(|node| after.tasks_on(node)) {
             self.add_slot(task.service, task.slot_key());
         }
+
+        let has_lease = |network: &&Network| changed.iter().any(|node| network.leases.contains_key(node));
+        self.networks.extend(after.networks.values().filter(has_lease).map(|network| network.id));
         self.nodes.extend(changed);
     }
 
     /// Marks the services and nodes that a network change affects. A subnet change invalidates all addresses on the
-    /// network. Granting more address blocks to a node affects nothing else, but revoking blocks does.
+    /// network. Granting more address blocks to a node affects only the network, but revoking blocks affects more.
     fn mark_network_changes(&mut self, before: &State, after: &State) {
         let has_all = |old: &Network, new: &Network| {
             let mut blocks = old.leases.iter();
@@ -294,6 +334,7 @@ impl DirtySet {
                     if (&old.spec, &old.subnets, &old.claims) == (&new.spec, &new.subnets, &new.claims)
                         && has_all(old, new) =>
                 {
+                    self.networks.insert(new.id);
                     continue;
                 }
                 DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => new,
@@ -302,38 +343,77 @@ impl DirtySet {
 
             self.needs_gc = true;
             self.claims_changed = true;
-            for service in after.services_on(&new.spec.name) {
-                self.services.insert(service.id);
-                self.nodes.extend(after.tasks_of(service.id).filter_map(|task| task.node));
-            }
+            self.mark_users_of(after, new);
+        }
+    }
 
-            if new.spec.attachable {
-                self.nodes.extend(after.nodes.keys());
-            }
+    /// Marks a network, and the services and nodes that need its addresses.
+    fn mark_users_of(&mut self, state: &State, network: &Network) {
+        self.networks.insert(network.id);
+        for service in state.services_on(&network.spec.name) {
+            self.services.insert(service.id);
+            self.nodes.extend(state.tasks_of(service.id).filter_map(|task| task.node));
+        }
+
+        if network.spec.attachable {
+            self.nodes.extend(state.nodes.keys());
         }
     }
 
     /// Marks the services related to a changed service through `depends_on`. Its dependents may now be able to start,
     /// and its dependencies may now be able to stop.
     fn mark_dependencies(&mut self, before: &State, after: &State, touched: &BTreeSet<ServiceId>) {
-        let service = |id: &ServiceId| after.services.get(id).or_else(|| before.services.get(id));
-        let members = touched.iter().filter_map(service).filter_map(|service| service.spec.stack.as_ref());
-        let stacks: BTreeSet<&str> = members.map(|member| member.stack.as_str()).collect();
-
         // Include removed services, because their dependencies may now stop.
-        for (stack, state) in stacks.iter().flat_map(|stack| [(*stack, before), (*stack, after)]) {
-            for service in state.services_of_stack(stack) {
-                let keys = service.spec.depends_on.keys();
-                let needed: Vec<ServiceId> =
-                    keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
-                let has_changed_dependency = needed.iter().any(|id| touched.contains(id));
-                let awaits_others =
-                    service.retiring || !service.has_started() && service.needs.keys().any(|id| touched.contains(id));
-                self.services.extend((has_changed_dependency || awaits_others).then_some(service.id));
-                if touched.contains(&service.id) || has_changed_dependency {
-                    self.services.extend(needed);
+        for state in [before, after] {
+            for service in touched.iter().filter_map(|id| state.services.get(id)) {
+                self.services.extend(state.dependencies_of(service).map(|other| other.id));
+                for dependent in state.dependents_of(service) {
+                    self.services.insert(dependent.id);
+                    self.services.extend(state.dependencies_of(dependent).map(|other| other.id));
                 }
             }
+
+            let needing = touched.iter().flat_map(|id| state.services_needing(*id));
+            self.services.extend(needing.filter(|service| !service.has_started()).map(|service| service.id));
         }
+
+        // A retiring service waits for its whole stack.
+        let changed = touched.iter().filter_map(|id| after.services.get(id).or_else(|| before.services.get(id)));
+        let stacks = BTreeSet::from_iter(changed.filter_map(|service| service.spec.owning_stack()));
+        let retiring = after.services_with(ServiceProperty::Retiring);
+        let waiting = retiring.filter(|it| it.spec.owning_stack().is_some_and(|stack| stacks.contains(stack)));
+        self.services.extend(waiting.map(|service| service.id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{DependencyCondition, ServiceSpec};
+
+    use super::*;
+    use crate::test_fixture::{TestCluster, dependency, port, rolling, stack};
+
+    #[test]
+    fn change_of_one_service_marks_only_its_neighbours_in_a_chain() {
+        let link = |number: u16| {
+            let mut spec =
+                ServiceSpec { ports: vec![port(Some(8000 + number))], ..rolling(&format!("s{number}"), |_| ()) };
+            if let Some(previous) = number.checked_sub(1) {
+                spec.depends_on.insert(format!("s{previous}"), dependency(DependencyCondition::ServiceStarted));
+            }
+            spec
+        };
+        let mut world = TestCluster::new(1);
+        world.up(stack((0..8).map(link))).unwrap();
+        world.finish();
+
+        let before = world.state.clone();
+        world.update("s4", |spec| spec.container.image = "next".into());
+        let mut dirty = DirtySet::default();
+        dirty.mark_changes(&before, &world.state);
+
+        let keys = BTreeSet::from_iter(dirty.services_to_allocate(&world.state).map(|service| service.spec.key()));
+        assert_eq!(keys, ["s3", "s4", "s5"].into());
+        assert!(!dirty.needs_gc());
     }
 }

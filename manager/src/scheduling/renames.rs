@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{Mount, NetworkMode, Service, ServiceSpec, has_shared_label};
 
-use crate::state::State;
+use crate::state::{ServiceProperty, State};
 
 impl State {
     /// Returns whether the newest revision of `new` has yet to start, and claims something that `old` is giving up.
@@ -31,7 +31,9 @@ impl State {
         if !may_replace(service) || claims(&service.spec).is_empty() {
             return None;
         }
-        self.services.values().find(|old| self.replaces(service, old))
+
+        let leaving = [ServiceProperty::Removing, ServiceProperty::Retiring].map(|it| self.services_with(it));
+        leaving.into_iter().flatten().filter(|old| self.replaces(service, old)).min_by_key(|old| old.id)
     }
 }
 

@@ -1,4 +1,9 @@
-//! Deterministic ID generation: a counter that starts at a random value supplied by the caller.
+//! Deterministic ID generation from a counter that starts at a random value, and the lookup of IDs by prefix.
+
+use std::fmt::Display;
+use std::str::FromStr;
+
+use imbl::OrdMap;
 
 /// An odd multiplier, so the mapping is a bijection and different counter values give different IDs.
 const FACTOR: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
@@ -42,4 +47,15 @@ impl IdSource {
         self.0 = self.0.wrapping_add(1);
         self.0.wrapping_mul(FACTOR)
     }
+}
+
+/// Returns the keys of `objects` whose text starts with `prefix`.
+pub(crate) fn ids_with_prefix<K: Copy + Ord + Display + FromStr, V>(
+    objects: &OrdMap<K, V>,
+    prefix: &str,
+) -> impl Iterator<Item = K> {
+    // IDs have a fixed width, so their text sorts like their value.
+    let first = format!("{prefix:0<width$}", width = model::OBJECT_ID_LEN).parse::<K>().ok();
+    let ids = first.into_iter().flat_map(|first| objects.range(first..)).map(|(id, _)| *id);
+    ids.take_while(move |id| id.to_string().starts_with(prefix))
 }

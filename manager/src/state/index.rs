@@ -1,6 +1,7 @@
 //! Secondary indexes for the state. They are derived from the objects and updated along with them, so that no decision
 //! needs a full scan.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use imbl::{OrdMap, OrdSet};
@@ -32,6 +33,8 @@ pub struct Index {
     pub services_by_host: OrdMap<String, OrdSet<ServiceId>>,
     /// Services by the name in each of their anti-affinity rules.
     pub services_by_avoided: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services by the image of their main container.
+    pub services_by_image: OrdMap<String, OrdSet<ServiceId>>,
     /// Services that have routes.
     pub routed: OrdSet<ServiceId>,
     /// Services that publish ports on every node through the routing mesh.
@@ -39,9 +42,57 @@ pub struct Index {
     /// Services that are being rebalanced.
     pub rebalancing: OrdSet<ServiceId>,
     pub autoscaled: OrdSet<ServiceId>,
+    pub services_by_property: OrdSet<(ServiceProperty, ServiceId)>,
+    /// Services by the stack that they belong to, or whose label they have.
+    pub services_by_owner: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services by their stack and each key in their `depends_on`.
+    pub dependents: OrdMap<(String, String), OrdSet<ServiceId>>,
+    /// Services by each service in their [`Service::needs`].
+    pub needed_by: OrdMap<ServiceId, OrdSet<ServiceId>>,
+    /// Every VIP, with each service that has it.
+    pub vips: OrdSet<(NetworkId, IpAddr, ServiceId)>,
     pub networks_by_name: OrdMap<String, NetworkId>,
     pub secrets_by_name: OrdMap<NameKey, SecretId>,
     pub configs_by_name: OrdMap<NameKey, ConfigId>,
+}
+
+/// A property that few services have, and that the leader looks for after every change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServiceProperty {
+    Removing,
+    Retiring,
+    /// An update or a rollback is in progress.
+    Updating,
+    /// The newest revision of a swarm service has not started.
+    NotStarted,
+    /// A revision has a static IP address.
+    StaticAddress,
+    /// A volume should have standby copies.
+    Standby,
+}
+
+impl ServiceProperty {
+    fn of(service: &Service) -> impl Iterator<Item = Self> {
+        let all = [
+            (Self::Removing, service.removing),
+            (Self::Retiring, service.retiring),
+            (Self::Updating, service.update.as_ref().is_some_and(|update| update.state.is_in_progress())),
+            (Self::NotStarted, service.spec.is_swarm() && !service.has_started()),
+            (Self::StaticAddress, service.attachments().any(has_static_address)),
+            (Self::Standby, service.volume_policies().any(|(_, policy)| policy.standby.is_some())),
+        ];
+        all.into_iter().filter_map(|(property, applies)| applies.then_some(property))
+    }
+}
+
+fn has_static_address(on: &model::AttachmentSpec) -> bool {
+    on.ipv4_address.is_some() || on.ipv6_address.is_some()
+}
+
+/// Returns the keys under which a service is in [`Index::dependents`].
+fn dependency_keys(service: &Service) -> impl Iterator<Item = (String, String)> {
+    let stack = service.spec.stack.iter().map(|member| &member.stack);
+    stack.flat_map(|stack| service.spec.depends_on.keys().map(|key| (stack.clone(), key.clone())))
 }
 
 /// A fixed-size key for large name indexes: the first 128 bits of the name's SHA-256. It is faster than a string key,
@@ -116,7 +167,6 @@ pub struct TaskKeys {
 impl TaskKeys {
     pub fn from_task(task: &Task) -> Self {
         let attachments = task.spec.network.attachments();
-        let is_static = |on: &model::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
         let is_active = task.node.is_some() && !task.status.state.is_terminal();
         Self {
             service: task.service,
@@ -125,7 +175,7 @@ impl TaskKeys {
             node: task.node,
             load: Load::from_task(task),
             is_unassigned: task.node.is_none() && task.is_live(),
-            has_static_ip: is_active && attachments.iter().any(is_static),
+            has_static_ip: is_active && attachments.iter().any(has_static_address),
             container: task.status.container.as_ref().map(|container| container.id),
             members: task.status.members.values().map(|member| member.id).collect(),
         }
@@ -245,6 +295,20 @@ impl Index {
         if service.rebalances {
             self.rebalancing.insert(id);
         }
+
+        self.services_by_image.entry(service.spec.container.image.clone()).or_default().insert(id);
+        self.services_by_property.extend(ServiceProperty::of(service).map(|property| (property, id)));
+        self.vips.extend(service.endpoint.vips.iter().map(|vip| (vip.network, vip.address, id)));
+        if let Some(stack) = service.spec.owning_stack() {
+            self.services_by_owner.entry(stack.to_owned()).or_default().insert(id);
+        }
+
+        for key in dependency_keys(service) {
+            self.dependents.entry(key).or_default().insert(id);
+        }
+        for needed in service.needs.keys() {
+            self.needed_by.entry(*needed).or_default().insert(id);
+        }
     }
 
     pub fn remove_service(&mut self, service: &Service) {
@@ -265,6 +329,20 @@ impl Index {
         for rule in service.anti_affinity() {
             remove(&mut self.services_by_avoided, &rule.service, &id);
         }
+
+        remove(&mut self.services_by_image, &service.spec.container.image, &id);
+        for property in ServiceProperty::of(service) {
+            self.services_by_property.remove(&(property, id));
+        }
+        for vip in &service.endpoint.vips {
+            self.vips.remove(&(vip.network, vip.address, id));
+        }
+        if let Some(stack) = service.spec.owning_stack() {
+            remove(&mut self.services_by_owner, &stack.to_owned(), &id);
+        }
+
+        dependency_keys(service).for_each(|key| remove(&mut self.dependents, &key, &id));
+        service.needs.keys().for_each(|needed| remove(&mut self.needed_by, needed, &id));
 
         self.routed.remove(&id);
         self.publishing.remove(&id);

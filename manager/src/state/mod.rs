@@ -19,6 +19,7 @@ mod ids;
 mod index;
 pub mod invariants;
 mod nodes;
+mod objects;
 mod pull_credentials;
 pub mod rebuild;
 pub(crate) mod releases;
@@ -32,12 +33,14 @@ mod users;
 mod view;
 mod volumes;
 
+use std::net::IpAddr;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, MoveId, Network, NetworkId, Node, NodeId,
-    Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task, TaskId, VolumeMove,
+    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, IpSubnet, MoveId, Network, NetworkId, Node,
+    NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task, TaskId, VolumeMove,
 };
 
 pub use audit::AuditLog;
@@ -50,9 +53,11 @@ pub use dedup::AppliedRequests;
 pub(crate) use draft::{Draft, MAX_CLOCK_SKEW, check_owner, check_version};
 pub use error::{ApplyError, DecryptError};
 pub use ids::IdSource;
+pub(crate) use ids::ids_with_prefix;
 use index::{Index, NameKey, remove_name};
-pub use index::{Load, uses_routing_mesh};
+pub use index::{Load, ServiceProperty, uses_routing_mesh};
 pub use nodes::Nodes;
+pub use objects::Objects;
 pub use pull_credentials::PullCredentials;
 pub use releases::MAX_RELEASES;
 pub(crate) use releases::is_same_revision;
@@ -73,9 +78,9 @@ pub struct State {
     /// nodes are not copied for every entry.
     pub cluster: Option<Arc<Cluster>>,
     pub nodes: Nodes,
-    pub services: OrdMap<ServiceId, Service>,
+    pub services: Objects<ServiceId, Service>,
     pub tasks: Tasks,
-    pub networks: OrdMap<NetworkId, Network>,
+    pub networks: Objects<NetworkId, Network>,
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
     pub configs: OrdMap<ConfigId, Arc<Config>>,
     /// The registry credentials of services, newest first. They are apart from the services, which clients read.
@@ -103,6 +108,7 @@ pub struct State {
     pub users: Users,
     pub certificates: certificates::Certificates,
     pub(crate) index: Index,
+    pub(crate) sizes: size::KnownSizes,
     /// For the result of [`State::view`], the state that it was taken from.
     pub(crate) whole: Option<Arc<State>>,
 }
@@ -167,6 +173,13 @@ impl State {
         ids.filter_map(|(_, id)| self.task(*id))
     }
 
+    /// Returns the tasks of a service that follow the task `after` of a slot, ordered by slot.
+    pub fn tasks_after(&self, service: ServiceId, after: (SlotKey, TaskId)) -> impl Iterator<Item = &Task> {
+        let ids = self.index.tasks_by_service.get(&service).into_iter();
+        ids.flat_map(move |ids| ids.range((Bound::Excluded(after), Bound::Unbounded)))
+            .filter_map(|(_, id)| self.task(*id))
+    }
+
     /// Returns the creation time of a service's newest task.
     pub(crate) fn last_task_creation(&self, service: ServiceId) -> Option<model::Timestamp> {
         let ((owner, at), _) = self.index.creation_times.get_prev(&(service, model::Timestamp(i64::MAX)))?;
@@ -203,7 +216,13 @@ impl State {
 
     /// Returns the unassigned tasks whose service is not quarantined.
     pub fn schedulable_tasks(&self) -> impl Iterator<Item = &Task> {
-        self.unassigned_tasks().filter(|task| self.services.get(&task.service).is_none_or(|it| it.quarantine.is_none()))
+        self.unassigned_tasks().filter(|task| self.is_schedulable(task))
+    }
+
+    /// Returns whether `task` is one of the [`schedulable_tasks`](Self::schedulable_tasks).
+    pub fn is_schedulable(&self, task: &Task) -> bool {
+        let is_unassigned = task.node.is_none() && task.is_live();
+        is_unassigned && self.services.get(&task.service).is_none_or(|it| it.quarantine.is_none())
     }
 
     /// Returns the assigned, non-terminated tasks that have a static IP address.
@@ -239,6 +258,45 @@ impl State {
     /// Returns the services that are being rebalanced.
     pub fn rebalancing_services(&self) -> impl Iterator<Item = &Service> {
         self.index.rebalancing.iter().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services that have `property`, ordered by ID.
+    pub fn services_with(&self, property: ServiceProperty) -> impl Iterator<Item = &Service> {
+        let range = (property, ServiceId::from_random(0))..=(property, ServiceId::from_random(u128::MAX));
+        self.index.services_by_property.range(range).filter_map(|(_, id)| self.services.get(id))
+    }
+
+    /// Returns the services that belong to a stack or have its label, ordered by ID.
+    pub fn services_owned_by<'a>(&'a self, stack: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
+        self.index.services_by_owner.get(stack).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services whose main container has this image, ordered by ID.
+    pub fn services_with_image<'a>(&'a self, image: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
+        self.index.services_by_image.get(image).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services whose `depends_on` names `service`, ordered by ID.
+    pub fn dependents_of<'a>(&'a self, service: &Service) -> impl Iterator<Item = &'a Service> + use<'a> {
+        let key = service.spec.stack.as_ref().map(|member| (member.stack.clone(), member.key.clone()));
+        let ids = key.and_then(|key| self.index.dependents.get(&key));
+        ids.into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services that have `service` in their [`Service::needs`].
+    pub fn services_needing(&self, service: ServiceId) -> impl Iterator<Item = &Service> {
+        self.index.needed_by.get(&service).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the VIPs of a network from the address `first` on, in order, each with a service that has it.
+    pub fn vips_from(&self, network: NetworkId, first: IpAddr) -> impl Iterator<Item = (IpAddr, ServiceId)> {
+        let rest = self.index.vips.range((network, first, ServiceId::from_random(0))..);
+        rest.take_while(move |(on, ..)| *on == network).map(|(_, address, service)| (*address, *service))
+    }
+
+    /// Returns whether a VIP of `network` lies in `block`.
+    pub fn has_vip_in(&self, network: NetworkId, block: IpSubnet) -> bool {
+        self.vips_from(network, block.network()).next().is_some_and(|(address, _)| block.contains(address))
     }
 
     /// Returns whether `node` may have a lease in `network`.
@@ -404,8 +462,7 @@ impl State {
     /// Returns whether another service in the stack waits for this one to complete successfully, as with a database
     /// migration. A client that waits for a Helm hook counts too.
     pub fn has_completion_dependents(&self, service: &Service) -> bool {
-        let Some(member) = &service.spec.stack else { return false };
-        service.spec.is_awaited(self.services_of_stack(&member.stack).map(|other| &other.spec))
+        service.spec.stack.is_some() && service.spec.is_awaited(self.dependents_of(service).map(|other| &other.spec))
     }
 
     /// Returns whether the service is a job, or a swarm service that others expect to complete.
@@ -433,21 +490,29 @@ impl State {
     pub(crate) fn put_service(&mut self, service: Service) {
         self.drop_service(service.id);
         self.index.add_service(&service);
+        self.sizes.reset(service.id);
         self.services.insert(service.id, service);
     }
 
     pub(crate) fn drop_service(&mut self, id: ServiceId) {
         if let Some(service) = self.services.remove(&id) {
             self.index.remove_service(&service);
+            self.sizes.remove(id);
         }
     }
 
     pub(crate) fn put_task(&mut self, mut task: Task) {
         let id = task.id;
         let at = index::TaskKeys::from_task(&task);
-        if !self.tasks.contains_key(&id) {
-            self.share_spec(&mut task);
+        match self.tasks.get(&id) {
+            Some(old) if old.spec_version == task.spec_version && Arc::ptr_eq(&old.spec, &task.spec) => {}
+            Some(_) => self.sizes.reset_known(task.service),
+            None => {
+                self.share_spec(&mut task);
+                self.sizes.reset_known(task.service);
+            }
         }
+
         let before = self.tasks.insert(task).map(|before| index::TaskKeys::from_task(&before));
         match before {
             Some(before) => self.index.move_task(id, &before, &at),
@@ -474,6 +539,7 @@ impl State {
     pub(crate) fn drop_task(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.remove(&id) {
             self.index.remove_task(id, &index::TaskKeys::from_task(&task));
+            self.sizes.reset_known(task.service);
         }
     }
 

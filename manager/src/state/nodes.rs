@@ -133,10 +133,7 @@ impl Nodes {
 
     /// Returns the IDs whose text starts with `prefix`.
     pub fn ids_with_prefix(&self, prefix: &str) -> impl Iterator<Item = NodeId> {
-        // IDs have a fixed width, so their text sorts like their value.
-        let first = format!("{prefix:0<width$}", width = model::OBJECT_ID_LEN).parse::<NodeId>().ok();
-        let ids = first.into_iter().flat_map(|first| self.by_id.range(first..)).map(|(id, _)| *id);
-        ids.take_while(move |id| id.to_string().starts_with(prefix))
+        super::ids::ids_with_prefix(&self.by_id, prefix)
     }
 }
 

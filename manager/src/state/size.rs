@@ -3,9 +3,11 @@
 //! An empty list item takes two bytes on the wire and many more in memory, so every field adds to the encoded length.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use api::{feature_level, types};
-use model::{NetworkSpec, Release, ServiceSpec, TaskSpec};
+use imbl::OrdMap;
+use model::{NetworkSpec, Release, ServiceId, ServiceSpec, TaskSpec};
 use prost::Message;
 
 /// What an object costs in addition to its fields.
@@ -13,6 +15,49 @@ const OBJECT_BYTES: usize = 512;
 /// What a map entry or a nested message costs in addition to its fields.
 const ENTRY_BYTES: usize = 48;
 const VALUE_BYTES: usize = 8;
+
+/// What one service and its tasks add to the totals of their stack, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServiceSizes {
+    pub(crate) spec: u64,
+    pub(crate) earlier_specs: u64,
+}
+
+/// Remembers the [`ServiceSizes`], because computing them encodes every spec. The versions of the state share an entry
+/// until its service, or the spec of one of its tasks, changes. It is no part of the state's value.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownSizes(OrdMap<ServiceId, Arc<OnceLock<ServiceSizes>>>);
+
+impl PartialEq for KnownSizes {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl KnownSizes {
+    /// Returns the sizes of a service, and calls `compute` only if they are not known.
+    pub(crate) fn get(&self, service: ServiceId, compute: impl FnOnce() -> ServiceSizes) -> ServiceSizes {
+        match self.0.get(&service) {
+            Some(known) => *known.get_or_init(compute),
+            None => compute(),
+        }
+    }
+
+    pub(super) fn reset(&mut self, service: ServiceId) {
+        self.0.insert(service, Arc::default());
+    }
+
+    /// Like [`reset`](Self::reset), but does nothing for a service that does not exist.
+    pub(super) fn reset_known(&mut self, service: ServiceId) {
+        if let Some(known) = self.0.get_mut(&service) {
+            *known = Arc::default();
+        }
+    }
+
+    pub(super) fn remove(&mut self, service: ServiceId) {
+        self.0.remove(&service);
+    }
+}
 
 /// Returns the size of a service's spec in bytes.
 pub fn of_service(spec: &ServiceSpec) -> usize {

@@ -110,6 +110,7 @@ messages! {
         is_exiting,
         subnets: Map<NodeSubnet, Same>,
         attached: List<Message>,
+        address_demand: Map<Text, Same>,
         claims: List<Message>,
         images: List<Same>,
     }

@@ -118,6 +118,9 @@ pub struct NodeDescription {
     pub subnets: BTreeMap<IpSubnet, String>,
     /// The node's standalone containers on cluster networks, sorted.
     pub attached: Vec<StandaloneEndpoint>,
+    /// How many standalone containers use an address in each cluster network, or wait for one. Unlike `attached`, this
+    /// includes those that are still starting.
+    pub address_demand: BTreeMap<crate::NetworkId, u32>,
     /// Digest prefixes of the images most recently tagged on the node by a build, load or pull. Images pulled for tasks
     /// are excluded.
     pub images: BTreeSet<String>,

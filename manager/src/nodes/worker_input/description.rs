@@ -40,6 +40,7 @@ const FULL_SIZE_NODES: usize = 64;
 const DIVISOR_MAX: usize = 64;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
+const DEMANDED_NETWORKS_MAX: usize = 1024;
 const UNREACHABLE_PEERS_MAX: usize = 32;
 const VOLUME_PLUGINS_MAX: usize = 16;
 const IMAGES_MAX: usize = 64;
@@ -95,6 +96,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("hosts of projects", kept.proxy.project_hosts.len() < sent.proxy.project_hosts.len()),
         ("local subnets", kept.subnets.len() < sent.subnets.len()),
         ("containers on attachable networks", kept.attached.len() < sent.attached.len()),
+        ("attachable networks in use", kept.address_demand.len() < sent.address_demand.len()),
         ("static addresses", kept.claims.len() < sent.claims.len()),
     ];
     lists.into_iter().filter_map(|(name, is_truncated)| is_truncated.then_some(name)).collect()
@@ -139,6 +141,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         is_exiting,
         subnets,
         attached,
+        address_demand,
         images,
         claims,
     } = description;
@@ -212,6 +215,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .map(|(subnet, holder)| (*subnet, sanitize_line(holder, NAME_MAX)))
             .collect(),
         attached: take_bytes(attached.into_iter().map(bound_attached), ATTACHED_MAX / divisor, attached_size).collect(),
+        address_demand: address_demand.into_iter().take(DEMANDED_NETWORKS_MAX / divisor).collect(),
         images: images.iter().take(IMAGES_MAX).map(|digest| sanitize_line(digest, SHORT_FIELD_MAX)).collect(),
         claims: take_bytes(claims.into_iter().map(bound_claim), CLAIMS_MAX / divisor, claim_size).collect(),
     }

@@ -204,6 +204,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         attached: texts()
             .map(|name| StandaloneEndpoint { network, names: vec![name], addresses: vec![address; 99] })
             .collect(),
+        address_demand: (0..100_000).map(|number| (model::NetworkId::from_random(number), u32::MAX)).collect(),
         images: texts().collect(),
         claims: texts().map(claim).collect(),
         ..description()

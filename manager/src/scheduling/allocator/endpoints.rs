@@ -1,48 +1,30 @@
 //! Allocates VIPs and published ports for services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
-use model::{
-    Endpoint, EndpointMode, IpSubnet, Network, NetworkId, PortRange, PortSpec, Protocol, Service, Task, TaskState, Vip,
-};
+use model::{Endpoint, EndpointMode, Network, PortRange, PortSpec, Protocol, Service, Task, TaskState, Vip};
 
-use super::node_blocks::{fixed_addresses, vip_block};
+use super::pass::Pass;
+use crate::scheduling::address_space::Layout;
 use crate::scheduling::dirty_set::DirtySet;
 use crate::state::{BRIDGE, Command, State};
 
 /// The range for dynamically assigned ports. It starts at the same port as Swarm's default range.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
-/// The addresses and ports that are in use. The `fixed_` sets hold those that users chose explicitly, which take
-/// precedence over allocated ones.
-struct InUse {
-    fixed_addresses: BTreeSet<IpAddr>,
-    addresses: BTreeSet<IpAddr>,
-    /// The VIPs of named endpoints, by their keys.
-    shared: BTreeMap<String, Vec<Vip>>,
+/// The ports that are in use.
+struct PortsInUse {
+    /// Those that users chose explicitly, which take precedence over allocated ones.
     fixed_ports: BTreeSet<(Protocol, u16)>,
     ports: BTreeSet<(Protocol, u16)>,
-    /// For each address block, the offset at which to start searching, because no lower address is free. This avoids
-    /// rescanning the same addresses for every service.
-    search_start: BTreeMap<(NetworkId, IpSubnet), u128>,
 }
 
-impl InUse {
+impl PortsInUse {
     fn from_state(state: &State) -> Self {
         let services = || state.services.values();
         let proxy = state.has_routes().then(|| state.proxy_ports()).into_iter().flat_map(|it| [it.http, it.https]);
 
-        let mut shared: BTreeMap<String, Vec<Vip>> = BTreeMap::new();
-        for vip in services().flat_map(|service| &service.endpoint.vips) {
-            let Some(key) = &vip.key else { continue };
-            shared.entry(key.clone()).or_default().push(vip.clone());
-        }
-
         Self {
-            fixed_addresses: fixed_addresses(state).collect(),
-            addresses: services().flat_map(|service| &service.endpoint.vips).map(|vip| vip.address).collect(),
-            shared,
             fixed_ports: services()
                 .filter(|service| service.wants_containers())
                 .flat_map(|service| &service.spec.ports)
@@ -50,24 +32,34 @@ impl InUse {
                 .chain(proxy.map(|port| (Protocol::Tcp, port)))
                 .collect(),
             ports: services().flat_map(|service| &service.endpoint.ports).filter_map(port_key).collect(),
-            search_start: BTreeMap::new(),
         }
     }
 }
 
-/// Updates each service's VIPs and published ports to match its spec.
-pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
-    let mut claimants =
-        scope.services_to_allocate(state).filter(|service| !service.removing && may_need_endpoint(service)).peekable();
-    if claimants.peek().is_none() {
-        return;
-    }
+/// The VIPs of named endpoints, by their keys.
+type NamedVips = BTreeMap<String, Vec<Vip>>;
 
-    let mut taken = InUse::from_state(state);
-    for service in claimants.filter(|service| service.quarantine.is_none()) {
+fn named_vips(state: &State) -> NamedVips {
+    let mut named = NamedVips::new();
+    for vip in state.services.values().flat_map(|service| &service.endpoint.vips) {
+        let Some(key) = &vip.key else { continue };
+        named.entry(key.clone()).or_default().push(vip.clone());
+    }
+    named
+}
+
+/// Updates each service's VIPs and published ports to match its spec.
+pub fn allocate<'a>(state: &'a State, scope: &DirtySet, pass: &mut Pass<'a>, commands: &mut Vec<Command>) {
+    // These take a pass over all services, and most services need neither.
+    let mut ports = None;
+    let mut named = None;
+
+    let claimants = scope.services_to_allocate(state).filter(|it| !it.removing && it.quarantine.is_none());
+    for service in claimants.filter(|service| may_need_endpoint(service)) {
         let _subject = crate::scheduling::crash_site::planning(service);
         let endpoint =
-            Endpoint { vips: vips(state, service, &mut taken), ports: published(state, service, &mut taken) };
+            Endpoint { vips: vips(state, service, pass, &mut named), ports: published(state, service, &mut ports) };
+
         if endpoint != service.endpoint {
             commands.push(Command::SetEndpoint {
                 service: service.id,
@@ -102,14 +94,28 @@ fn vip_keys(service: &Service) -> Vec<Option<String>> {
     keys
 }
 
-fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
+fn vips<'a>(state: &'a State, service: &Service, pass: &mut Pass<'a>, named: &mut Option<NamedVips>) -> Vec<Vip> {
     let keys = vip_keys(service);
     let networks = service.attachments().filter(|on| on.network != BRIDGE).filter_map(|on| state.network_of(on));
     let families = networks.flat_map(|network| [true, false].map(|is_ipv4| (network, is_ipv4)));
 
     let mut vips = Vec::new();
     for (network, is_ipv4) in families {
-        vips.extend(keys.iter().filter_map(|key| vip(network, is_ipv4, key.as_deref(), service, taken)));
+        let family = Family { state, network, is_ipv4 };
+        for key in &keys {
+            let Some(key) = key else {
+                vips.extend(family.valid_vip(service.endpoint.own_vips(), pass).or_else(|| family.new_vip(None, pass)));
+                continue;
+            };
+
+            let known = named.get_or_insert_with(|| named_vips(state)).entry(key.clone()).or_default();
+            if let Some(vip) = family.valid_vip(known.iter(), pass) {
+                vips.push(vip);
+            } else if let Some(vip) = family.new_vip(Some(key), pass) {
+                known.push(vip.clone());
+                vips.push(vip);
+            }
+        }
     }
     vips
 }
@@ -125,7 +131,9 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
             let vips = service.endpoint.vips.iter();
             vips.filter(|vip| vip.network == network.id && vip.address.is_ipv4() == is_ipv4).count() >= needed
         };
-        [true, false].into_iter().any(|is_ipv4| !has(is_ipv4) && vip_blocks(network, is_ipv4).next().is_some())
+        [true, false]
+            .into_iter()
+            .any(|is_ipv4| !has(is_ipv4) && Family { state, network, is_ipv4 }.layouts().next().is_some())
     };
 
     let attachments = service.spec.network.attachments().iter().filter(|on| !on.local && on.network != BRIDGE);
@@ -138,63 +146,42 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
     (is_spread && is_new()).then_some(lacking)
 }
 
-/// Returns the network's VIP blocks for one address family.
-fn vip_blocks(network: &Network, is_ipv4: bool) -> impl Iterator<Item = IpSubnet> {
-    let of_family =
-        network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == is_ipv4 && !network.spec.is_shared_link());
-    of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet)))
+/// One address family of a network.
+#[derive(Clone, Copy)]
+struct Family<'a> {
+    state: &'a State,
+    network: &'a Network,
+    is_ipv4: bool,
 }
 
-/// Returns the current VIP for this network, address family and key if it is still valid. Otherwise allocates a free
-/// one.
-fn vip(network: &Network, is_ipv4: bool, key: Option<&str>, service: &Service, taken: &mut InUse) -> Option<Vip> {
-    let ipam = &network.spec.ipam;
-    let parts = || vip_blocks(network, is_ipv4);
-    let is_reserved = |address: IpAddr| ipam.reserved().any(|reserved| reserved == address);
-    let stays = |vip: &&Vip| {
-        let is_inside = parts().any(|part| part.contains(vip.address)) && !is_reserved(vip.address);
-        vip.network == network.id && is_inside && !taken.fixed_addresses.contains(&vip.address)
-    };
-
-    let current = match key {
-        Some(key) => taken.shared.get(key).into_iter().flatten().find(stays),
-        None => service.endpoint.own_vips().find(stays),
-    };
-    if let Some(vip) = current {
-        return Some(vip.clone());
+impl<'a> Family<'a> {
+    /// Returns the subnets that can have VIPs.
+    fn layouts(self) -> impl Iterator<Item = Layout<'a>> {
+        let all = Layout::all(self.state, self.network);
+        all.filter(move |layout| layout.range.is_ipv4() == self.is_ipv4 && layout.vip_block.is_some())
     }
 
-    let address = parts().find_map(|part| free_address(network.id, part, taken, is_reserved))?;
-    taken.addresses.insert(address);
-
-    let vip = Vip { network: network.id, address, key: key.map(String::from) };
-    if let Some(key) = key {
-        taken.shared.entry(key.to_owned()).or_default().push(vip.clone());
+    /// Returns the first of the `current` VIPs that is in this family and can stay.
+    fn valid_vip<'v>(self, mut current: impl Iterator<Item = &'v Vip>, pass: &Pass<'_>) -> Option<Vip> {
+        let stays = |vip: &&Vip| {
+            let is_inside = |layout: Layout<'_>| layout.range.contains(vip.address) && !layout.is_reserved(vip.address);
+            vip.network == self.network.id && self.layouts().any(is_inside) && !pass.fixed.contains(&vip.address)
+        };
+        current.find(stays).cloned()
     }
-    Some(vip)
-}
 
-/// Returns the first free address in a VIP block. Offset 0 is skipped because it is the network address.
-fn free_address(
-    network: NetworkId,
-    part: IpSubnet,
-    taken: &mut InUse,
-    is_reserved: impl Fn(IpAddr) -> bool,
-) -> Option<IpAddr> {
-    let InUse { addresses, fixed_addresses, search_start, .. } = taken;
-    let is_free = |address: &IpAddr| {
-        let is_taken = addresses.contains(address) || fixed_addresses.contains(address);
-        !is_taken && !is_reserved(*address)
-    };
-    let start = search_start.entry((network, part)).or_insert(1);
-    let found = (*start..part.size()).find_map(|number| Some((number, part.nth(number).filter(is_free)?)));
-    *start = found.map_or(part.size(), |(number, _)| number);
-    found.map(|(_, address)| address)
+    fn new_vip(self, key: Option<&String>, pass: &mut Pass<'a>) -> Option<Vip> {
+        let address = self.layouts().find_map(|layout| {
+            let (space, fixed) = pass.space(layout);
+            space.take_vip(fixed)
+        })?;
+        Some(Vip { network: self.network.id, address, key: key.cloned() })
+    }
 }
 
 /// Returns the service's published ports, allocating dynamic ones as needed. A service without containers releases its
 /// ports to other services.
-fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpec> {
+fn published(state: &State, service: &Service, taken: &mut Option<PortsInUse>) -> Vec<PortSpec> {
     if service.spec.endpoint_mode == EndpointMode::Container {
         return Vec::new();
     }
@@ -202,6 +189,11 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
     if !service.wants_containers() || service.create_only && !state.tasks_of(service.id).any(runs) {
         return Vec::new();
     }
+    if service.spec.ports.is_empty() && service.serving_revisions().all(|(_, spec)| spec.ports.is_empty()) {
+        return Vec::new();
+    }
+
+    let taken = taken.get_or_insert_with(|| PortsInUse::from_state(state));
     // Only the target and the stable revision reserve a port, so another service may have asked for the others.
     let is_reserved = |port: &PortSpec| port_key(port).is_some_and(|key| taken.fixed_ports.contains(&key));
     let earlier = service.serving_revisions().flat_map(|(_, spec)| &spec.ports);

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use model::{AttachmentSpec, IpSubnet, Network, NodeId, NodeState, Task, TaskId};
 
+use super::standalone::standalone_containers;
 use crate::state::{Command, State};
 
 /// The size of the largest range that is leased one address at a time.
@@ -110,11 +111,12 @@ impl<'a> Pool<'a> {
 
     fn usage_of(&self, state: &State, node: NodeId, except: Option<TaskId>) -> Usage {
         let id = self.network.id;
-        let standalone = state.nodes.get(&node).into_iter().flat_map(|node| &node.description.attached);
-        let mut used =
-            BTreeSet::from_iter(standalone.filter(|on| on.network == id).flat_map(|on| on.addresses.clone()));
+        let attached = state.nodes.get(&node).into_iter().flat_map(|node| &node.description.attached);
+        let attached = Vec::from_iter(attached.filter(|on| on.network == id));
+        let mut used = BTreeSet::from_iter(attached.iter().flat_map(|on| on.addresses.clone()));
 
-        let (mut has_tasks, mut starting) = (false, 0);
+        let mut has_tasks = false;
+        let mut starting = (standalone_containers(state, self.network, node) as usize).saturating_sub(attached.len());
         let tasks = state.tasks_on(node).filter(|task| task.needs_networks() && Some(task.id) != except);
         for task in tasks.filter(|task| self.attachment(task).is_some()) {
             let reported = task.status.container.iter().flat_map(|it| &it.attachments).find(|on| on.network == id);
@@ -130,7 +132,7 @@ impl<'a> Pool<'a> {
 
         // Only a node with a lease learns of the network, so a task with a static address needs one too.
         let needed = (busy.len() + starting).max(has_tasks.into());
-        // A task that has not reported its address may have taken any.
+        // A container that has not reported its address may have taken any.
         idle.truncate(if starting == 0 { leased.saturating_sub(needed) } else { 0 });
         Usage { leased, needed, idle }
     }

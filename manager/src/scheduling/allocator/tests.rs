@@ -9,6 +9,7 @@ use model::{
 };
 
 use super::allocate;
+use crate::scheduling::address_space::Layout;
 use crate::scheduling::dirty_set::DirtySet;
 use crate::scheduling::scheduler;
 use crate::state::Command;
@@ -207,7 +208,7 @@ fn small_subnets_fit_vips_and_containers() {
         assert!(address != network.subnets[0].network());
         let leased: u128 = network.leases[&node(1)].iter().map(IpSubnet::size).sum();
         assert_eq!(leased, node_part, "{text}");
-        let part = super::node_blocks::vip_block(&network.subnets[0]).unwrap();
+        let part = Layout::new(&world.state, network, network.subnets[0]).vip_block.unwrap();
         assert_eq!(part.size() - 1, services, "{text}");
     }
 }

@@ -111,7 +111,7 @@ pub fn rejection_reason(
 /// Returns a rejection reason if one of the task's networks has no address for it on the node.
 fn address_exhaustion(state: &State, task: &Task, node: NodeId, placed: &[&Task]) -> Option<String> {
     networks(task).filter_map(|name| state.network_named(name)).find_map(|network| {
-        let range = exhausted_range(network, node).or_else(|| full_range(state, network, task, node, placed))?;
+        let range = exhausted_range(state, network, node).or_else(|| full_range(state, network, task, node, placed))?;
         let name = &network.spec.name;
         Some(if network.subnets.contains(&range) {
             format!("network {name} has no addresses left; give it a larger subnet")

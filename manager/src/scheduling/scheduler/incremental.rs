@@ -28,7 +28,7 @@ impl Scheduler {
             return Vec::new();
         }
         let order = self.order.get_or_insert_with(|| node_order(state)).clone();
-        let commands = schedule_on(Nodes::with_order(state, order)).commands;
+        let commands = schedule_on(Nodes::with_order(state, order), state.schedulable_tasks()).commands;
         self.is_stuck = commands.is_empty();
         commands
     }

@@ -59,15 +59,22 @@ pub struct Schedule {
 /// Assigns a node to each unassigned task. Among the nodes that are ready, satisfy the constraints and have enough
 /// resources, picks the node with the fewest tasks of the service, preferring nodes that have the image.
 pub fn schedule(state: &State) -> Schedule {
-    match state.unassigned_tasks().next() {
-        Some(_) => schedule_on(Nodes::new(state)),
+    schedule_some(state, state.unassigned_tasks())
+}
+
+/// Like [`schedule`], as if the unassigned ones among `tasks` were the only ones. The result is the same for them
+/// whenever the leader has nothing left to assign.
+pub fn schedule_some<'a>(state: &'a State, tasks: impl Iterator<Item = &'a Task>) -> Schedule {
+    let mut tasks = tasks.filter(|task| state.is_schedulable(task)).peekable();
+    match tasks.peek() {
+        Some(_) => schedule_on(Nodes::new(state), tasks),
         None => Schedule::default(),
     }
 }
 
-fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
+fn schedule_on<'a>(mut nodes: Nodes<'a>, tasks: impl Iterator<Item = &'a Task>) -> Schedule {
     let mut schedule = Schedule::default();
-    let mut tasks = pending(nodes.state).into_iter().peekable();
+    let mut tasks = pending(nodes.state, tasks).into_iter().peekable();
     while let Some(((service, _), mut same_spec)) = tasks.next() {
         let _subject = nodes.state.services.get(&service).map(super::crash_site::planning);
         let image = same_spec.first().map_or("", |task| task.spec.container.image.as_str());
@@ -175,10 +182,10 @@ pub fn priority(service: &Service) -> (bool, &str) {
     (!service.spec.mode.is_global(), &service.spec.name)
 }
 
-/// Returns the unassigned tasks grouped by spec, ordered by [`priority`] and then by slot.
-fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
+/// Returns `tasks` grouped by spec, ordered by [`priority`] and then by slot.
+fn pending<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec<((ServiceId, u64), Vec<&'a Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
-    for task in state.schedulable_tasks() {
+    for task in tasks {
         pending.entry((task.service, task.spec_version)).or_default().push(task);
     }
 
@@ -219,7 +226,7 @@ struct Nodes<'a> {
     /// The nodes that have neither a task nor the image of the service being scheduled, in rank order. The set is
     /// reused for all services, so placing a task stays cheap in a large cluster.
     order: OrdSet<OrderKey>,
-    images: ImageLocality<'a>,
+    images: ImageLocality,
     /// The volume records, including the slots that this pass has bound.
     volumes: Volumes,
     /// The tasks that this pass has assigned.
@@ -233,7 +240,7 @@ impl<'a> Nodes<'a> {
 
     fn with_order(state: &'a State, order: OrdSet<OrderKey>) -> Self {
         let resources = BTreeMap::new();
-        let images = ImageLocality::new(state);
+        let images = ImageLocality::default();
         Self { state, resources, order, images, volumes: state.volumes.clone(), placed: Vec::new() }
     }
 

@@ -1,6 +1,10 @@
 //! Records and validates the addresses that managers allocate: subnets, per-node address blocks and service VIPs. No
 //! address is allocated twice.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
 use model::{Endpoint, IpSubnet, Network, NetworkId, NetworkSpec, Node, NodeId, Service, ServiceId, ServiceSpec, Vip};
 
 use crate::services::commands::service_writes::{self, put_service};
@@ -33,16 +37,17 @@ pub(super) fn check_blocks(
     };
 
     let others = network.leases.iter().filter(|(other, _)| **other != node).flat_map(|(_, blocks)| blocks);
-    let others: Vec<&IpSubnet> = others.collect();
-    let vips: Vec<&Vip> = vips_on(state, network.id).map(|(_, vip)| vip).collect();
+    let held = network.leases.get(&node).map_or(&[][..], Vec::as_slice);
     for (index, block) in blocks.iter().enumerate() {
         if !network.subnets.iter().any(|subnet| subnet.covers(block)) {
             return Err(unavailable(block, "it is outside the network's subnets"));
         }
-        if others.iter().copied().chain(&blocks[..index]).any(|other| other.overlaps(block)) {
+
+        let overlaps = |other: &IpSubnet| other.overlaps(block);
+        if blocks[..index].iter().any(overlaps) || !held.contains(block) && others.clone().any(overlaps) {
             return Err(unavailable(block, "it overlaps a block that is already allocated"));
         }
-        if vips.iter().any(|vip| block.contains(vip.address)) {
+        if state.has_vip_in(network.id, *block) {
             return Err(unavailable(block, "it contains a service VIP"));
         }
     }
@@ -68,9 +73,12 @@ pub(super) fn check_vips(state: &State, service: &Service, endpoint: &Endpoint) 
             let name = format!("{} on network {}", vip.address, network.spec.name);
             return Err(ApplyError::NotFound { kind: "address", name });
         };
-        let mut others = vips_on(state, network.id).filter(|(other, _)| other.id != service.id);
+
+        let holders = state.vips_from(network.id, vip.address).take_while(|(address, _)| *address == vip.address);
+        let others = holders.filter(|(_, id)| *id != service.id).filter_map(|(_, id)| state.services.get(&id));
+        let mut others = others.flat_map(|other| &other.endpoint.vips).filter(|other| other.network == network.id);
         let is_same = |other: &Vip| other.address == vip.address;
-        if others.any(|(_, other)| vip.conflicts_with(other)) || endpoint.vips[..index].iter().any(is_same) {
+        if others.any(|other| vip.conflicts_with(other)) || endpoint.vips[..index].iter().any(is_same) {
             return Err(unavailable(range, "it is already a service VIP"));
         }
         if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
@@ -94,16 +102,12 @@ pub(super) fn check_vips(state: &State, service: &Service, endpoint: &Endpoint) 
 
 /// Releases all VIPs on a network whose subnets are being removed. The allocator assigns new ones.
 pub(super) fn release_vips(draft: &mut Draft, network: NetworkId) {
-    let holders: Vec<Service> = vips_on(&draft.state, network).map(|(service, _)| service.clone()).collect();
+    let ids = BTreeSet::from_iter(draft.state.vips_from(network, Ipv4Addr::UNSPECIFIED.into()).map(|(_, id)| id));
+    let holders = Vec::from_iter(ids.iter().filter_map(|id| draft.state.services.get(id)).cloned());
     for mut service in holders {
         service.endpoint.vips.retain(|vip| vip.network != network);
         service_writes::put_service(draft, service);
     }
-}
-
-fn vips_on(state: &State, network: NetworkId) -> impl Iterator<Item = (&Service, &Vip)> {
-    let vips = state.services.values().flat_map(|service| service.endpoint.vips.iter().map(move |vip| (service, vip)));
-    vips.filter(move |(_, vip)| vip.network == network)
 }
 
 pub(crate) fn set_subnets(
@@ -216,7 +220,7 @@ pub(crate) fn set_lease(
     }
 
     // Take the network instead of copying it, because one entry can set hundreds of its leases.
-    let mut network = draft.state.networks.remove(&id).ok_or_else(not_found)?;
+    let mut network = Arc::unwrap_or_clone(draft.state.networks.remove(&id).ok_or_else(not_found)?);
     if blocks.is_empty() && !is_needed {
         network.leases.remove(&node);
         // A granted claim is a route to the node, so it must be removed with the node's address blocks.

@@ -41,6 +41,7 @@ impl From<State> for wire::State {
             users,
             certificates,
             index: _,
+            sizes: _,
             whole: _,
         } = state;
 
@@ -51,9 +52,9 @@ impl From<State> for wire::State {
             version,
             cluster: cluster.as_deref().cloned().map(Into::into),
             nodes: nodes.values().cloned().map(Into::into).collect(),
-            services: services.into_iter().map(|(_, service)| service.into()).collect(),
+            services: services.values().cloned().map(Into::into).collect(),
             tasks: tasks.in_order().map(|task| specs.encode(Task::clone(task))).collect(),
-            networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
+            networks: networks.values().cloned().map(Into::into).collect(),
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
             volumes: volumes.values().cloned().map(Into::into).collect(),

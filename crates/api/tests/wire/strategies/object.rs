@@ -215,6 +215,7 @@ prop_compose! {
             handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
             replaced_volumes: volumes.iter().map(|name| (name.clone(), model::Timestamp(1))).collect(),
             anonymous_volume_owners: port_conflicts.keys().copied().collect(),
+            address_demand: attached.iter().map(|it| it.network).zip(1..).collect(),
             proxy: model::proxy::ProxyStatus { project_hosts: [error.clone()].into(), error, warnings: port_conflicts.clone() },
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,

@@ -137,7 +137,7 @@ fn claimed_address_never_becomes_a_gateway() {
 
     world.converge();
     assert_eq!([8, 17].map(|last| front(&world).block_owner(at(last)).is_some()), [false, true]);
-    assert!(crate::scheduling::allocator::exhausted_range(front(&world), node(3)).is_some());
+    assert!(crate::scheduling::allocator::exhausted_range(&world.state, front(&world), node(3)).is_some());
     report_claims(&mut world, 1, Vec::new());
     world.converge();
     assert_eq!(front(&world).leases.len(), 3);
