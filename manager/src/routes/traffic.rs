@@ -38,10 +38,16 @@ impl Claim {
 /// Computes [`Service::yielded`] in the stacks whose services have changed. Call this once, after an entry.
 pub(crate) fn divide_traffic(draft: &mut Draft, before: &State) {
     let changed = draft.events.iter().filter_map(|event| match event {
-        Event::Service(id) => draft.state.services.get(id).or_else(|| before.services.get(id)),
+        Event::Service(id) => Some([before.services.get(id), draft.state.services.get(id)]),
         _ => None,
     });
-    let members = changed.filter(|it| it.spec.is_swarm()).filter_map(|it| it.spec.stack.as_ref());
+
+    let has_traffic = |service: &&Service| {
+        let has_any = |spec: &ServiceSpec| !spec.routes.is_empty() || !spec.ports.is_empty();
+        service.specs().any(has_any) || service.yielded != Traffic::default()
+    };
+    let rivals = changed.flatten().flatten().filter(has_traffic);
+    let members = rivals.filter(|it| it.spec.is_swarm()).filter_map(|it| it.spec.stack.as_ref());
 
     for stack in BTreeSet::from_iter(members.map(|member| member.stack.clone())) {
         for (id, yielded) in changed_yields(&draft.state, &stack) {

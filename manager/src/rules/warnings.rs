@@ -7,7 +7,7 @@ use crate::services::warnings::{
     forced_stop_first, kept_reservation, no_granted_node, no_supported_node, stop_first_for_anonymous_volume,
     unmet_anti_affinity, unreachable_ports,
 };
-use crate::state::State;
+use crate::state::{ServiceProperty, State};
 use crate::volumes::warnings::{
     dropped_volume_policies, failover_lease, foreign_writer, missing_leases, of_nodes, stale_standbys,
 };
@@ -52,7 +52,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         }
     }
 
-    let mut retired = after.services.values().filter(|service| service.retiring);
+    let mut retired = after.services_with(ServiceProperty::Retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings.extend(missing_leases(before, after));
     warnings.extend(of_nodes(before, after));

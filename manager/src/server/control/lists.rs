@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::{parse, pending_reason};
 use crate::nodes::orphaned::OrphanDelay;
-use crate::state::State;
+use crate::state::{State, ids_with_prefix};
 
 /// The largest number of tasks of one slot that are kept on the same page.
 const SLOT_TASKS_MAX: usize = 32;
@@ -55,14 +55,25 @@ fn is_named(wanted: &BTreeSet<&str>, name: &str, id: &str) -> bool {
     wanted.contains(name) || (1..=id.len()).any(|length| wanted.contains(&id[..length]))
 }
 
-fn service_ids(state: &State, stack: Option<&str>) -> BTreeSet<ServiceId> {
-    match stack {
-        Some(stack) => {
-            let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|it| it.stack == stack);
-            state.services.values().filter(is_member).map(|service| service.id).collect()
-        }
-        None => state.services.keys().copied().collect(),
+/// Returns the services of `stack`, or of the whole cluster. If there are `candidates`, looks only at those.
+fn service_ids(state: &State, stack: Option<&str>, candidates: Option<BTreeSet<ServiceId>>) -> BTreeSet<ServiceId> {
+    let is_member = |it: &&Service| stack.is_none() || it.spec.stack.as_ref().map(|it| it.stack.as_str()) == stack;
+    let services: Box<dyn Iterator<Item = &Service>> = match (&candidates, stack) {
+        (Some(ids), _) => Box::new(ids.iter().filter_map(|id| state.services.get(id))),
+        (None, Some(stack)) => Box::new(state.services_owned_by(stack)),
+        (None, None) => Box::new(state.services.values()),
+    };
+    services.filter(is_member).map(|service| service.id).collect()
+}
+
+/// Returns the services that have one of `names`, or whose ID starts with one.
+fn named_services(state: &State, names: &[String]) -> BTreeSet<ServiceId> {
+    let mut ids = BTreeSet::new();
+    for name in BTreeSet::from_iter(names).into_iter().filter(|name| !name.is_empty()) {
+        ids.extend(state.service_named(name).map(|service| service.id));
+        ids.extend(ids_with_prefix(&state.services, name));
     }
+    ids
 }
 
 /// Returns a page of tasks. `delays` is called only if one of them is on a node that is down.
@@ -74,12 +85,15 @@ pub fn tasks(
     let after = position(request.page_token.as_deref(), parse_task_token)?;
     let nodes = request.nodes.iter().map(|id| parse(id)).collect::<Result<BTreeSet<NodeId>, _>>()?;
     let named = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<ServiceId>, _>>()?;
-    let mut services = service_ids(state, request.stack.as_deref());
-    services.retain(|id| (named.is_empty() || named.contains(id)) && after.is_none_or(|((first, _), _)| *id >= first));
+    let mut services = service_ids(state, request.stack.as_deref(), (!named.is_empty()).then_some(named));
+    services.retain(|id| after.is_none_or(|((first, _), _)| *id >= first));
 
     let is_on_nodes = |task: &Task| task.node.or(task.pinned_node).is_some_and(|node| nodes.contains(&node));
     let candidates: Box<dyn Iterator<Item = &Task>> = if nodes.is_empty() {
-        Box::new(services.iter().flat_map(|id| state.tasks_of(*id)))
+        // The previous page may have ended within a large service.
+        let begun = after.filter(|((service, _), _)| services.remove(service));
+        let rest = begun.into_iter().flat_map(|((service, slot), task)| state.tasks_after(service, (slot, task)));
+        Box::new(rest.chain(services.iter().flat_map(|id| state.tasks_of(*id))))
     } else {
         let assigned = nodes.iter().flat_map(|node| state.tasks_on(*node)).map(|task| &**task);
         let found = assigned.chain(state.unassigned_tasks().filter(|task| is_on_nodes(task)));
@@ -122,10 +136,9 @@ fn waiting(
 /// Returns a page of services.
 pub fn services(state: &State, request: &ListServicesRequest, now: Timestamp) -> Result<ListServicesResponse, Status> {
     let after: Option<ServiceId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
-    let names = BTreeSet::from_iter(request.names.iter().map(String::as_str));
-    let ids = service_ids(state, request.stack.as_deref()).into_iter().filter(|id| Some(*id) > after);
+    let named = (!request.names.is_empty()).then(|| named_services(state, &request.names));
+    let ids = service_ids(state, request.stack.as_deref(), named).into_iter().filter(|id| Some(*id) > after);
     let selected = ids.filter_map(|id| state.services.get(&id));
-    let selected = selected.filter(|it| names.is_empty() || is_named(&names, &it.spec.name, &it.id.to_string()));
     let page =
         Page::<&Service, types::Service>::fill(selected, request.page_token.is_some(), |it| it.id.to_string(), encode);
     let is_running = |task: &Task| task.counts_as_running(task.node.and_then(|id| state.nodes.get(&id)), now);

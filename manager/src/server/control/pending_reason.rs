@@ -1,11 +1,10 @@
 //! Explains why tasks are not running yet. Pure.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use model::{ErrorText, NodeState, Task, TaskId, TaskState};
 
-use crate::scheduling::scheduler::schedule;
+use crate::scheduling::scheduler::schedule_some;
 use crate::services::reconcile::dependencies::{DependencyStatus, check_start};
 use crate::services::reconcile::progress::hold_reason;
 use crate::state::State;
@@ -43,10 +42,12 @@ pub fn lost(state: &State, task: &Task) -> Option<PendingReason> {
         .then(|| PendingReason { text: ErrorText::public(format!("node {} is down", node.name())), is_blocked: false })
 }
 
-/// Explains why the pending ones among `tasks` have not started. Runs the scheduler only if one of them has no node.
+/// Explains why the pending ones among `tasks` have not started. Runs the scheduler for those that have no node.
 pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<TaskId, PendingReason> {
     let state = state.whole();
-    let refused = LazyCell::new(|| schedule(state).unschedulable);
+    let pending = Vec::from_iter(tasks.filter(|task| is_pending(task)));
+    let refused = schedule_some(state, pending.iter().copied()).unschedulable;
+
     let mut dependencies = BTreeMap::new();
     let mut holds = BTreeMap::new();
     let explain = |task: &Task| {
@@ -71,5 +72,5 @@ pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTre
         };
         Some((task.id, PendingReason { text: ErrorText::public(text), is_blocked: false }))
     };
-    tasks.filter(|task| is_pending(task)).filter_map(explain).collect()
+    pending.into_iter().filter_map(explain).collect()
 }

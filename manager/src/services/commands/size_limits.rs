@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use model::confinement::CONFINED_LABEL;
 use model::{MountSource, Service, ServiceId, ServiceSpec, Task, TemplateContext};
 
+use crate::state::size::ServiceSizes;
 use crate::state::{ApplyError, Command, Event, State, size};
 
 const SERVICE_MAX_BYTES: usize = 1 << 20;
@@ -31,14 +33,14 @@ const TOTALS: [Total; 5] = [
         what: "the specs",
         max_bytes: 8 << 20,
         advice: "move large values into configs, or split the stack",
-        of_service: |_, service| size::of_service(&service.spec) as u64,
+        of_service: |state, service| sizes(state, service).spec,
         counts_objects: true,
     },
     Total {
         what: "the earlier specs in the history",
         max_bytes: 24 << 20,
         advice: "remove the service and deploy it again, with large values in configs",
-        of_service: earlier_specs,
+        of_service: |state, service| sizes(state, service).earlier_specs,
         counts_objects: false,
     },
     Total {
@@ -75,10 +77,23 @@ enum Owner<'a> {
     Service(ServiceId),
 }
 
+/// What an entry has changed within one [`Owner`].
+#[derive(Default)]
+struct Changed {
+    services: BTreeSet<ServiceId>,
+    /// Whether it has changed a network, secret or config.
+    has_objects: bool,
+}
+
 impl<'a> Owner<'a> {
+    fn of(state: &'a State, service: ServiceId) -> Self {
+        let stack = state.services.get(&service).and_then(|service| service.spec.owning_stack());
+        stack.map_or(Self::Service(service), Self::Stack)
+    }
+
     fn services(self, state: &'a State) -> Vec<&'a Service> {
         match self {
-            Self::Stack(stack) => state.services.values().filter(|it| it.spec.owning_stack() == Some(stack)).collect(),
+            Self::Stack(stack) => state.services_owned_by(stack).collect(),
             Self::Service(id) => Vec::from_iter(state.services.get(&id)),
         }
     }
@@ -108,18 +123,34 @@ pub(crate) fn applies_to(command: &Command) -> bool {
 
 /// Checks the objects that `events` name, and the totals of their stacks.
 pub(crate) fn check_change(before: &State, after: &State, events: &BTreeSet<Event>) -> Result<(), ApplyError> {
-    let mut owners = BTreeSet::new();
+    let mut owners: BTreeMap<Owner<'_>, Changed> = BTreeMap::new();
     for event in events {
         if let Event::Service(id) = event {
-            let stack = after.services.get(id).and_then(|service| service.spec.owning_stack());
-            owners.insert(stack.map_or(Owner::Service(*id), Owner::Stack));
+            owners.entry(Owner::of(after, *id)).or_default().services.insert(*id);
         } else if let Some((kind, name, stack, bytes)) = describe_object(after, *event) {
             check_object(kind, name, bytes, OBJECT_MAX_BYTES)?;
-            owners.extend(stack.map(Owner::Stack));
+            if let Some(stack) = stack {
+                owners.entry(Owner::Stack(stack)).or_default().has_objects = true;
+            }
         }
     }
 
-    owners.into_iter().try_for_each(|owner| TOTALS.iter().try_for_each(|total| total.check(before, after, owner)))
+    // These count towards a service too, and can change without it.
+    let of_tasks = before.tasks.changes(&after.tasks).filter_map(|(old, new)| Some(new.or(old)?.service));
+    let of_credentials = before.pull_credentials.diff(&after.pull_credentials).map(|item| match item {
+        DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
+    });
+    for id in of_tasks.chain(of_credentials) {
+        if let Some(changed) = owners.get_mut(&Owner::of(after, id)) {
+            changed.services.insert(id);
+        }
+    }
+
+    for (owner, changed) in &owners {
+        let mut raised = TOTALS.iter().filter(|total| total.may_rise(before, after, *owner, changed));
+        raised.try_for_each(|total| total.check(before, after, *owner))?;
+    }
+    Ok(())
 }
 
 /// Returns the kind, name, stack and size of the network, secret or config that `event` names.
@@ -155,6 +186,20 @@ fn check_object(kind: &'static str, name: &str, bytes: usize, max_bytes: usize) 
 }
 
 impl Total {
+    /// Returns `false` if the changed objects show that the total has not risen, so that the others need no visit.
+    fn may_rise(&self, before: &State, after: &State, owner: Owner<'_>, changed: &Changed) -> bool {
+        let share = |state: &State, id: &ServiceId| {
+            let service = state.services.get(id).filter(|_| Owner::of(state, *id) == owner);
+            service.map_or(0, |service| (self.of_service)(state, service))
+        };
+
+        let has_grown = |id: &ServiceId| {
+            let bytes = share(after, id);
+            bytes > 0 && bytes > share(before, id)
+        };
+        self.counts_objects && changed.has_objects || changed.services.iter().any(has_grown)
+    }
+
     /// Fails if the change raises the total above its limit. The error names the service that contributes most.
     fn check(&self, before: &State, after: &State, owner: Owner<'_>) -> Result<(), ApplyError> {
         let bytes = self.sum(after, owner);
@@ -198,6 +243,13 @@ fn other_objects(state: &State, stack: &str) -> u64 {
 
     let labels = secrets.map(|spec| &spec.labels).chain(configs.map(|spec| &spec.labels));
     networks.map(size::of_network).chain(labels.map(size::of_labels)).sum::<usize>() as u64
+}
+
+fn sizes(state: &State, service: &Service) -> ServiceSizes {
+    state.sizes.get(service.id, || ServiceSizes {
+        spec: size::of_service(&service.spec) as u64,
+        earlier_specs: earlier_specs(state, service),
+    })
 }
 
 /// Returns the tasks of a service, each with the size of its spec.
@@ -358,6 +410,34 @@ mod tests {
         world.finish();
         assert_limit(world.up(stack([padded("api", 1_000_000, 10)])), "16 MiB");
         world.up(stack([padded("web", 0, 100)])).unwrap();
+    }
+
+    #[test]
+    fn change_of_one_service_measures_no_other_again() {
+        let mut world = TestCluster::new(1);
+        world.up(stack(["a", "b"].map(|key| padded(key, 100, 0)))).unwrap();
+        let other = world.service("b").id;
+        let known = sizes(&world.state, world.service("b")).spec;
+
+        world.update("a", |spec| *spec = padded("a", 50_000, 0));
+        assert_eq!(world.state.sizes.get(other, || panic!("measured again")).spec, known);
+        assert!(sizes(&world.state, world.service("a")).spec > 50_000);
+    }
+
+    #[test]
+    fn totals_hold_for_services_that_grow_one_by_one() {
+        let mut world = TestCluster::new(1);
+        let keys = Vec::from_iter((0..9).map(|key| format!("s{key}")));
+        world.up(stack(keys.iter().map(|key| padded(key, 0, 0)))).unwrap();
+
+        let mut results = Vec::from_iter(keys.iter().map(|key| {
+            let service = world.service(key);
+            let spec = Box::new(padded(key, 1_000_000, 0));
+            let update = Command::UpdateService { service: service.id, spec, expected_version: service.meta.version };
+            world.try_apply([update])
+        }));
+        assert_limit(results.pop().unwrap(), "8 MiB");
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
     }
 
     #[test]

@@ -270,8 +270,7 @@ pub(crate) fn remove_member(draft: &mut Draft, service: Service) {
         let dependency = other.spec.depends_on.get(service.spec.key()).filter(|_| !other.is_scheduled());
         dependency.is_some_and(|on| on.required && on.condition == DependencyCondition::ServiceCompletedSuccessfully)
     };
-    let members = service.spec.stack.iter().flat_map(|member| draft.state.services_of_stack(&member.stack));
-    let tasks = members.filter(awaits_it).flat_map(|other| draft.state.tasks_of(other.id));
+    let tasks = draft.state.dependents_of(&service).filter(awaits_it).flat_map(|other| draft.state.tasks_of(other.id));
     let waiting =
         tasks.filter(|task| !has_completed && task.is_compose_container() && task.desired == TaskState::Ready);
 

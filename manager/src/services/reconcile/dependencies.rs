@@ -335,10 +335,6 @@ fn is_started(condition: DependencyCondition) -> bool {
 
 /// Returns whether a service that is being removed may stop. Dependents that are also being removed must stop first.
 pub fn dependents_are_removed(state: &State, service: &Service) -> bool {
-    let Some(member) = &service.spec.stack else { return true };
-    let key = service.spec.key();
-    let mut dependents = state
-        .services_of_stack(&member.stack)
-        .filter(|other| other.id != service.id && other.removing && other.spec.depends_on.contains_key(key));
+    let mut dependents = state.dependents_of(service).filter(|other| other.id != service.id && other.removing);
     dependents.all(|other| state.tasks_of(other.id).next().is_none())
 }

@@ -101,6 +101,10 @@ impl<'a> References<'a> {
 /// unused stack object is a leftover, because a stack creates its objects together with their services.
 pub fn reap_unused(state: &State, plan: &mut Plan) {
     let mut used = References::default();
+    if used.remove_unreferenced(state).is_empty() {
+        return;
+    }
+
     // Also keep the objects that a rollback would need.
     state.service_specs().for_each(|spec| used.add(state, spec.containers(), &spec.network));
     for spec in state.release_specs() {

@@ -1,6 +1,6 @@
 //! Records the releases of a stack, and their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{Release, ReleaseStatus, SecretId, Service, ServiceSpec};
@@ -38,7 +38,13 @@ pub(super) fn record_release(
     let is_continued = |last: &Arc<Release>| last.is_partial && last.failure.is_none();
     let continued = releases.back().is_some_and(is_continued).then(|| releases.pop_back()).flatten();
 
-    let services = Vec::from_iter(members.iter().filter_map(|service| snapshot(&draft.state, service, origin)));
+    let declared = match origin {
+        Origin::Deployment(apply) => Some(BTreeSet::from_iter(apply.stack.services.iter().map(|spec| &spec.name))),
+        Origin::Rollback(_) => None,
+    };
+    let is_declared = |service: &Service| declared.as_ref().is_none_or(|names| names.contains(&service.spec.name));
+    let services = Vec::from_iter(members.iter().filter_map(|it| snapshot(&draft.state, it, is_declared(it))));
+
     let networks = draft.state.networks.values().map(|network| &network.spec);
     let release = Release {
         stack: stack.to_owned(),
@@ -93,9 +99,8 @@ pub(super) fn announce_release(draft: &mut Draft, stack: &str) {
 
 /// Returns the spec that a release records for a service. If it does not declare the service, it is not to blame for an
 /// earlier failure: it omits a job, and has the stable revision of a paused update.
-fn snapshot(state: &State, service: &Service, origin: Origin<'_>) -> Option<ServiceSpec> {
-    let Origin::Deployment(apply) = origin else { return Some(service.spec.clone()) };
-    if apply.stack.services.iter().any(|spec| spec.name == service.spec.name) {
+fn snapshot(state: &State, service: &Service, is_declared: bool) -> Option<ServiceSpec> {
+    if is_declared {
         return Some(service.spec.clone());
     }
 

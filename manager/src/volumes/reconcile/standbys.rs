@@ -13,7 +13,7 @@ use super::failover;
 use crate::scheduling::scheduler::standby::{self as placement, Group};
 use crate::scheduling::scheduler::volume_move::prepare;
 use crate::services::reconcile::Plan;
-use crate::state::{Command, IdSource, State};
+use crate::state::{Command, IdSource, ServiceProperty, State};
 
 /// How long a standby node may be unsuitable, as in a reboot, before another node starts a copy.
 const UNSUITABLE_GRACE: Duration = Duration::from_secs(60);
@@ -41,8 +41,7 @@ struct Round<'a> {
 
 /// Reconciles all standbys.
 pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let services =
-        state.services.values().filter(|it| it.volume_policies().any(|(_, policy)| policy.standby.is_some()));
+    let services = state.services_with(ServiceProperty::Standby);
     let volumes = Vec::from_iter(services.flat_map(|service| state.volumes.of_service(&service.spec.name)));
     // The step of a move may change a standby. Another round follows it.
     if volumes.is_empty() && state.standbys.is_empty()
