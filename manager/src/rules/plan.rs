@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use imbl::ordmap::DiffItem;
 use model::{Service, ServiceId, Task, Timestamp};
 
 use super::apply::apply;
@@ -14,7 +15,7 @@ use crate::scheduling::allocator;
 use crate::scheduling::dirty_set::DirtySet;
 use crate::scheduling::scheduler::{self, Scheduler};
 use crate::services::reconcile::{OpenSlots, Plan, ReconcileLimits};
-use crate::state::{ApplyError, Command, Entry, IdSource, State};
+use crate::state::{ApplyError, Command, Entry, IdSource, ServiceProperty, State};
 
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
@@ -59,6 +60,8 @@ pub struct WorkQueue {
     /// The open slots once the previous plan is committed.
     planned_open: OpenSlots,
     scheduler: Scheduler,
+    /// See [`ReconcileLimits::defers_releases`].
+    pub(super) defers_releases: bool,
 }
 
 impl Default for WorkQueue {
@@ -81,6 +84,7 @@ impl Default for WorkQueue {
             open,
             planned_open,
             scheduler,
+            defers_releases: false,
         }
     }
 }
@@ -134,9 +138,8 @@ impl WorkQueue {
         };
 
         // The same holds for a task that is not created until it would fit.
-        let is_updated = |service: &&Service| service.update.as_ref().is_some_and(|it| it.state.is_in_progress());
-        let exclusive =
-            Vec::from_iter(state.services.values().filter(is_updated).filter(|it| it.spec.has_exclusive_container()));
+        let updating = state.services_with(ServiceProperty::Updating);
+        let exclusive = Vec::from_iter(updating.filter(|it| it.spec.has_exclusive_container()));
 
         // A replica that breaks an anti-affinity rule moves as soon as a node has room.
         let kept_apart = state.services_kept_apart();
@@ -151,16 +154,23 @@ impl WorkQueue {
         }
 
         self.planned_open = self.open.clone();
-        let limits =
-            ReconcileLimits { max_commands: Some(self.max_commands), clock_stable_since: self.clock_stable_since };
+        let limits = ReconcileLimits {
+            max_commands: Some(self.max_commands),
+            clock_stable_since: self.clock_stable_since,
+            defers_releases: self.defers_releases,
+        };
         let mut outcome =
             run_reconcilers(state, &self.dirty, &mut self.planned_open, &mut self.scheduler, limits, now, ids);
         for (service, wake) in &outcome.plan.wakes {
             self.wakes.remove(service);
-            self.wakes.extend(wake.map(|at| (*service, at)));
+            self.wakes.extend(wake.filter(|_| state.services.contains_key(service)).map(|at| (*service, at)));
+        }
+        for change in before.services.diff(&state.services) {
+            if let DiffItem::Remove(service, _) = change {
+                self.wakes.remove(service);
+            }
         }
 
-        self.wakes.retain(|service, _| state.services.contains_key(service));
         self.remaining = std::mem::take(&mut outcome.plan.remaining);
         outcome.plan.wake_at = self.wakes.values().copied().chain(outcome.plan.other_wake).min();
         outcome

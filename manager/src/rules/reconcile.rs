@@ -30,7 +30,9 @@ pub fn reconcile_some(
 ) -> Plan {
     let mut plan = reconcile_services(state, scope, open, limits, now, ids);
 
-    releases::reconcile(state, super::admit::admit, now, ids, &mut plan);
+    if !limits.defers_releases {
+        releases::reconcile(state, super::admit::admit, now, ids, &mut plan);
+    }
     rebalance::reconcile(state, now, ids, &mut plan);
     moves::reconcile(state, now, ids, &mut plan);
     standbys::reconcile(state, now, ids, &mut plan);

@@ -8,6 +8,7 @@ mod service_diff;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use imbl::ordmap::DiffItem;
 use model::{
     ContainerId, ContainerPhase, ContainerStatus, DependencyCondition, Health, NodeId, Service, ServiceId, ServiceSpec,
     Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
@@ -19,8 +20,10 @@ use crate::state::{ApplyError, Command, Entry, IdSource, State};
 
 pub use service_diff::{ServiceDiff, TaskChange};
 
-/// Maximum number of simulation rounds. A stack needs a few rounds per update batch and per dependency level.
+/// Maximum number of simulation rounds. A stack needs a few rounds per update batch.
 const MAX_ROUNDS: u64 = 4000;
+/// The further rounds for each service, which may be another level of dependencies.
+const ROUNDS_PER_SERVICE: u64 = 16;
 /// The maximum number of tasks for which a service's update is simulated batch by batch. A larger service has all its
 /// tasks replaced in one batch. Its predicted nodes may then be wrong, because a task's placement depends on the tasks
 /// replaced before it.
@@ -136,7 +139,15 @@ pub fn dry_run_all(
     pause_schedules(&mut draft);
     let mut interrupted = BTreeSet::new();
     let mut queue = WorkQueue::default();
-    for round in 0..MAX_ROUNDS {
+    queue.defers_releases = true;
+
+    let simulated = match stack {
+        "" => touched.clone(),
+        _ => draft.services_of_stack(stack).map(|service| service.id).collect(),
+    };
+
+    // A chain of dependencies takes rounds for each service, so a round visits only what has changed.
+    for round in 0..MAX_ROUNDS + ROUNDS_PER_SERVICE * simulated.len() as u64 {
         let version = draft.version;
         // Advance the clock each round, because the newer of two tasks in a slot wins.
         let now = now.plus(Duration::from_nanos(round));
@@ -145,23 +156,29 @@ pub fn dry_run_all(
             apply(&mut draft, &Entry::new(now, commands))?;
         }
 
-        let observed =
-            touched.iter().filter(|&id| declared.services.get(id).is_some_and(|it| !merges_batches(&declared, it)));
-        interrupted.extend(interrupted_services(state, &draft, observed));
+        let changed = if round == 0 { &simulated | &touched } else { changed_services(&previous, &draft) };
+        let is_observed = |id: &&ServiceId| {
+            touched.contains(id) && declared.services.get(id).is_some_and(|it| !merges_batches(&declared, it))
+        };
+        interrupted.extend(interrupted_services(state, &draft, changed.iter().filter(is_observed)));
+
         let is_due = queue.mark_committed();
         diff_objects(&previous, &draft, stack, &mut steps);
         previous = draft.clone();
 
-        let simulated: Vec<&Service> = match stack {
-            "" => touched.iter().filter_map(|id| draft.services.get(id)).collect(),
-            _ => draft.services_of_stack(stack).collect(),
-        };
-        let commands = simulate_agents(&draft, &simulated, &mut steps);
+        let mut due = Vec::from_iter(changed.intersection(&simulated).filter_map(|id| draft.services.get(id)));
+        if !stack.is_empty() {
+            due.sort_by_key(|service| service.spec.key());
+        }
+        let commands = simulate_agents(&draft, &due, &simulated, &mut steps);
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
 
-        if draft.version == version && !is_due && !remove_retiring(&mut draft, stack, now)? {
+        // Releases are judged only when nothing else is left to do.
+        let is_idle = draft.version == version && !is_due;
+        let has_judged = !std::mem::replace(&mut queue.defers_releases, !is_idle);
+        if is_idle && has_judged && !remove_retiring(&mut draft, stack, now)? {
             if !std::mem::take(&mut awaits_deadline) {
                 break;
             }
@@ -180,6 +197,21 @@ pub fn dry_run_all(
     let services = service_diff::diff_services(state, &declared, &draft, &touched);
     let warnings = super::warnings::between(state, &declared);
     Ok(DryRunResult { steps, services, restored, interrupted, warnings })
+}
+
+/// Returns both versions of each service that differs between two states.
+fn service_changes<'a>(before: &'a State, after: &'a State) -> impl Iterator<Item = [Option<&'a Service>; 2]> {
+    before.services.diff(&after.services).map(|item| match item {
+        DiffItem::Add(_, new) => [None, Some(new)],
+        DiffItem::Update { old: (_, old), new: (_, new) } => [Some(old), Some(new)],
+        DiffItem::Remove(_, old) => [Some(old), None],
+    })
+}
+
+/// Returns the services that differ between two states, or whose tasks do.
+fn changed_services(before: &State, after: &State) -> BTreeSet<ServiceId> {
+    let of_tasks = before.tasks.changes(&after.tasks).filter_map(|(old, new)| Some(new.or(old)?.service));
+    of_tasks.chain(service_changes(before, after).flatten().flatten().map(|service| service.id)).collect()
 }
 
 /// Removes the services that have left the stack, as the success of its release would. Returns whether there were any.
@@ -292,7 +324,15 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         compare(ObjectKind::Network, &networks(before), &networks(after), steps);
     }
 
-    compare(ObjectKind::Secret, &secrets(before, stack), &secrets(after, stack), steps);
+    let uses_other_secrets = |[old, new]: [Option<&Service>; 2]| {
+        let uses_any =
+            |it: &Service| it.spec.secret_files().next().is_some() || it.spec.route_secrets().next().is_some();
+        old.into_iter().chain(new).any(uses_any)
+            && old.zip(new).is_none_or(|(old, new)| old.removing != new.removing || old.spec != new.spec)
+    };
+    if !before.secrets.ptr_eq(&after.secrets) || service_changes(before, after).any(uses_other_secrets) {
+        compare(ObjectKind::Secret, &secrets(before, stack), &secrets(after, stack), steps);
+    }
 
     if !before.configs.ptr_eq(&after.configs) {
         let configs = |state: &State| -> BTreeMap<String, _> {
@@ -302,12 +342,17 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         compare(ObjectKind::Config, &configs(before), &configs(after), steps);
     }
 
-    let continued: BTreeSet<TaskId> = after.tasks.values().filter_map(|task| task.predecessor).collect();
-    let is_removed = |task: &&Task| {
-        task.status.container.is_some() && !after.tasks.contains_key(&task.id) && !continued.contains(&task.id)
-    };
-    for service in before.services_of_stack(stack) {
-        let removed = before.tasks_of(service.id).filter(is_removed).map(|task| task.name.clone());
+    let deleted = before.tasks.changes(&after.tasks).filter_map(|(old, new)| old.filter(|_| new.is_none()));
+    let owners = deleted.filter_map(|task| before.services.get(&task.service));
+    let owners = owners.filter(|service| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack));
+
+    for id in BTreeMap::from_iter(owners.map(|service| (service.spec.key(), service.id))).into_values() {
+        let continued: BTreeSet<TaskId> = after.tasks_of(id).filter_map(|task| task.predecessor).collect();
+        let is_removed = |task: &&Task| {
+            task.status.container.is_some() && !after.tasks.contains_key(&task.id) && !continued.contains(&task.id)
+        };
+
+        let removed = before.tasks_of(id).filter(is_removed).map(|task| task.name.clone());
         steps.extend(removed.map(|name| Step { kind: ObjectKind::Container, name, action: Action::Removed }));
     }
 }
@@ -350,23 +395,29 @@ fn compare<T: PartialEq>(
     before.keys().filter(|name| !after.contains_key(*name)).for_each(|name| push_step(name, Action::Removed));
 }
 
-/// Simulates the agents: advances each task of `services` by one step and returns the resulting status reports.
-fn simulate_agents(state: &State, services: &[&Service], steps: &mut Vec<Step>) -> Vec<Command> {
+/// Simulates the agents: advances each task of `services` by one step and returns the resulting status reports. Only
+/// the `simulated` services wait for others.
+fn simulate_agents(
+    state: &State,
+    services: &[&Service],
+    simulated: &BTreeSet<ServiceId>,
+    steps: &mut Vec<Step>,
+) -> Vec<Command> {
     let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
-    let mut health = BTreeSet::new();
-    let mut end = BTreeSet::new();
-    for (key, dependency) in services.iter().flat_map(|service| &service.spec.depends_on) {
-        match dependency.condition {
-            DependencyCondition::ServiceStarted => {}
-            DependencyCondition::ServiceHealthy => drop(health.insert(key.as_str())),
-            DependencyCondition::ServiceCompletedSuccessfully => drop(end.insert(key.as_str())),
-        }
-    }
 
     for service in services {
-        let key = service.spec.key();
+        let is_awaited = |condition: DependencyCondition| {
+            let dependents = state.dependents_of(service).filter(|other| simulated.contains(&other.id));
+            dependents
+                .filter_map(|other| other.spec.depends_on.get(service.spec.key()))
+                .any(|it| it.condition == condition)
+        };
         let is_job = service.spec.is_swarm() && service.spec.mode.is_job();
-        let awaits = AwaitedConditions { health: health.contains(key), completion: end.contains(key) || is_job };
+        let awaits = AwaitedConditions {
+            health: is_awaited(DependencyCondition::ServiceHealthy),
+            completion: is_job || is_awaited(DependencyCondition::ServiceCompletedSuccessfully),
+        };
+
         let is_affected = |task: &&Task| !service.is_scheduled() || service.removing || task.run.is_none();
         for task in state.tasks_of(service.id).filter(is_affected) {
             let Some(node) = task.node else { continue };
@@ -639,5 +690,28 @@ mod tests {
             .is_err(),
             "an invalid command also fails in a dry run"
         );
+    }
+
+    /// The chain takes more than [`MAX_ROUNDS`] rounds.
+    #[test]
+    fn long_chain_is_predicted_to_its_end() {
+        const LENGTH: usize = 2_100;
+        let link = |number: usize| {
+            let mut spec = ServiceSpec { network: model::NetworkMode::None, ..rolling(&format!("s{number}"), |_| ()) };
+            if let Some(previous) = number.checked_sub(1) {
+                let completed = dependency(DependencyCondition::ServiceCompletedSuccessfully);
+                spec.depends_on.insert(format!("s{previous}"), completed);
+            }
+            spec.container.restart.condition = model::RestartCondition::No;
+            spec
+        };
+
+        let mut world = TestCluster::new(1);
+        let command = world.apply_command(stack((0..LENGTH).map(link)), |_| ());
+        let result = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
+
+        let started = Vec::from_iter(result.steps.iter().filter(|step| step.action == Action::Started));
+        assert_eq!(started.len(), LENGTH);
+        assert!(started[LENGTH - 1].name.starts_with("shop-s2099."), "{:?}", started[LENGTH - 1]);
     }
 }

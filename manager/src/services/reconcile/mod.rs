@@ -74,6 +74,8 @@ pub struct ReconcileLimits {
     pub max_commands: Option<usize>,
     /// The time since which the wall clock has not jumped. Rolling updates do not count time from before it.
     pub clock_stable_since: Timestamp,
+    /// Whether releases in progress are left as they are. Judging one visits all its services.
+    pub defers_releases: bool,
 }
 
 impl Plan {
