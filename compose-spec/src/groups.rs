@@ -37,6 +37,13 @@ pub fn find(model: &Node, is_stack: bool) -> Mains {
 }
 
 impl Project {
+    pub(crate) fn set_groups(&mut self, mains: Mains) {
+        for (member, main) in &mains {
+            self.members.entry(main.clone()).or_default().push(member.clone());
+        }
+        self.mains = mains;
+    }
+
     /// Returns the service in whose tasks `name` runs, or `None` if `name` is not a sidecar or an init step.
     pub fn main_of(&self, name: &str) -> Option<&str> {
         self.mains.get(name).map(String::as_str)
@@ -44,7 +51,7 @@ impl Project {
 
     /// Returns the enabled sidecars and init steps of a service, sorted by name.
     pub(crate) fn members_of(&self, main: &str) -> Vec<Service<'_>> {
-        self.mains.iter().filter(|(_, own)| *own == main).filter_map(|(name, _)| self.service(name)).collect()
+        self.members.get(main).into_iter().flatten().filter_map(|name| self.service(name)).collect()
     }
 
     /// Returns what a service and its members depend on outside their group. A main service stands for its members.

@@ -195,7 +195,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     project.needs_owned_images = loader.is_stack;
-    project.mains = mains;
+    project.set_groups(mains);
     project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();

@@ -57,6 +57,8 @@ pub struct Project {
     pub(crate) env_contents: BTreeMap<(String, String), String>,
     /// The main service of each sidecar and init step.
     pub(crate) mains: BTreeMap<String, String>,
+    /// The sidecars and init steps of each main service, sorted by name.
+    pub(crate) members: BTreeMap<String, Vec<String>>,
     /// The `depends_on` of each service from which a selection has removed entries, as it was declared.
     pub(crate) declared_dependencies: Map,
     pub(crate) sources: SourceFiles,
@@ -117,6 +119,7 @@ impl Project {
             needs_owned_images: false,
             env_contents: BTreeMap::new(),
             mains: BTreeMap::new(),
+            members: BTreeMap::new(),
             declared_dependencies: Map::new(),
             sources,
         }

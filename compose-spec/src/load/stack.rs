@@ -87,9 +87,9 @@ pub fn ignore_inapplicable(project: &mut Project, warnings: &mut Vec<Warning>) {
 
         // No container can start without the volumes of such a service, so validation must report it.
         let sources = service.items("volumes_from").iter().filter_map(|item| item.as_str()?.split(':').next());
-        let kept = &defined | &sources.map(str::to_owned).collect();
-        for other in keys_of(service, "depends_on").difference(&kept) {
-            if !must_wait_for(service, other) {
+        let sources = BTreeSet::from_iter(sources.map(str::to_owned));
+        for other in keys_of(service, "depends_on").difference(&sources) {
+            if !defined.contains(other) && !must_wait_for(service, other) {
                 ignore(name, service, &["depends_on", other], "the stack has no such service", warnings);
             }
         }
