@@ -29,8 +29,14 @@ use crate::types::ServiceSpec;
 /// Describes a service for a client with the role `reader`. `networks` lists the cluster's networks.
 pub fn show(service: &model::Service, networks: &[Network], reader: Role) -> Value {
     let mut shown = json!(convert::service(service, networks));
-    for (key, stored) in [("Spec", Some(&service.spec)), ("PreviousSpec", service.former_spec())] {
-        if let Some(written) = stored.and_then(|stored| verbatim::restore(stored, networks, reader)) {
+    let restore = |stored| verbatim::restore(stored, networks, reader);
+
+    // Each `docker stack deploy` makes the spec of an unchanged service its previous one too.
+    let current = restore(&service.spec);
+    let previous = service.former_spec().and_then(|it| if *it == service.spec { current.clone() } else { restore(it) });
+
+    for (key, written) in [("Spec", current), ("PreviousSpec", previous)] {
+        if let Some(written) = written {
             shown[key] = written;
         }
     }
