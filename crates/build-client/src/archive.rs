@@ -51,14 +51,22 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write, mut limits: Conte
 }
 
 /// Reads `source` to the end and returns its digest.
-pub fn hash(mut source: impl Read) -> io::Result<Digest> {
+pub fn hash(source: impl Read) -> io::Result<Digest> {
+    hash_with(source, |_| {})
+}
+
+/// Like [`hash`], but also passes all bytes to `inspect`.
+pub(crate) fn hash_with(mut source: impl Read, mut inspect: impl FnMut(&[u8])) -> io::Result<Digest> {
     let mut hasher = Hasher::new();
     // Most files are small, and clearing a larger buffer would cost more than hashing them.
     let mut buffer = [0; 32 << 10];
     loop {
         match source.read(&mut buffer) {
             Ok(0) => return Ok(hasher.finish()),
-            Ok(count) => hasher.update(&buffer[..count]),
+            Ok(count) => {
+                hasher.update(&buffer[..count]);
+                inspect(&buffer[..count]);
+            }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }

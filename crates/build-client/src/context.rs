@@ -14,7 +14,7 @@ use image_io::content::Spool;
 use model::dockerignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 
 use super::DOCKERFILE_SIZE_LIMIT;
-use super::archive::{TarFile, hash, read_archive};
+use super::archive::{TarFile, hash_with, read_archive};
 use super::entry::{ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
@@ -46,6 +46,8 @@ pub enum BuildContext {
         ignore: IgnoreRules,
         /// The path and size of each file, in the order in which they were listed to the daemon.
         listed: Vec<(PathBuf, u64)>,
+        /// The CRC-32 that each file had when its digest was computed, by index.
+        checksums: BTreeMap<usize, u32>,
     },
     /// An archive whose contents are stored in a temporary file.
     Archive {
@@ -107,7 +109,7 @@ impl BuildContext {
         if !metadata.is_dir() {
             return Err(Error::Input(format!("the build context must be a directory: {}", root.display())));
         }
-        Ok(BuildContext::Directory { root: root.to_path_buf(), ignore, listed: Vec::new() })
+        Ok(BuildContext::Directory { root: root.to_path_buf(), ignore, listed: Vec::new(), checksums: BTreeMap::new() })
     }
 
     /// Creates a context by reading an entire archive into a temporary file.
@@ -207,9 +209,10 @@ impl BuildContext {
     pub fn list(&mut self) -> Result<Vec<BuildFile>> {
         match self {
             BuildContext::Archive { files, .. } => Ok(files.iter().map(archive_build_file).collect()),
-            BuildContext::Directory { root, ignore, listed } => {
+            BuildContext::Directory { root, ignore, listed, checksums } => {
                 let mut files = Vec::new();
                 listed.clear();
+                checksums.clear();
                 walk(root, Path::new(""), ignore, &mut ContextLimits::default(), &mut files, listed)?;
                 Ok(files)
             }
@@ -242,21 +245,53 @@ impl BuildContext {
     }
 
     /// Returns the hex digest of a file's contents.
-    pub fn digest(&self, index: usize) -> Result<String> {
-        let digest = hash(self.open(index)?).map_err(|error| Error::Input(format!("{}: {error}", self.name(index))))?;
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, or no longer has the size that was listed.
+    pub fn digest(&mut self, index: usize) -> Result<String> {
+        let mut checksum = crc32fast::Hasher::new();
+        let mut size = 0;
+        let digest = hash_with(self.open(index)?, |bytes| {
+            checksum.update(bytes);
+            size += bytes.len() as u64;
+        });
+        let digest = digest.map_err(|error| Error::Input(format!("{}: {error}", self.name(index))))?;
+        if size != self.size(index) {
+            return Err(self.changed_error(index));
+        }
+
+        if let BuildContext::Directory { checksums, .. } = self {
+            checksums.insert(index, checksum.finalize());
+        }
         Ok(digest.hex())
+    }
+
+    /// Fails if a file no longer has the contents from which its digest was computed. The daemon relies on this, and
+    /// does not hash such a file again.
+    fn check_unchanged(&self, index: usize, checksum: u32) -> Result<()> {
+        match self {
+            BuildContext::Directory { checksums, .. } if checksums.get(&index).is_some_and(|it| *it != checksum) => {
+                Err(self.changed_error(index))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn changed_error(&self, index: usize) -> Error {
+        Error::Input(format!("{} has changed while it was being read", self.name(index)))
     }
 
     /// Passes the concatenated contents of files to `send` in chunks, and stops early if `send` returns `false`. Each
     /// file has exactly the size that was listed.
     ///
     /// # Errors
-    /// Fails if a file is unreadable or has shrunk.
+    /// Fails if a file is unreadable, has shrunk, or has changed since its digest was computed.
     pub fn send_contents(&self, indexes: &[u32], mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut filled = 0;
         for index in indexes.iter().map(|index| *index as usize) {
             let mut source = self.open(index)?;
+            let mut checksum = crc32fast::Hasher::new();
             let mut left = self.size(index);
             while left > 0 {
                 let count = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES - filled);
@@ -267,7 +302,12 @@ impl BuildContext {
                     _ => Error::Input(format!("{}: {error}", self.name(index))),
                 })?;
 
+                checksum.update(&buffer[filled..filled + count]);
                 left -= count as u64;
+                if left == 0 {
+                    self.check_unchanged(index, checksum.clone().finalize())?;
+                }
+
                 filled = (filled + count) % CHUNK_BYTES;
                 if filled == 0 && !send(buffer.clone()) {
                     return Ok(());
@@ -512,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn small_files_share_a_chunk_and_keep_their_listed_size() {
+    fn files_share_chunks_and_are_sent_as_they_were_listed_and_hashed() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("a"), "a").unwrap();
         std::fs::write(dir.path().join("b"), vec![b'b'; CHUNK_BYTES]).unwrap();
@@ -529,6 +569,14 @@ mod tests {
         context.send_contents(&[0, 1, 2], send).unwrap();
         assert_eq!(chunks.len(), 2);
         assert_eq!(chunks[1], b"bc");
+
+        context.digest(2).unwrap_err();
+        std::fs::write(dir.path().join("c"), "c").unwrap();
+        context.digest(2).unwrap();
+        context.send_contents(&[2], |_| true).unwrap();
+        std::fs::write(dir.path().join("c"), "C").unwrap();
+        let error = context.send_contents(&[2], |_| panic!("a changed file was sent")).unwrap_err();
+        assert_eq!(error.to_string(), "c has changed while it was being read");
 
         std::fs::write(dir.path().join("c"), "").unwrap();
         let error = context.send_contents(&[2], |_| true).unwrap_err();

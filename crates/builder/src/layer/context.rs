@@ -1,7 +1,7 @@
 //! The client's build context. Paths and metadata are held in memory. Contents are appended to one file as they are
 //! received, because a file for each would cost more than the transfer.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 
@@ -30,6 +30,8 @@ pub struct Context {
     /// What identifies a file across builds, by file number.
     fingerprints: Vec<(u32, Digest)>,
     digests: Mutex<HashMap<u32, Digest>>,
+    /// The files whose digest the client has reported in this build, if it checks that they stay unchanged.
+    checked_by_client: Option<Mutex<HashSet<u32>>>,
     received: Mutex<HashMap<u32, Place>>,
 }
 
@@ -45,6 +47,7 @@ impl Context {
             cache: None,
             fingerprints: Vec::new(),
             digests: Mutex::default(),
+            checked_by_client: None,
             received: Mutex::default(),
         }
     }
@@ -139,6 +142,12 @@ impl Context {
         self.cache = Some(cache);
     }
 
+    /// Relies on the client to send no file that has changed since it reported the digest, which saves hashing it. A
+    /// client that lies harms only its own part of the build cache.
+    pub fn rely_on_client_checks(&mut self) {
+        self.checked_by_client = Some(Mutex::default());
+    }
+
     fn contents(&self) -> &File {
         self.cache.as_ref().map_or(&self.spool, |cache| &cache.contents)
     }
@@ -183,9 +192,12 @@ impl Context {
         numbers.into_iter()
     }
 
-    /// Records the digest that the client reported for a file.
+    /// Records the digest that the client reported for a file, unless its content has arrived in the meantime.
     pub fn set_digest(&self, number: u32, digest: Digest) {
-        self.digests.lock().insert(number, digest);
+        self.digests.lock().entry(number).or_insert(digest);
+        if let Some(checked) = &self.checked_by_client {
+            checked.lock().insert(number);
+        }
     }
 
     /// Takes the contents of the `wanted` files from the cache, and returns the files that it lacks.
@@ -233,19 +245,24 @@ impl Context {
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut places = Vec::with_capacity(wanted.len());
         for &(number, size) in wanted {
-            let mut hasher = Hasher::new();
+            let is_checked = self.checked_by_client.as_ref().is_some_and(|checked| checked.lock().contains(&number));
+            let mut hasher = (!is_checked).then(Hasher::new);
             let mut checksum = crc32fast::Hasher::new();
             let mut left = size;
             while left > 0 {
                 let chunk = &mut buffer[..usize::try_from(left).unwrap_or(usize::MAX).min(BUFFER_BYTES)];
                 source.read_exact(chunk).map_err(|error| Error::io("read", "the context", error))?;
-                hasher.update(chunk);
+                if let Some(hasher) = &mut hasher {
+                    hasher.update(chunk);
+                }
                 checksum.update(chunk);
                 writer.write_all(chunk).map_err(write_error)?;
                 left -= chunk.len() as u64;
             }
 
-            self.check_digest(number, hasher.finish())?;
+            if let Some(hasher) = hasher {
+                self.check_digest(number, hasher.finish())?;
+            }
             places.push((number, Place { offset, size, crc32: checksum.finalize() }));
             offset += size;
         }

@@ -46,6 +46,10 @@ impl BuildJob {
         };
         let step = self.client.start_step(title).await?;
         let id = self.client.files(origin, &mut context).await?;
+        // Clients from before context IDs do not check, and a release is deployed by the digest of its source.
+        if !id.is_empty() && self.start.release.is_none() {
+            context.rely_on_client_checks();
+        }
 
         if let Some(cache) = self.context_cache(origin, id).await? {
             context.use_cache(cache, !self.start.no_cache);
