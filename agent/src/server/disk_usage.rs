@@ -29,7 +29,7 @@ pub async fn measure(
         for container in &mut containers {
             let Ok(id) = container.id.parse() else { continue };
             let written = dir_size(&node.containers.upper(id));
-            let image = node.images.inspect(&container.image_id).map_or(0, |image| image.size);
+            let image = node.images.summary(&container.image_id).map_or(0, |image| image.size);
             container.size_rw = Some(written);
             container.size_root_fs = Some(written + image);
         }

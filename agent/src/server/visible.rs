@@ -1,6 +1,6 @@
 //! Decides which of the node's objects a client may read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::access::ReadScope;
@@ -59,6 +59,11 @@ impl Visible {
     /// Returns the visible containers.
     pub fn containers(&self) -> Vec<ContainerView> {
         self.node.containers.list().into_iter().filter(|view| self.has_container(view)).collect()
+    }
+
+    /// Counts the visible containers of each image ID.
+    pub fn image_counts(&self) -> BTreeMap<String, u32> {
+        self.node.containers.count_by_image(|record| self.has_record(record))
     }
 
     /// Keeps the `ids` of visible containers.

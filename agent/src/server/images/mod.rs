@@ -13,15 +13,12 @@ mod server;
 mod service;
 mod visible;
 
-use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::Arc;
 
 use api::node as wire;
 use futures::StreamExt;
-use image::Store;
 use image::catalog::{Removal, Writer};
-use image::store::{Image, ImageDetails, ImportOptions};
+use image::store::{ImageSummary, ImportOptions};
 use model::event::EventType;
 use model::rfc3339;
 use oci::Reference;
@@ -135,7 +132,7 @@ pub async fn list_images(
 ) -> Result<wire::ListImagesResponse, Status> {
     let wanted = request.reference.filter(|text| !text.is_empty());
     let wanted = wanted.map(|text| text.parse::<Reference>()).transpose().map_err(Error::from)?;
-    let users = container_counts(service);
+    let users = service.visible().image_counts();
     let visible = service.image_access.visible();
     let store = service.node().images.clone();
     let mut images = blocking("listing images", move || {
@@ -143,9 +140,12 @@ pub async fn list_images(
             wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| matches_reference(name, wanted)))
         };
         let listed = visible.among(store.list()?).into_iter().filter(|summary| is_match(&summary.repo_tags));
-        let read =
-            |id: &oci::Digest| describe(&store, &store.get(&id.to_string())?, &users).map(|it| visible.hide_names(it));
-        listed.filter_map(|summary| store.unless_removed(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
+        let row = |summary: ImageSummary| {
+            let config_json = serde_json::json!({ "config": { "Labels": summary.outline.labels } }).to_string();
+            let image = describe(summary, config_json);
+            wire::Image { containers: users.get(&image.id).copied().unwrap_or_default(), ..image }
+        };
+        Ok(Vec::from_iter(listed.map(row)))
     })
     .await?;
 
@@ -160,7 +160,6 @@ fn matches_reference(name: &str, wanted: &Reference) -> bool {
 }
 
 pub async fn inspect_image(service: &NodeService, request: wire::InspectImageRequest) -> Result<wire::Image, Status> {
-    let users = container_counts(service);
     let visible = service.image_access.visible();
     let store = service.node().images.clone();
     let read = move || {
@@ -168,7 +167,11 @@ pub async fn inspect_image(service: &NodeService, request: wire::InspectImageReq
         let image = store.get(&name)?;
         let layer_dirs = store.lower_dirs(&image).iter().map(|dir| dir.display().to_string()).collect();
         let digest = store.root_digest(&name)?.to_string();
-        Ok(wire::Image { layer_dirs, digest, ..visible.hide_names(describe(&store, &image, &users)?) })
+        let config_json =
+            serde_json::to_string(&image.config).map_err(|error| oci::Error::document(image.id, error))?;
+
+        let described = describe(store.summary(&image.id.to_string())?, config_json);
+        Ok(wire::Image { layer_dirs, digest, ..visible.hide_names(described) })
     };
     Ok(blocking("reading an image", read).await?)
 }
@@ -211,37 +214,24 @@ pub async fn missing_images(
     Ok(wire::MissingImagesResponse { images })
 }
 
-/// Counts the visible containers that use each image.
-fn container_counts(service: &NodeService) -> BTreeMap<String, u32> {
-    let mut users = BTreeMap::new();
-    for container in service.visible().containers() {
-        *users.entry(container.image_id).or_default() += 1;
-    }
-    users
-}
-
-fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) -> Result<wire::Image> {
-    let details: ImageDetails = store.inspect(&image.id.to_string())?;
-    let id = image.id.to_string();
-    let config = serde_json::to_string(&image.config);
-    let reason = |error: serde_json::Error| oci::Error::document(&id, error);
-
-    Ok(wire::Image {
-        containers: users.get(&id).copied().unwrap_or_default(),
-        references: details.repo_tags,
-        digests: details.repo_digests,
-        created_at: rfc3339::parse(details.created.as_bytes()).unwrap_or_default().0,
-        size: details.size,
-        architecture: details.architecture,
-        os: details.os,
-        config_json: config.map_err(reason)?,
-        tagged_at: rfc3339::parse(details.metadata.last_tag_time.as_bytes()).unwrap_or_default().0,
-        layer_sizes: details.layer_sizes,
-        layers: details.root_fs.layers.iter().map(ToString::to_string).collect(),
+fn describe(summary: ImageSummary, config_json: String) -> wire::Image {
+    let outline = summary.outline;
+    wire::Image {
+        id: summary.id.to_string(),
+        references: summary.repo_tags,
+        digests: summary.repo_digests,
+        created_at: rfc3339::parse(outline.created.as_bytes()).unwrap_or_default().0,
+        size: summary.size,
+        architecture: outline.architecture.clone(),
+        os: outline.os.clone(),
+        config_json,
+        tagged_at: summary.tagged.saturating_mul(1_000_000_000),
+        layer_sizes: summary.layer_sizes,
+        layers: outline.diff_ids.iter().map(ToString::to_string).collect(),
+        containers: 0,
         layer_dirs: Vec::new(),
         digest: String::new(),
-        id,
-    })
+    }
 }
 
 /// Removes an image following Docker's rules, and deletes content that is no longer referenced.

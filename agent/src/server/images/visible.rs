@@ -110,9 +110,10 @@ mod tests {
             id: oci::Digest::sha256(tags[0].as_bytes()),
             repo_tags: tags.iter().copied().map(String::from).collect(),
             repo_digests: Vec::new(),
-            created: String::new(),
             size: 0,
-            labels: Default::default(),
+            layer_sizes: Vec::new(),
+            tagged: 0,
+            outline: Arc::default(),
         }
     }
 

@@ -61,7 +61,7 @@ impl Catalog {
     /// Returns the images that may be deleted, oldest first.
     pub fn unused(&self, users: &ImageUsers) -> Vec<UnusedImage> {
         let needed = self.needed_ids();
-        let records = self.images.iter().filter(|(id, _)| !users.contains_key(*id) && !needed.contains(*id));
+        let records = self.images().filter(|(id, _)| !users.contains_key(*id) && !needed.contains(*id));
         let describe = |(id, record): (&Digest, &ImageRecord)| {
             Some(UnusedImage { id: *id, reason: record.disuse()?, stored_at: record.tagged })
         };

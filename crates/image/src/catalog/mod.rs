@@ -6,6 +6,7 @@ mod needed;
 mod origin;
 mod prune;
 mod remove;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use oci::manifest::{Descriptor, to_json};
 use oci::reference::Reference;
 pub use oci::reference::familiar;
 
+use self::shared::SharedRecord;
 use crate::error::{Error, Result};
 
 /// Format version of the catalog file.
@@ -79,7 +81,7 @@ pub struct ImageRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     version: u64,
-    images: BTreeMap<Digest, ImageRecord>,
+    images: BTreeMap<Digest, SharedRecord>,
     /// Tombstones: maps each removed `registry.orca` tag to the record of its removal.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     withdrawn: ClusterTags,
@@ -129,12 +131,13 @@ impl Catalog {
 
     /// Returns all images with their IDs.
     pub fn images(&self) -> impl Iterator<Item = (&Digest, &ImageRecord)> {
-        self.images.iter()
+        self.images.iter().map(|(id, record)| (id, &**record))
     }
 
     /// Returns up to `limit` manifest and index digests of the most recently tagged images.
     pub fn recent_digests(&self, limit: usize) -> BTreeSet<Digest> {
-        let mut tagged: Vec<&ImageRecord> = self.images.values().filter(|record| !record.tags.is_empty()).collect();
+        let mut tagged: Vec<&ImageRecord> =
+            self.images().map(|(_, record)| record).filter(|record| !record.tags.is_empty()).collect();
         tagged.sort_by_key(|record| std::cmp::Reverse(record.tags.iter().map(|tag| record.tagged_at(tag)).max()));
         let digests = |record: &ImageRecord| {
             let candidate = record.manifests().map(|manifest| manifest.digest);
@@ -144,7 +147,7 @@ impl Catalog {
     }
 
     pub fn get(&self, id: &Digest) -> Option<&ImageRecord> {
-        self.images.get(id)
+        self.images.get(id).map(|record| &**record)
     }
 
     /// Adds a user's image at time `now`. `layer_sizes` are the uncompressed sizes, bottom first. An existing image
@@ -155,7 +158,7 @@ impl Catalog {
 
     /// Like [`Catalog::add`], for an image of any `origin`.
     pub fn add_from(&mut self, origin: Origin, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
-        let record = self.images.entry(id).or_insert_with(|| ImageRecord {
+        let new = ImageRecord {
             manifest,
             previous_manifests: Vec::new(),
             size: layer_sizes.iter().sum(),
@@ -171,8 +174,9 @@ impl Catalog {
             pinned: BTreeSet::new(),
             origin,
             was_needed: false,
-        });
+        };
 
+        let record = self.images.entry(id).or_insert_with(|| new.into());
         record.tagged = now;
         record.origin = record.origin.max(origin);
         record.was_needed = false;
@@ -204,7 +208,7 @@ impl Catalog {
             let of_repository = record.tags.iter().filter(|tag| tag.starts_with(&prefix));
             of_repository.map(|tag| (tag.clone(), *id)).collect::<Vec<_>>()
         };
-        let mut found: Vec<_> = self.images.iter().flat_map(tags).collect();
+        let mut found: Vec<_> = self.images().flat_map(tags).collect();
         found.sort();
         found
     }
@@ -225,7 +229,7 @@ impl Catalog {
 
         let pulled = self.get(id).ok_or_else(|| Error::NoSuchImage(id.to_string()))?.inherited_digest(name);
         let name = name.clone().with_default_tag().to_string();
-        for record in self.images.values_mut() {
+        for record in self.images.values_mut().filter(|record| record.tags.contains(&name)) {
             record.drop_tag(&name);
         }
 
@@ -252,21 +256,7 @@ impl Catalog {
             return Ok(id);
         }
 
-        let prefix = text.strip_prefix("sha256:").unwrap_or(text);
-        let is_hex = (1..=64).contains(&prefix.len()) && prefix.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let matches: Vec<Digest> = if is_hex {
-            self.images
-                .iter()
-                .filter(|(id, record)| {
-                    let is_manifest = || record.manifests().any(|manifest| manifest.digest.hex() == prefix);
-                    id.hex().starts_with(prefix) || (prefix.len() == 64 && is_manifest())
-                })
-                .map(|(id, _)| *id)
-                .collect()
-        } else {
-            Vec::new()
-        };
-
+        let matches = self.by_hex(text.strip_prefix("sha256:").unwrap_or(text));
         match matches.as_slice() {
             [] => Err(Error::NoSuchImage(text.to_owned())),
             [id] => Ok(*id),
@@ -275,6 +265,21 @@ impl Catalog {
                 matches: several.iter().map(Digest::short).collect(),
             }),
         }
+    }
+
+    /// Returns the images whose ID starts with `digits`, or else those that have a manifest with exactly that digest.
+    fn by_hex(&self, digits: &str) -> Vec<Digest> {
+        let bounds = (Digest::from_hex(&format!("{digits:0<64}")), Digest::from_hex(&format!("{digits:f<64}")));
+        let (Ok(first), Ok(last)) = bounds else { return Vec::new() };
+        if digits.is_empty() {
+            return Vec::new();
+        }
+
+        let by_id = Vec::from_iter(self.images.range(first..=last).map(|(id, _)| *id));
+        if by_id.is_empty() && first == last {
+            return self.images().filter(|(_, record)| record.has_manifest(&first)).map(|(id, _)| *id).collect();
+        }
+        by_id
     }
 
     pub(super) fn by_name(&self, text: &str) -> Option<Digest> {
@@ -307,7 +312,7 @@ impl ImageRecord {
         std::iter::once(&self.manifest).chain(&self.previous_manifests)
     }
 
-    fn has_manifest(&self, digest: &Digest) -> bool {
+    pub(crate) fn has_manifest(&self, digest: &Digest) -> bool {
         self.manifests().any(|manifest| manifest.digest == *digest)
     }
 

@@ -16,7 +16,10 @@ impl Catalog {
         let digests: BTreeSet<Digest> = needed.keys().filter_map(|reference| pinned_digest(reference)).collect();
         for record in self.images.values_mut() {
             let known = record.registry_digests().chain(record.whole.values().chain(&record.pinned).copied());
-            record.pinned = known.filter(|digest| digests.contains(digest)).collect();
+            let pinned = known.filter(|digest| digests.contains(digest)).collect();
+            if record.pinned != pinned {
+                record.pinned = pinned;
+            }
         }
 
         self.needed = needed;
@@ -43,7 +46,7 @@ impl Catalog {
         let is_pinned = |(id, record): &(&Digest, &ImageRecord)| {
             digests.contains(*id) || record.all_digests().any(|digest| digests.contains(&digest))
         };
-        let by_digest = self.images.iter().filter(is_pinned).map(|(id, _)| *id);
+        let by_digest = self.images().filter(is_pinned).map(|(id, _)| *id);
 
         let names = self.needed.keys().filter(|reference| pinned_digest(reference).is_none());
         by_digest.chain(names.filter_map(|name| self.resolve(name).ok())).collect()

@@ -14,7 +14,7 @@ use oci::manifest::{parse_json, to_json};
 use serde::{Deserialize, Serialize};
 
 use super::unpack::unpack_layer;
-use super::{Layer, UnpackStats};
+use super::{Digests, Layer, UnpackStats};
 use crate::archive::Limits;
 use crate::error::{Error, Result};
 
@@ -31,6 +31,7 @@ struct UnpackRequest {
     diff_id: Digest,
     chain_id: Digest,
     parents: Vec<PathBuf>,
+    digests: Digests,
     into: PathBuf,
     entry_limit: u64,
     byte_limit: u64,
@@ -82,6 +83,7 @@ fn handle_request(args: impl IntoIterator<Item = OsString>) -> Result<UnpackStat
         diff_id: request.diff_id,
         chain_id: request.chain_id,
         parents: &request.parents,
+        digests: request.digests,
     };
     unpack_layer(&layer, &request.into, Limits { entries: request.entry_limit, bytes: request.byte_limit })
 }
@@ -97,6 +99,7 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         diff_id: layer.diff_id,
         chain_id: layer.chain_id,
         parents: layer.parents.to_vec(),
+        digests: layer.digests,
         into: into.to_owned(),
         entry_limit: limits.entries,
         byte_limit: limits.bytes,

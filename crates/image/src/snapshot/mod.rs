@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex};
+use serde::{Deserialize, Serialize};
 
 pub use child::unpack_main;
 pub(crate) use image_io::entry_path::c_string;
@@ -41,6 +42,15 @@ pub(crate) struct Layer<'a> {
     pub(crate) chain_id: Digest,
     /// The directories of the parent snapshots, top first.
     pub(crate) parents: &'a [PathBuf],
+    pub(crate) digests: Digests,
+}
+
+/// Whether a layer's blob is known to have its digest and its diff ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Digests {
+    Unverified,
+    /// The operation that unpacks the blob has computed both while it wrote the blob.
+    Verified,
 }
 
 /// Statistics about an unpacked layer.

@@ -79,7 +79,15 @@ impl Fixture {
         fs::create_dir(&into).unwrap();
         let digest = Digest::sha256(blob);
         let diff_id = Digest::sha256(diff);
-        let layer = Layer { blob: file, digest, size: blob.len() as u64, diff_id, chain_id: diff_id, parents };
+        let layer = Layer {
+            blob: file,
+            digest,
+            size: blob.len() as u64,
+            diff_id,
+            chain_id: diff_id,
+            parents,
+            digests: Digests::Unverified,
+        };
         unpack::unpack_layer(&layer, &into, limits)
     }
 

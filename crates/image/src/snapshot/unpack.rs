@@ -13,7 +13,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::safe_path::{DirOpener, without_dot_dots};
-use super::{Layer, UnpackStats};
+use super::{Digests, Layer, UnpackStats};
 use super::{c_string, components, remove_at};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader};
@@ -28,7 +28,7 @@ const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
 
-/// Unpacks `layer` into the empty directory `into`, and verifies the blob's digest and the diff ID while reading.
+/// Unpacks `layer` into the empty directory `into`, and checks its digests while reading if they are unverified.
 ///
 /// # Errors
 /// The [`Error`] names the invalid entry, the exceeded limit, or the mismatched digests. Files already written are left
@@ -36,12 +36,18 @@ const WHITEOUT_META: &[u8] = b".wh..wh.";
 pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<UnpackStats> {
     let read_failed = |error| Error::io("read layer", layer.digest, error);
     let file = File::open(&layer.blob).map_err(|error| Error::io("open", layer.blob.display(), error))?;
+    let limits = Limits { bytes: limits.bytes.min(max_uncompressed_size(layer.size)), ..limits };
+    if layer.digests == Digests::Verified {
+        let content = LimitedReader::new(Decoder::detect(file).map_err(read_failed)?, limits.bytes, "bytes");
+        let (entries, rest) = unpack(TarReader::new(content, limits), layer, into)?;
+        return Ok(UnpackStats { entries, bytes: rest.bytes_read() });
+    }
+
     let mut source = VerifiedReader::new(file, layer.digest, layer.size);
     let decoder = Decoder::detect(&mut source).map_err(read_failed)?;
 
     // For an uncompressed layer, verifying the blob's digest also verifies the diff ID.
     let is_plain = decoder.is_plain() && layer.digest == layer.diff_id;
-    let limits = Limits { bytes: limits.bytes.min(max_uncompressed_size(layer.size)), ..limits };
     let limited = LimitedReader::new(decoder, limits.bytes, "bytes");
     let unpacked = read_ahead(limited, |content| -> Result<_> {
         if is_plain {

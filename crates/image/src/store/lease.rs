@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use oci::Digest;
 use parking_lot::Mutex;
@@ -13,11 +14,17 @@ use super::Store;
 #[derive(Default)]
 pub(super) struct Leases {
     counts: Mutex<BTreeMap<Digest, usize>>,
+    released: AtomicU64,
 }
 
 impl Leases {
     pub(super) fn digests(&self) -> BTreeSet<Digest> {
         self.counts.lock().keys().copied().collect()
+    }
+
+    /// Returns how many leases have ended.
+    pub(super) fn released(&self) -> u64 {
+        self.released.load(Ordering::Acquire)
     }
 }
 
@@ -46,6 +53,8 @@ impl Store {
 impl Drop for Lease {
     fn drop(&mut self) {
         let mut counts = self.leases.counts.lock();
+        self.leases.released.fetch_add(1, Ordering::AcqRel);
+
         for digest in &self.digests {
             if let Some(count) = counts.get_mut(digest) {
                 *count -= 1;

@@ -16,6 +16,7 @@ mod inspect;
 mod lease;
 pub(crate) mod load;
 mod multi_platform;
+mod outline;
 mod pull;
 mod release;
 mod remapped;
@@ -24,6 +25,7 @@ pub(crate) mod save;
 #[cfg(test)]
 mod sharing_tests;
 mod spare;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod trash;
@@ -44,14 +46,16 @@ pub use commit::CommitOptions;
 pub use history::HistoryEntry;
 pub use image_io::layout::staged::Image;
 pub use import::ImportOptions;
-pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
+pub use inspect::ImageSummary;
 pub use lease::Lease;
 pub use load::LoadedImage;
 pub use multi_platform::ManifestNode;
+pub use outline::Outline;
 pub use pull::{LayerInfo, PulledImage, TagInfo, VerifiedImage};
 pub use release::{Provenance, source_entry};
 pub use remapped::remap_owners;
 pub use remove::PruneReport;
+pub use sweep::GcStats;
 
 use oci::manifest::{
     DOCUMENT_LIMIT, Descriptor, Fit, ImageConfig, Index, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, Platform, to_json,
@@ -63,9 +67,8 @@ use crate::archive::Limits;
 use crate::catalog::{Catalog, ImageRecord, NeededImages, Writer};
 use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
 use crate::error::{Error, Result};
-use crate::gc::{self, GcRefs};
 use crate::rootfs::MergedRoot;
-use crate::snapshot::{Layer, Snapshots, UnpackStats, Unpacker, remove_tree};
+use crate::snapshot::{Digests, Layer, Snapshots, UnpackStats, Unpacker, remove_tree};
 
 /// Name of the store's directory in the data directory.
 pub const DIR: &str = "image";
@@ -91,11 +94,17 @@ pub struct Store {
     gc_lock: RwLock<()>,
     /// Leases that protect content from garbage collection during operations that are too slow to hold `gc_lock`.
     leases: Arc<lease::Leases>,
+    outlines: outline::Outlines,
+    /// The state of the store after its last collection. Until that changes, it has no garbage.
+    swept: Mutex<Option<sweep::Epoch>>,
     /// Temporary images that a build needs for one step, with their reference counts.
     temp_images: Mutex<BTreeMap<Digest, (Image, usize)>>,
     next_scratch: AtomicU64,
     _lock: File,
 }
+
+/// Maps the blobs that an operation has just written to the diff IDs that it has computed for them.
+type Verified = BTreeMap<Digest, Digest>;
 
 /// The latest list of needed images.
 #[derive(Default)]
@@ -103,13 +112,6 @@ struct Needs {
     images: NeededImages,
     /// Whether the catalog still has the list of another cluster.
     is_of_new_cluster: bool,
-}
-
-/// The number of blobs and snapshots that garbage collection removed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GcStats {
-    pub blobs: usize,
-    pub snapshots: usize,
 }
 
 impl Store {
@@ -157,6 +159,8 @@ impl Store {
             needed: Mutex::default(),
             gc_lock: RwLock::new(()),
             leases: Arc::default(),
+            outlines: outline::Outlines::default(),
+            swept: Mutex::default(),
             temp_images: Mutex::default(),
             next_scratch: AtomicU64::new(0),
             _lock: lock,
@@ -292,13 +296,18 @@ impl Store {
     /// # Errors
     /// Returns an error if a layer is invalid. No partial snapshot is left behind.
     pub fn prepare(&self, image: &Image, unpacker: &Unpacker) -> Result<Vec<PathBuf>> {
-        self.unpack_layers(image, unpacker).try_for_each(|unpacked| unpacked.map(drop))?;
+        self.unpack_layers(image, unpacker, &Verified::new()).try_for_each(|unpacked| unpacked.map(drop))?;
         Ok(self.lower_dirs(image))
     }
 
     /// Returns an iterator that unpacks one layer per step, bottom first, and skips layers that are already unpacked.
     /// Do not continue after an error. The iterator protects the image's content from garbage collection.
-    fn unpack_layers(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<Option<UnpackStats>>> {
+    fn unpack_layers(
+        &self,
+        image: &Image,
+        unpacker: &Unpacker,
+        verified: &Verified,
+    ) -> impl Iterator<Item = Result<Option<UnpackStats>>> {
         let diff_ids = &image.config.rootfs.diff_ids;
         let lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest).chain(chain_ids(diff_ids)));
         let lower = self.lower_dirs(image);
@@ -312,6 +321,11 @@ impl Store {
                 diff_id: *diff_id,
                 chain_id,
                 parents: &lower[lower.len() - below..],
+                digests: if verified.get(&blob.digest) == Some(diff_id) {
+                    Digests::Verified
+                } else {
+                    Digests::Unverified
+                },
             };
             self.snapshots.ensure(&layer, self.limits, unpacker)
         })
@@ -320,63 +334,6 @@ impl Store {
     /// Returns the merged view of a prepared image, for lookups and copies without a mount.
     pub fn merged_root(&self, image: &Image) -> MergedRoot {
         MergedRoot::new(self.lower_dirs(image))
-    }
-
-    /// Deletes the blobs and snapshots that no image references. `in_use` holds the IDs of the snapshots that
-    /// containers have mounted.
-    ///
-    /// # Errors
-    /// Returns [`Error::Io`], in which case the remaining garbage is deleted by the next run. If an image's manifest or
-    /// config cannot be read, nothing is deleted.
-    pub fn collect_garbage(&self, in_use: &BTreeSet<Digest>) -> Result<GcStats> {
-        let trash = self.trash();
-        let _alone = self.gc_lock.write();
-        self.sweep(in_use, &trash)
-    }
-
-    /// Like [`Store::collect_garbage`], for callers that already hold the write lock. Garbage is only moved into
-    /// `trash`, and is deleted when `trash` is dropped. Release the lock before dropping `trash`, because every
-    /// container start waits for that lock.
-    fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<GcStats> {
-        let records: Vec<(Digest, ImageRecord)> =
-            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
-        let mut images = Vec::with_capacity(records.len());
-        for (id, record) in records {
-            let image = self.read_image(id, &record)?;
-            let diff_ids = &image.config.rootfs.diff_ids;
-            images.push(GcRefs::new(record.manifest.digest, &image.manifest, diff_ids));
-            for manifest in &record.previous_manifests {
-                images.push(GcRefs::new(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
-            }
-
-            for digest in &record.pinned {
-                // A node that pulled one platform has the index, but not the other manifests.
-                let blobs = self.reachable_digests(digest).unwrap_or_else(|_| [*digest].into());
-                images.push(GcRefs { blobs, ..GcRefs::default() });
-            }
-
-            for digest in record.whole.values() {
-                images.push(GcRefs { blobs: self.reachable_digests(digest)?, ..GcRefs::default() });
-            }
-        }
-
-        let leased = self.leases.digests();
-        images.push(GcRefs { blobs: leased.clone(), snapshots: leased });
-        images.push(self.cache_refs()?);
-        images.push(GcRefs { blobs: self.registry_digests(), ..GcRefs::default() });
-        let blobs = self.content.list()?.into_iter().collect();
-        let snapshots = self.snapshots.list()?.into_iter().collect();
-        let plan = gc::plan(&images, in_use, &blobs, &snapshots);
-
-        // Remove blobs first, because that needs no disk space and frees some.
-        plan.blobs.iter().try_for_each(|digest| trash.discard(&self.content.path(digest)))?;
-        plan.snapshots.iter().try_for_each(|chain_id| trash.discard(&self.snapshots.path(chain_id)))?;
-        Ok(GcStats { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
-    }
-
-    /// Returns the registry digests of all images. Garbage collection keeps any stored index with one of these digests.
-    fn registry_digests(&self) -> BTreeSet<Digest> {
-        self.catalog.lock().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
     }
 
     fn find(&self, text: &str) -> Result<(Digest, ImageRecord)> {
@@ -388,9 +345,12 @@ impl Store {
 
     fn read_image(&self, id: Digest, record: &ImageRecord) -> Result<Image> {
         let manifest = self.read_manifest(&id, &record.manifest)?;
-        let config = self.content.read(&id, DOCUMENT_LIMIT)?;
-        let config = ImageConfig::parse(&format!("config of image {}", id.short()), &config)?;
-        Ok(Image { id, manifest, config })
+        Ok(Image { id, manifest, config: self.read_config(&id)? })
+    }
+
+    fn read_config(&self, id: &Digest) -> Result<ImageConfig> {
+        let bytes = self.content.read(id, DOCUMENT_LIMIT)?;
+        Ok(ImageConfig::parse(&format!("config of image {}", id.short()), &bytes)?)
     }
 
     fn read_manifest(&self, id: &Digest, manifest: &Descriptor) -> Result<Manifest> {
@@ -439,8 +399,13 @@ impl Store {
     ) -> Result<lease::Lease> {
         let snapshots = images.iter().flat_map(|image| chain_ids(&image.config.rootfs.diff_ids));
         let lease = self.lease(blobs.iter().map(|file| file.blob.digest).chain(snapshots));
+        let verified = blobs.iter().filter_map(|file| Some((file.blob.digest, file.diff.as_ref().ok()?.0))).collect();
+
         let stored = blobs.into_iter().try_for_each(|file| self.publish(file.blob)).and_then(|()| match unpacker {
-            Some(unpacker) => images.iter().try_for_each(|image| self.prepare(image, unpacker).map(drop)),
+            Some(unpacker) => {
+                let mut layers = images.iter().flat_map(|image| self.unpack_layers(image, unpacker, &verified));
+                layers.try_for_each(|unpacked| unpacked.map(drop))
+            }
             None => Ok(()),
         });
         let Err(error) = stored else { return Ok(lease) };

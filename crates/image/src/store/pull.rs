@@ -87,16 +87,24 @@ impl Store {
     /// diff ID and yields its uncompressed size. Do not continue after an error.
     pub fn unpack_pulled_layers(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<u64>> {
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids);
-        self.unpack_layers(image, unpacker).zip(layers).map(|(unpacked, (blob, diff_id))| {
-            if let Some(unpacked) = unpacked? {
-                return Ok(unpacked.bytes);
-            }
-            // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be trusted
-            // to have this diff ID from now on.
-            let info = self.layer_info(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
-            oci::verify(&format!("layer {} uncompressed", blob.digest), diff_id, info.size, &info.diff_id, info.size)?;
-            Ok(info.size)
-        })
+        self.unpack_layers(image, unpacker, const { &super::Verified::new() }).zip(layers).map(
+            |(unpacked, (blob, diff_id))| {
+                if let Some(unpacked) = unpacked? {
+                    return Ok(unpacked.bytes);
+                }
+                // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be trusted
+                // to have this diff ID from now on.
+                let info = self.layer_info(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
+                oci::verify(
+                    &format!("layer {} uncompressed", blob.digest),
+                    diff_id,
+                    info.size,
+                    &info.diff_id,
+                    info.size,
+                )?;
+                Ok(info.size)
+            },
+        )
     }
 
     /// Returns whether the layer `blob` is already stored. A blob left over from an interrupted pull is verified, and
@@ -128,10 +136,13 @@ impl Store {
             return Some(LayerInfo { diff_id: layer.diff_id, size: layer.size });
         }
 
-        let records: Vec<(Digest, ImageRecord)> =
-            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
-        records.into_iter().find_map(|(id, record)| {
-            let image = self.read_image(id, &record).ok()?;
+        let catalog = self.catalog.lock().clone();
+        let has_blob = |(id, record): &(&Digest, &ImageRecord)| {
+            self.outline(id, &record.manifest).is_ok_and(|outline| outline.refs.blobs.contains(&blob.digest))
+        };
+
+        catalog.images().filter(has_blob).find_map(|(id, record)| {
+            let image = self.read_image(*id, record).ok()?;
             let at = image.manifest.layers.iter().position(|layer| layer.digest == blob.digest)?;
             Some(LayerInfo { diff_id: *image.config.rootfs.diff_ids.get(at)?, size: *record.layer_sizes.get(at)? })
         })

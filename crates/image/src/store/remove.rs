@@ -50,12 +50,17 @@ impl Store {
         let _alone = self.gc_lock.write();
         let users = users();
         let retains_index = self.catalog.lock().top_digest(text).is_some();
+        let candidates = self.only_garbage_of(text);
+
         let removals = self.update_catalog(|catalog| {
             catalog.check_writer(text, writer)?;
             catalog.remove(text, &users, force)
         })?;
         if retains_index || removals.iter().any(|removal| matches!(removal, Removal::Deleted(_))) {
-            self.sweep(&BTreeSet::new(), &trash)?;
+            match candidates {
+                Some(candidates) => self.sweep_among(candidates, &trash)?,
+                None => self.sweep(&BTreeSet::new(), &trash)?,
+            };
         }
         Ok(removals)
     }
@@ -115,16 +120,18 @@ impl Store {
     }
 
     fn prune_info(&self) -> Result<BTreeMap<Digest, PruneInfo>> {
-        let records: Vec<(Digest, ImageRecord)> =
-            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
-        let info = |(id, record): (Digest, ImageRecord)| {
-            let image = self.read_image(id, &record)?;
-            let chain = chain_ids(&image.config.rootfs.diff_ids);
-            let created = image.config.created.as_deref().and_then(rfc3339::parse_utc).unwrap_or_default();
-            let layers = chain.into_iter().zip(record.layer_sizes).collect();
-            Ok((id, PruneInfo { created, labels: image.config.config.labels, layers }))
+        let info = |(id, record): (&Digest, &ImageRecord)| {
+            let outline = self.outline(id, &record.manifest)?;
+            let info = PruneInfo {
+                created: rfc3339::parse_utc(&outline.created).unwrap_or_default(),
+                labels: outline.labels.clone(),
+                layers: chain_ids(&outline.diff_ids).into_iter().zip(record.layer_sizes.iter().copied()).collect(),
+            };
+            Ok((*id, info))
         };
-        records.into_iter().map(info).collect()
+
+        let catalog = self.catalog.lock().clone();
+        catalog.images().map(info).collect()
     }
 }
 

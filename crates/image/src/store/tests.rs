@@ -109,12 +109,15 @@ fn imported_image_can_be_listed_unpacked_and_removed() {
     for (name, bytes) in [("a", tar.clone()), ("b", gzip(&tar)), ("c", zstd::encode_all(&tar[..], 1).unwrap())] {
         store.import(&bytes[..], &options(name, &[("n", name)])).unwrap();
     }
-    let details = store.inspect("b").unwrap();
-    assert_eq!(details.repo_tags, ["b:latest"]);
-    assert_eq!(details.created, "2023-11-14T22:13:20Z");
-    assert_eq!((details.size, &details.config.cmd), (tar.len() as u64, &Some(vec!["/hello".to_owned()])));
-    assert_eq!(details.root_fs.layers, [Digest::sha256(&tar)]);
-    assert_eq!(details.history[0].comment.as_deref(), Some("Imported from -"));
+    let summary = store.summary("b").unwrap();
+    assert_eq!(summary.repo_tags, ["b:latest"]);
+    assert_eq!(summary.outline.created, "2023-11-14T22:13:20Z");
+    assert_eq!(summary.size, tar.len() as u64);
+    assert_eq!(summary.outline.diff_ids, [Digest::sha256(&tar)]);
+
+    let config = store.get("b").unwrap().config;
+    assert_eq!(config.config.cmd, Some(vec!["/hello".to_owned()]));
+    assert_eq!(config.history[0].comment.as_deref(), Some("Imported from -"));
 
     let image = store.get("a").unwrap();
     let lower = store.prepare(&image, &Unpacker::InProcess).unwrap();
@@ -127,12 +130,9 @@ fn imported_image_can_be_listed_unpacked_and_removed() {
     let store = Store::open(dir.path()).unwrap();
     assert_eq!(store.list().unwrap().len(), 3);
     assert_eq!(store.collect_garbage(&BTreeSet::new()).unwrap(), GcStats::default());
-    let failed = || store.unless_removed(&image.id, Err::<(), ()>(()));
-    assert_eq!(failed(), Some(Err(())));
     for name in ["a", "b", "c"] {
         store.remove(name, false, ImageUsers::new).unwrap();
     }
-    assert_eq!(failed(), None);
     assert!(is_empty(&store));
     assert!(!lower[0].exists());
 }
@@ -458,7 +458,8 @@ fn slow_operations_do_not_hold_gc_lock() {
     store.commit(&image, Source(&store, &tar), CommitOptions::default()).unwrap();
     store.add_layer(Source(&store, &tar)).unwrap();
 
-    let mut unpacking = store.unpack_layers(&image, &Unpacker::InProcess);
+    let verified = Verified::new();
+    let mut unpacking = store.unpack_layers(&image, &Unpacker::InProcess, &verified);
     assert!(store.gc_lock.try_write().is_some());
     store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
     assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
@@ -611,4 +612,42 @@ fn layer_that_cannot_be_unpacked_moves_no_tag() {
     assert_eq!(imported.to_string(), loaded.to_string());
     assert_eq!(store.get("app:1").unwrap().id, id);
     assert_eq!(store.content.list().unwrap().len(), blobs);
+}
+
+/// Imports the images `a`, `b` and `c`, which share their layer.
+fn with_three_images() -> (tempfile::TempDir, Store) {
+    let (dir, store) = open();
+    for name in ["a", "b", "c"] {
+        store.import(&tar_of(&[("hello", b"world")])[..], &options(name, &[("n", name)])).unwrap();
+    }
+    (dir, store)
+}
+
+#[test]
+fn lists_and_removals_read_the_other_images_only_once() {
+    let (_dir, store) = with_three_images();
+    assert_eq!(store.list().unwrap().len(), 3);
+
+    // Reading this config again would fail.
+    fs::write(store.content.path(&store.get("c").unwrap().id), "damaged").unwrap();
+    store.remove("a", false, ImageUsers::new).unwrap();
+    store.remove("b", false, ImageUsers::new).unwrap();
+    assert_eq!(store.list().unwrap()[0].outline.labels["n"], "c");
+}
+
+#[test]
+fn a_series_of_removals_keeps_shared_content_and_leaves_no_garbage() {
+    let (_dir, store) = with_three_images();
+    let layer = store.get("a").unwrap().manifest.layers[0].digest;
+    let leftover = store.content.put(b"part of a failed pull").unwrap();
+    let lease = store.lease([leftover]);
+
+    store.remove("a", false, ImageUsers::new).unwrap();
+    store.remove("b", false, ImageUsers::new).unwrap();
+    assert!(store.content.contains(&layer));
+    assert_eq!(store.content.list().unwrap().len(), 4, "the leased blob, and the layer, config and manifest of c");
+
+    drop(lease);
+    store.remove("c", false, ImageUsers::new).unwrap();
+    assert!(is_empty(&store));
 }
