@@ -46,7 +46,15 @@ fn unpack(dir: &Path, archive: &[u8], limits: Limits) -> Result<()> {
     let diff_id = Digest::sha256(if decoded.is_ok() { &plain } else { archive });
     let digest = Digest::sha256(archive);
     let size = archive.len() as u64;
-    let layer = Layer { blob, digest, size, diff_id, chain_id: diff_id, parents: &[] };
+    let layer = Layer {
+        blob,
+        digest,
+        size,
+        diff_id,
+        chain_id: diff_id,
+        parents: &[],
+        digests: crate::snapshot::Digests::Unverified,
+    };
     unpack_in_process(&layer, into.path(), limits).map(drop)
 }
 
@@ -114,7 +122,15 @@ fn corrupt_archives_are_rejected_with_specific_errors() {
     {
         let into = tempfile::tempdir_in(dir.path()).unwrap();
         let size = whole.len() as u64;
-        let layer = Layer { blob: blob.clone(), digest, size, diff_id, chain_id: diff_id, parents: &[] };
+        let layer = Layer {
+            blob: blob.clone(),
+            digest,
+            size,
+            diff_id,
+            chain_id: diff_id,
+            parents: &[],
+            digests: crate::snapshot::Digests::Unverified,
+        };
         let error = unpack_in_process(&layer, into.path(), Limits::default()).unwrap_err();
         assert!(matches!(error, Error::Oci(oci::Error::DigestMismatch { .. })), "{error}");
     }
@@ -240,15 +256,10 @@ fn decompression_bomb_is_rejected_early() {
     header.set_mode(0o644);
     header.set_cksum();
 
-    let gzip = |bytes: &[u8]| {
-        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-        encoder.write_all(bytes).unwrap();
-        encoder.finish().unwrap()
-    };
-
-    let member = gzip(&vec![0; 16 << 20]);
-    let bomb = [gzip(header.as_bytes()), member.repeat(640)].concat();
-    assert!(bomb.len() < 16 << 20, "{}", bomb.len());
+    let compress = |bytes: &[u8]| zstd::encode_all(bytes, 1).unwrap();
+    let member = compress(&vec![0; 16 << 20]);
+    let bomb = [compress(header.as_bytes()), member.repeat(640)].concat();
+    assert!(bomb.len() < 1 << 20, "{}", bomb.len());
     let error = unpack(dir.path(), &bomb, Limits::default()).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 
@@ -262,6 +273,17 @@ fn decompression_bomb_is_rejected_early() {
     let options = ExtractOptions { owner, on_conflict, keep_directories: false, rename: None };
     let error = extract(member.repeat(640).as_slice(), &Root::open(dir.path()).unwrap(), b"", options).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
+}
+
+#[test]
+fn gzip_never_exceeds_the_compression_ratio() {
+    let zeros = vec![0; 16 << 20];
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+    encoder.write_all(&zeros).unwrap();
+    let compressed = encoder.finish().unwrap().len() as u64;
+
+    let copies = 4096;
+    assert!(crate::archive::max_uncompressed_size(copies * compressed) >= copies * zeros.len() as u64);
 }
 
 /// Fixes the checksums of most mutated tar headers, so that the code after the checksum check is exercised.

@@ -48,9 +48,9 @@ pub const PATH_LIMIT: usize = 4096;
 /// Maximum number of path components. Walking or removing a tree needs one file descriptor per level.
 pub const DEPTH_LIMIT: usize = 256;
 
-/// Maximum ratio of uncompressed to compressed size. Real layers stay below this ratio; only the runs of zeros in a
-/// decompression bomb exceed it.
-const MAX_COMPRESSION_RATIO: u64 = 200;
+/// Maximum ratio of uncompressed to compressed size. No gzip stream exceeds 1,032, so every layer that Orca or Docker
+/// has compressed is accepted, even one that holds only a preallocated file.
+const MAX_COMPRESSION_RATIO: u64 = 1100;
 /// Uncompressed size, in bytes, that is accepted regardless of the compression ratio.
 const RATIO_EXEMPT_BYTES: u64 = 1 << 30;
 
@@ -76,6 +76,10 @@ pub struct LimitedReader<R> {
 impl<R: Read> LimitedReader<R> {
     pub fn new(inner: R, limit: u64, limit_name: &'static str) -> LimitedReader<R> {
         LimitedReader { inner, remaining: limit, limit, limit_name }
+    }
+
+    pub fn bytes_read(&self) -> u64 {
+        self.limit - self.remaining
     }
 }
 
