@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::ContainerId;
+use image::store::Image;
 use model::event::EventType;
+use model::{ContainerId, Mount};
 use registry::Requester;
 use tracing::Instrument;
+use volume::DetachedVolume;
 use volume::Volumes;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
@@ -230,21 +232,8 @@ impl ContainerManagerInner {
             tracing::warn!(container = %record.name, "{warning}");
         }
 
-        let record = {
-            let mut state = self.state.lock();
-            let held = state.entries.held_addresses(id);
-            let pending_removal = volumes_pending_removal(&state);
-            let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
-            entry.record.spec.mounts = mounts;
-
-            let (policy, created) =
-                complete_record(&mut entry.record, &image, self.executor.volumes(), &pending_removal)?;
-            self.emit_volume_events("create", &created);
-            entry.machine.set_policy(policy);
-            self.executor.networks().allocate_addresses(&mut entry.record, &held)?;
-            self.executor.networks().apply_host_binding(&mut entry.record);
-            entry.record.clone()
-        };
+        let completed = self.with_free_addresses(|| self.complete(id, &image, &mounts)).await?;
+        let Some(record) = completed else { return Ok(()) };
 
         self.db.save_with_volumes(&record, &self.executor.volumes().get_all(record.volume_names()));
         self.check_data_locations(&record).await?;
@@ -258,6 +247,22 @@ impl ContainerManagerInner {
             self.db.save_container(&entry.record);
         }
         Ok(())
+    }
+
+    /// Gives a container its mounts, volumes and addresses, and returns its record. Returns `None` if it is gone.
+    fn complete(&self, id: ContainerId, image: &Image, mounts: &[Mount]) -> Result<Option<ContainerRecord>> {
+        let mut state = self.state.lock();
+        let held = state.entries.held_addresses(id);
+        let pending_removal = volumes_pending_removal(&state);
+        let Some(entry) = state.entries.get_mut(&id) else { return Ok(None) };
+        entry.record.spec.mounts = mounts.to_vec();
+
+        let (policy, created) = complete_record(&mut entry.record, image, self.executor.volumes(), &pending_removal)?;
+        self.emit_volume_events("create", &created);
+        entry.machine.set_policy(policy);
+        self.executor.networks().allocate_addresses(&mut entry.record, &held)?;
+        self.executor.networks().apply_host_binding(&mut entry.record);
+        Ok(Some(entry.record.clone()))
     }
 
     /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the
@@ -334,7 +339,9 @@ impl ContainerManagerInner {
         };
 
         let addressed = match ready.await {
-            Ok(may_defer) => self.refresh_addresses(id, may_defer),
+            Ok(may_defer) => {
+                self.with_free_addresses(|| self.refresh_addresses(id, may_defer).transpose()).await.transpose()
+            }
             Err(error) => Some(Err(error)),
         };
         let linked = match addressed {
@@ -478,34 +485,42 @@ impl ContainerManagerInner {
     /// # Errors
     /// Returns [`Error::VolumeInUse`], [`Error::NoSuchVolume`] or [`Error::Io`].
     pub async fn remove_volume(&self, name: &str, except: Option<ContainerId>) -> Result<()> {
-        let volumes = self.executor.volumes();
-        let detached = {
-            let state = self.state.lock();
-            state.check_volume_unused(name, except)?;
-
-            let mut detached = volumes.detach(name)?;
-            self.announce_replacement(name);
-            if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
-                detached.durability = sys::fs::Durability::Unsynced;
-            }
-
-            // Queue the deletion before any write for a new volume with the same name.
-            self.db.delete_volume(name);
-            detached
-        };
+        let detached = self.detach_volume(name, except)?;
 
         // The next daemon resumes a removal from the container, or else from the directory, which must go last.
         if except.is_none() {
             self.db.checkpoint().await;
         }
+        self.discard_volumes(vec![detached]).await.into_iter().collect()
+    }
 
-        let discarded = volumes.discard(detached).await;
-        if discarded.is_err()
-            && let Some(record) = volumes.get(name)
-        {
+    /// The first half of [`remove_volume`](Self::remove_volume), which frees the name.
+    pub(super) fn detach_volume(&self, name: &str, except: Option<ContainerId>) -> Result<DetachedVolume> {
+        let state = self.state.lock();
+        state.check_volume_unused(name, except)?;
+
+        let mut detached = self.executor.volumes().detach(name)?;
+        self.announce_replacement(name);
+        if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
+            detached.durability = sys::fs::Durability::Unsynced;
+        }
+
+        // Queue the deletion before any write for a new volume with the same name.
+        self.db.delete_volume(name);
+        Ok(detached)
+    }
+
+    /// The second half, which deletes the files. Returns the result for each volume.
+    pub(super) async fn discard_volumes(&self, detached: Vec<DetachedVolume>) -> Vec<Result<()>> {
+        let volumes = self.executor.volumes();
+        let names = Vec::from_iter(detached.iter().map(|volume| volume.name().to_owned()));
+        let results = volumes.discard(detached).await;
+
+        let failed = names.iter().zip(&results).filter(|(_, result)| result.is_err());
+        for record in failed.filter_map(|(name, _)| volumes.get(name)) {
             self.db.save_volume(&record);
         }
-        Ok(discarded?)
+        results.into_iter().map(|result| Ok(result?)).collect()
     }
 }
 

@@ -5,6 +5,7 @@
 //! run as separate async tasks ([`driver`]) and report back as events.
 
 mod address_templates;
+mod address_waits;
 mod confinement;
 mod copies;
 mod create;
@@ -426,6 +427,15 @@ impl ContainerManager {
         ids
     }
 
+    /// Counts the containers that `accepts` returns true for, by image ID.
+    pub(crate) fn count_by_image(&self, accepts: impl Fn(&ContainerRecord) -> bool) -> BTreeMap<String, u32> {
+        let mut counts = BTreeMap::new();
+        for entry in self.shared.state.lock().entries.values().filter(|entry| accepts(&entry.record)) {
+            *counts.entry(entry.record.image_id.clone()).or_default() += 1;
+        }
+        counts
+    }
+
     /// Subscribes to future container changes.
     pub fn subscribe(&self) -> broadcast::Receiver<ContainerEvent> {
         self.shared.events.subscribe()
@@ -517,21 +527,56 @@ impl ContainerManager {
     /// Returns [`Error::VolumeInUse`], [`volume::Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`]
     /// if the volume does not exist and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
+        match self.remove_volumes(vec![name.to_owned()]).await?.pop() {
+            Some((_, Err(Error::NoSuchVolume(_)))) if force => Ok(()),
+            outcome => outcome.map_or(Ok(()), |(_, result)| result),
+        }
+    }
+
+    /// Like [`remove_volume`](Self::remove_volume) for each of the `names`, but syncs the disk only for all together.
+    /// Returns each name with its result.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be written.
+    pub async fn remove_volumes(&self, names: Vec<String>) -> Result<Vec<(String, Result<()>)>> {
+        let mut outcomes = Vec::new();
+        let mut detached = Vec::new();
+        let mut pending = Vec::new();
+        for name in names {
+            let driver = self.shared.executor.volumes().driver_name(&name);
+            match self.detach_unbound_volume(&name).await {
+                Ok(volume) => {
+                    detached.push(volume);
+                    pending.push((name, driver));
+                }
+                Err(error) => outcomes.push((name, Err(error))),
+            }
+        }
+        if detached.is_empty() {
+            return Ok(outcomes);
+        }
+
+        // The next daemon resumes a removal from the directory, which must therefore go last.
+        self.shared.db.checkpoint().await;
+        for ((name, driver), result) in pending.into_iter().zip(self.shared.discard_volumes(detached).await) {
+            if result.is_ok() {
+                self.shared.emit_volume_event("destroy", &name, driver);
+            }
+            outcomes.push((name, result));
+        }
+
+        self.shared.changes.send_modify(|count| *count += 1);
+        self.shared.db.flush_removal().await?;
+        Ok(outcomes)
+    }
+
+    async fn detach_unbound_volume(&self, name: &str) -> Result<volume::DetachedVolume> {
         let _not_copied = self.lock_volume(name).await;
         if !self.shared.closed.load(Ordering::Acquire) {
             self.shared.executor.volumes().check_not_fenced(name)?;
             self.shared.executor.volumes().check_not_bound(name)?;
         }
-
-        let driver = self.shared.executor.volumes().driver_name(name);
-        match self.shared.remove_volume(name, None).await {
-            Err(Error::NoSuchVolume(_)) if force => return Ok(()),
-            done => done?,
-        }
-
-        self.shared.emit_volume_event("destroy", name, driver);
-        self.shared.changes.send_modify(|count| *count += 1);
-        self.shared.db.flush_removal().await
+        self.shared.detach_volume(name, None)
     }
 
     /// Replaces a volume with an empty one. Its stopped containers find a volume of that name at every moment.
@@ -558,7 +603,7 @@ impl ContainerManager {
         self.shared.emit_volume_events("create", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
 
-        volumes.discard(old).await?;
+        volumes.discard(vec![old]).await.into_iter().collect::<volume::Result<()>>()?;
         self.shared.db.flush().await
     }
 

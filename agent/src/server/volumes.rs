@@ -1,6 +1,6 @@
 //! RPC handlers for volumes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::node as wire;
 use model::event::EventType;
@@ -126,6 +126,15 @@ fn is_reserved_for_slot(
     newest.is_none_or(|newest| created_at > newest) || slots.iter().any(matches_owner)
 }
 
+/// Returns whether a container, a task or a service needs a volume, or may have left its newest data in it.
+fn is_needed(node: &Node, name: &str) -> bool {
+    node.volumes.check_not_bound(name).is_err()
+        || node.volumes.awaits_task(name)
+        || node.volumes.may_be_newer(name)
+        || node.containers.is_volume_assigned(name)
+        || !node.containers.users_of_volume(name).is_empty()
+}
+
 /// Removes unused anonymous volumes, or all unused volumes if `all` is set.
 pub async fn prune_volumes(
     service: &NodeService,
@@ -134,38 +143,37 @@ pub async fn prune_volumes(
     let wire::PruneVolumesRequest { all, labels, without_labels, slots, newest } = request;
     let node = service.node();
     let before = node.volumes.node_local_names();
-    let mut reply = wire::PruneVolumesResponse::default();
-    for record in node.volumes.list() {
+
+    let is_selected = |record: &VolumeRecord| {
         let has = |wanted: &String| model::filter::has_label(&record.spec.labels, wanted);
-        if !(all || record.anonymous) || !labels.iter().all(has) || without_labels.iter().any(has) {
-            continue;
-        }
+        let is_reserved = |owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest);
 
         // As in Docker, skip volumes with a plugin or driver options. Most store their data externally, so no space
         // would be reclaimed.
-        if !record.spec.is_plain() {
-            continue;
-        }
-        if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
-            continue;
-        }
+        (all || record.anonymous)
+            && labels.iter().all(has)
+            && !without_labels.iter().any(has)
+            && record.spec.is_plain()
+            && !record.owner.as_ref().is_some_and(is_reserved)
+    };
+    let selected = node.volumes.list().into_iter().filter(is_selected).map(|record| record.name);
+    let unused = Vec::from_iter(selected.filter(|name| !is_needed(node, name)));
 
-        let is_bound = node.volumes.check_not_bound(&record.name).is_err() || node.volumes.awaits_task(&record.name);
-        if is_bound
-            || node.volumes.may_be_newer(&record.name)
-            || node.containers.is_volume_assigned(&record.name)
-            || !node.containers.users_of_volume(&record.name).is_empty()
-        {
-            continue;
-        }
+    let counted = node.volumes.clone();
+    let sizes = blocking("measuring volumes", move || {
+        Ok(BTreeMap::from_iter(unused.into_iter().map(|name| (name.clone(), size(&counted, &name).unwrap_or(0)))))
+    })
+    .await?;
 
-        let counted = node.volumes.clone();
-        let name = record.name.clone();
-        let size = blocking("measuring a volume", move || Ok(size(&counted, &name))).await?;
-        match node.containers.remove_volume(&record.name, false).await {
+    // Measuring can take long.
+    let unused = sizes.keys().filter(|name| !is_needed(node, name)).cloned().collect();
+    let mut reply = wire::PruneVolumesResponse::default();
+    let mut failure = None;
+    for (name, result) in node.containers.remove_volumes(unused).await? {
+        match result {
             Ok(()) => {
-                reply.reclaimed += size.unwrap_or(0);
-                reply.removed.push(record.name);
+                reply.reclaimed += sizes.get(&name).copied().unwrap_or(0);
+                reply.removed.push(name);
             }
             // The volume came into use or was removed in the meantime.
             Err(
@@ -173,10 +181,16 @@ pub async fn prune_volumes(
                 | Error::VolumeStore(volume::Error::VolumeBound { .. } | volume::Error::VolumeMoving(_))
                 | Error::NoSuchVolume(_),
             ) => {}
-            Err(error) if reply.removed.is_empty() => return Err(error.into()),
-            // Still report the volumes already removed. The next prune returns the error for this one.
-            Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),
+            Err(error) => {
+                tracing::warn!(volume = name, %error, "failed to remove volume");
+                failure = Some(error);
+            }
         }
+    }
+
+    // If volumes were removed, they are reported, and the next prune returns the error.
+    if let Some(error) = failure.filter(|_| reply.removed.is_empty()) {
+        return Err(error.into());
     }
 
     for warning in announce_changes(node, &before).await {

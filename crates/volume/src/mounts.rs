@@ -152,6 +152,13 @@ pub fn unmount_all(dir: &Path) -> Result<()> {
     }
 }
 
+/// Returns the entries of `dir` that have a mount at or below them. An entry that is a symlink does not count.
+pub(crate) fn children_with_mounts(dir: &Path) -> Result<BTreeSet<PathBuf>> {
+    let resolved = canonical(dir);
+    let child = |point: &PathBuf| Some(dir.join(point.strip_prefix(&resolved).ok()?.components().next()?));
+    Ok(mount_points()?.iter().filter_map(child).collect())
+}
+
 /// Returns the mount points at or below `dir`, in mount order.
 fn mounted_at(dir: &Path) -> Result<Vec<PathBuf>> {
     let dir = canonical(dir);

@@ -35,7 +35,7 @@ use crate::driver::{Driver, FileSystem};
 use crate::error::{Error, Result};
 use crate::late_disk;
 use crate::layout::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
-use crate::mounts::{RefCountedMounts, unmount_all};
+use crate::mounts::{RefCountedMounts, children_with_mounts, unmount_all};
 use crate::plugins::Plugins;
 use crate::record::{VolumeOwner, VolumeRecord, anonymous_name, is_anonymous_name};
 use crate::remount::remount;
@@ -414,23 +414,25 @@ impl Volumes {
         names
     }
 
-    /// Deletes the files of a detached volume. If that fails, the volume is restored under its name, unless the name
-    /// has been reused.
-    ///
-    /// # Errors
-    /// Returns [`Error::Io`] if the files cannot be deleted.
-    pub async fn discard(&self, detached: DetachedVolume) -> Result<()> {
+    /// Deletes the files of detached volumes, and returns the result for each. If that fails for a volume, it is restored
+    /// under its name, unless the name has been reused.
+    pub async fn discard(&self, detached: Vec<DetachedVolume>) -> Vec<Result<()>> {
         let files = detached.clone();
-        let removed = tokio::task::spawn_blocking(move || files.delete());
-        let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
-        if removed.is_err() {
+        let results = tokio::task::spawn_blocking(move || {
+            let mut deletion = Deletion::default();
+            Vec::from_iter(files.iter().map(|volume| deletion.delete(volume)))
+        });
+        let interrupted = |_| Vec::from_iter(detached.iter().map(|_| Err(Error::Thread("removing a volume"))));
+        let results = results.await.unwrap_or_else(interrupted);
+
+        let failed = detached.into_iter().zip(&results).filter(|(_, result)| result.is_err());
+        for (DetachedVolume { record, trash_dir, .. }, _) in failed {
             let mut records = self.records.lock();
-            let DetachedVolume { record, trash_dir, .. } = detached;
             if !records.contains_key(&record.name) && sys::fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
                 records.insert(record.name.clone(), record);
             }
         }
-        removed
+        results
     }
 }
 
@@ -449,20 +451,46 @@ pub struct DetachedVolume {
 }
 
 impl DetachedVolume {
+    pub fn name(&self) -> &str {
+        &self.record.name
+    }
+
     /// Deletes the files. If that fails, the next daemon tries again.
     ///
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn delete(&self) -> Result<()> {
+        Deletion::default().delete(self)
+    }
+}
+
+/// Deletes volumes that are all detached already, with one sync and one reading of the mount table.
+#[derive(Default)]
+struct Deletion {
+    is_synced: bool,
+    /// The directories next to the volumes that have a mount at or below them.
+    with_mounts: Option<BTreeSet<PathBuf>>,
+}
+
+impl Deletion {
+    fn delete(&mut self, volume: &DetachedVolume) -> Result<()> {
+        let Some(root) = volume.trash_dir.parent().filter(|root| root.exists()) else { return Ok(()) };
+
         // Otherwise a power loss could bring the name back, and the old files would count as a copy of the volume.
-        if let Some(root) =
-            self.trash_dir.parent().filter(|root| self.durability == Durability::Synced && root.exists())
-        {
+        if volume.durability == Durability::Synced && !self.is_synced {
             sync_dir(root)?;
+            self.is_synced = true;
         }
 
         // Unmount first, so that the contents of mounted filesystems are not deleted.
-        unmount_all(&self.trash_dir).and_then(|()| remove_tree(&self.trash_dir))
+        let with_mounts = match &mut self.with_mounts {
+            Some(known) => known,
+            unknown => unknown.insert(children_with_mounts(root)?),
+        };
+        if with_mounts.contains(&volume.trash_dir) {
+            unmount_all(&volume.trash_dir)?;
+        }
+        remove_tree(&volume.trash_dir)
     }
 }
 
@@ -664,8 +692,7 @@ mod tests {
         let file = make(2);
         let second = volumes.detach("data").unwrap();
         make(3);
-        volumes.discard(first).await.unwrap();
-        volumes.discard(second).await.unwrap();
+        assert!(matches!(volumes.discard(vec![first, second]).await[..], [Ok(()), Ok(())]));
         assert_eq!(fs::read(file).unwrap(), [3]);
         assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
 
@@ -673,7 +700,7 @@ mod tests {
         let stuck = volumes.detach("data").unwrap();
         fs::remove_dir_all(&stuck.trash_dir).unwrap();
         fs::write(&stuck.trash_dir, "").unwrap();
-        assert!(volumes.discard(stuck).await.is_err());
+        assert!(matches!(volumes.discard(vec![stuck]).await[..], [Err(_)]));
         assert!(volumes.get("data").is_some());
     }
 
