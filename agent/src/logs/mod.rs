@@ -7,6 +7,7 @@
 //! - [`tail`]: finds the last N lines
 //! - [`retained`]: keeps the logs of removed tasks
 //! - `merged`: reads many of those in time order
+//! - `watch`: waits for new output
 
 mod batch;
 mod files;
@@ -17,13 +18,17 @@ pub mod retained;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::future::Future;
+use std::mem::take;
+use std::path::Path;
 use std::time::Duration;
 
 use model::Timestamp;
 use tokio::sync::mpsc;
 
+use self::watch::NextChange;
 use crate::Result;
 use crate::offload::blocking;
 pub use batch::{LogBatcher, Text, TextChunk};
@@ -32,8 +37,8 @@ pub use line::Line;
 pub use merged::{Merged, MergedBatch};
 pub use reader::{Progress, Reader};
 
-/// The interval at which a followed log file is polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The shortest time between two reads of a followed log, once they have reached its end.
+const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of batches that are buffered for a slow consumer.
 const BUFFERED_BATCHES: usize = 2;
 
@@ -109,9 +114,13 @@ async fn pump<C: LogBatcher>(
     sender: &mpsc::Sender<Result<C::Batch>>,
     ended: impl Future<Output = ()> + Send,
 ) -> Result<()> {
+    // No event marks the end of a query's time range, so such a query polls.
+    let watched = path.live.parent().filter(|_| query.until.is_none()).map(Path::to_owned);
     let mut reader = blocking("reading a log", move || Reader::open(path, query)).await?;
     tokio::pin!(ended);
+
     let mut is_last_round = false;
+    let mut change = NextChange::default();
     loop {
         let progress;
         (reader, collect, progress) = blocking("reading a log", move || read_batch(reader, collect)).await?;
@@ -128,11 +137,16 @@ async fn pump<C: LogBatcher>(
             Progress::Drained => {}
         }
 
+        let interval = tokio::time::sleep(READ_INTERVAL);
         tokio::select! {
-            // Read once more, because the container may have written output between the last poll and its exit.
+            // Read once more, because the container may have written output between the last read and its exit.
             () = &mut ended => is_last_round = true,
             () = sender.closed() => return Ok(()),
-            () = tokio::time::sleep(POLL_INTERVAL) => is_last_round = is_past(query.until),
+            _ = futures::future::join(interval, take(&mut change).wait()) => {
+                is_last_round = is_past(query.until);
+                // The watch must exist before the read, or output between the two would go unnoticed.
+                change = watched.as_deref().map(NextChange::of).unwrap_or_default();
+            }
         }
     }
 }

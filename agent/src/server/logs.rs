@@ -101,10 +101,13 @@ fn wait_stopped(
             run.is_none_or(|run| status.started_at == run && status.phase != ContainerPhase::Restarting)
         };
         while containers.get(id).is_ok_and(|container| container.is_up() && is_same_run(&container.status)) {
-            match events.recv().await {
-                // Missed events do not matter, because the loop checks the container's state directly.
-                Ok(_) | Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return,
+            loop {
+                match events.recv().await {
+                    Ok(event) if event.id != id => {}
+                    // Missed events do not matter, because the container's state is checked directly.
+                    Ok(_) | Err(RecvError::Lagged(_)) => break,
+                    Err(RecvError::Closed) => return,
+                }
             }
         }
     }
