@@ -94,7 +94,13 @@ impl StateMachine {
 
     /// Starts an exited standalone container if Docker would start it with the daemon. The managers decide for tasks.
     pub(super) fn on_recovered(&mut self) {
-        // A container that has never run stays as it is, even if a user has tried to start it.
+        // As in Docker, because the client that would start this container has lost its daemon.
+        if self.policy.auto_remove && self.desired_state == DesiredState::Created {
+            self.desired_state = DesiredState::Remove { volumes: true, force: false };
+            return;
+        }
+
+        // Any other container that has never run stays as it is, even if a user has tried to start it.
         let Some(exit) = self.last_exit.filter(|exit| exit.finished_at.is_set()) else { return };
         let is_wanted = match self.policy.restart.condition {
             RestartCondition::Always => true,

@@ -192,3 +192,14 @@ fn last_attempt_is_restored_after_a_power_cut() {
     harness.started();
     assert!(starts_at_boot(&mut harness));
 }
+
+#[test]
+fn created_container_is_removed_by_the_next_daemon_only_with_auto_remove() {
+    for (auto_remove, actions) in [(true, vec![Action::Remove { volumes: true }]), (false, vec![])] {
+        let mut harness = Harness::new(Policy { auto_remove, ..standalone(No) }, DesiredState::Created);
+        assert_eq!(harness.step(Event::Tick), []);
+
+        harness.machine = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
+        assert_eq!(harness.step(Event::Recovered), actions);
+    }
+}
