@@ -16,6 +16,8 @@ pub struct Line {
     pub stderr: bool,
     /// The removed task that wrote the line, as its node describes it.
     pub origin: Option<Arc<LogOrigin>>,
+    /// Whether this is a later part of a long line. Only the first part begins with the container's details.
+    pub is_continuation: bool,
     /// The line as `TIME TEXT`, including the newline.
     bytes: Vec<u8>,
 }
@@ -53,7 +55,13 @@ fn bounded(LogOrigin { task, service, slot, name, member }: &LogOrigin) -> LogOr
 
 /// A splitter that turns timestamped output into lines. It buffers one partial line each for stdout and stderr.
 #[derive(Debug, Default)]
-pub struct LineSplitter([Vec<u8>; 2]);
+pub struct LineSplitter([Partial; 2]);
+
+#[derive(Debug, Default)]
+struct Partial {
+    bytes: Vec<u8>,
+    is_continuation: bool,
+}
 
 impl LineSplitter {
     /// Consumes a chunk of output and returns the lines that it completes.
@@ -67,34 +75,43 @@ impl LineSplitter {
         let origin = run.origin.as_ref().map(|origin| Arc::new(bounded(origin)));
         let mut lines = Vec::new();
         for chunk in run.text.split_inclusive(|byte| *byte == b'\n') {
-            if partial.is_empty() {
-                partial.extend_from_slice(prefix.as_bytes());
+            if partial.bytes.is_empty() {
+                partial.bytes.extend_from_slice(prefix.as_bytes());
             }
 
-            partial.extend_from_slice(chunk);
-            let mut rest = Vec::new();
-            if !partial.ends_with(b"\n") {
-                if partial.len() < MAX_LINE_BYTES {
+            partial.bytes.extend_from_slice(chunk);
+            let mut rest = Partial::default();
+            if !chunk.ends_with(b"\n") {
+                if partial.bytes.len() < MAX_LINE_BYTES {
                     continue;
                 }
                 // The remainder of the line keeps the same timestamp.
-                rest = [split_timestamp(&partial[..MAX_TIME_BYTES]).0, b" "].concat();
-                partial.push(b'\n');
+                let time = split_timestamp(&partial.bytes[..MAX_TIME_BYTES]).0;
+                rest = Partial { bytes: [time, b" "].concat(), is_continuation: true };
+                partial.bytes.push(b'\n');
             }
-            lines.push(Line { stderr: run.stderr, origin: origin.clone(), bytes: std::mem::replace(partial, rest) });
+
+            let Partial { bytes, is_continuation } = std::mem::replace(partial, rest);
+            lines.push(Line { stderr: run.stderr, origin: origin.clone(), is_continuation, bytes });
         }
         lines
     }
 
     /// Returns whether all output so far has been returned as lines.
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(Vec::is_empty)
+        self.0.iter().all(|partial| partial.bytes.is_empty())
     }
 
     /// Returns the buffered partial lines, each with a newline appended.
     pub fn finish(self) -> Vec<Line> {
-        let partial = self.0.into_iter().zip([false, true]).filter(|(bytes, _)| !split_timestamp(bytes).1.is_empty());
-        partial.map(|(bytes, stderr)| Line { stderr, origin: None, bytes: [&bytes[..], b"\n"].concat() }).collect()
+        let streams = self.0.into_iter().zip([false, true]);
+        let line = |(Partial { bytes, is_continuation }, stderr)| Line {
+            stderr,
+            origin: None,
+            is_continuation,
+            bytes: [&bytes[..], b"\n"].concat(),
+        };
+        streams.filter(|(partial, _)| !split_timestamp(&partial.bytes).1.is_empty()).map(line).collect()
     }
 }
 
@@ -156,6 +173,14 @@ pub mod tests {
     /// Parses `text` into stdout lines, each in the form `TIME TEXT`.
     pub fn lines(text: &str) -> Vec<Line> {
         LineSplitter::default().split(&LogRun { stderr: false, text: text.into(), origin: None })
+    }
+
+    #[test]
+    fn only_the_later_parts_of_a_long_line_are_continuations() {
+        let mut splitter = LineSplitter::default();
+        let chunks = [format!("1 {}", "x".repeat(MAX_LINE_BYTES)), "rest\n2 next\n".into()];
+        let lines = chunks.map(|text| splitter.split(&LogRun { stderr: false, text: text.into(), origin: None }));
+        assert_eq!(Vec::from_iter(lines.iter().flatten().map(|line| line.is_continuation)), [false, true, false]);
     }
 
     #[test]

@@ -133,6 +133,7 @@ impl Reader {
             if let Some(details) = self.details.get(*index).filter(|_| self.request.details) {
                 // Only for an admin, the text begins with the container's own attributes, if it has any, and a space.
                 let separator = match self.engine.caller().role {
+                    _ if line.is_continuation => " ",
                     Role::Admin if line.text().starts_with(b" ") => "",
                     Role::Admin => ",",
                     Role::Viewer | Role::Deployer => " ",
