@@ -379,10 +379,11 @@ impl From<Input> for api::node::ExecInput {
 }
 
 /// Reads the next chunk of an upload from a file or standard input. Returns `None` at end of file.
-pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) -> std::io::Result<Option<Vec<u8>>> {
-    let mut chunk = vec![0; 256 * 1024];
-    let length = reader.read(&mut chunk).await?;
-    chunk.truncate(length);
+pub async fn read_chunk(
+    mut reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send),
+) -> std::io::Result<Option<Vec<u8>>> {
+    let mut chunk = Vec::with_capacity(256 * 1024);
+    let length = (&mut reader).read_buf(&mut chunk).await?;
     Ok((length > 0).then_some(chunk))
 }
 

@@ -1,7 +1,9 @@
 //! The file helper, `orca files`: a single-threaded process that performs one operation on a container's files.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 
 use image::fs_archive::{self, Change, ExtractOptions, OnConflict, Owner};
@@ -11,7 +13,8 @@ use super::rootfs::{Rootfs, open};
 
 /// The maximum size of a request, in bytes. This is enough for an image with 500 layers.
 const MAX_REQUEST_BYTES: u64 = 1 << 20;
-const OUTPUT_BUFFER: usize = 256 << 10;
+/// The contents of large files are copied in parts of at least this size, which bypass the buffers.
+const BUFFER: usize = 128 << 10;
 
 /// Runs the `files` subcommand, which takes no arguments.
 pub fn main(_args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -28,7 +31,7 @@ pub fn main(_args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn handle_request() -> Result<ArchiveResponse, HelperError> {
-    let mut input = BufReader::with_capacity(OUTPUT_BUFFER, io::stdin().lock());
+    let mut input = BufReader::with_capacity(BUFFER, io::stdin().lock());
     let mut line = Vec::new();
     input.by_ref().take(MAX_REQUEST_BYTES).read_until(b'\n', &mut line).map_err(protocol_error)?;
     let request: ArchiveRequest = serde_json::from_slice(&line).map_err(|error| protocol_error(error.into()))?;
@@ -40,7 +43,9 @@ fn handle_request() -> Result<ArchiveResponse, HelperError> {
         rootfs.enter_userns()?;
     }
 
-    let mut output = BufWriter::with_capacity(OUTPUT_BUFFER, io::stdout().lock());
+    // `Stdout` would split each write at its last newline.
+    let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(protocol_error)?;
+    let mut output = BufWriter::with_capacity(BUFFER, File::from(stdout));
     let response = execute(&request, &rootfs, input, &mut output)?;
     output.flush().map_err(protocol_error)?;
     Ok(response)

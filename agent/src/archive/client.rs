@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use rustix::pipe::fcntl_setpipe_size;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -46,6 +47,11 @@ impl HelperProcess {
         let (Some(mut input), Some(output), Some(stderr)) = taken else {
             return Err(failed(std::io::ErrorKind::BrokenPipe.into()));
         };
+
+        // The default of 64 KiB makes the processes take turns too often. The kernel may refuse more.
+        let _ = fcntl_setpipe_size(&input, 2 * BUFFER);
+        let _ = fcntl_setpipe_size(&output, 2 * BUFFER);
+
         let report = tokio::spawn(read_stderr(stderr));
         let mut line = serde_json::to_vec(request).map_err(|error| failed(error.into()))?;
         line.push(b'\n');
@@ -101,14 +107,9 @@ impl Output {
 
     /// Reads the next chunk of output. Returns `None` at the end.
     pub async fn chunk(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = vec![0; BUFFER];
-        match self.0.read(&mut chunk).await {
-            Ok(count @ 1..) => {
-                chunk.truncate(count);
-                Some(chunk)
-            }
-            _ => None,
-        }
+        let mut chunk = Vec::with_capacity(BUFFER);
+        let count = self.0.read_buf(&mut chunk).await.ok()?;
+        (count > 0).then_some(chunk)
     }
 
     /// Returns the underlying reader, for example to wrap it in a blocking reader.

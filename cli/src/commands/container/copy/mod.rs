@@ -11,14 +11,14 @@ use api::files::copy_from_response::Part as FromPart;
 use api::files::{CopyFromRequest, CopyToHeader, PathStat, StatPathRequest};
 use api::missing::Missing;
 use clap::Args;
+use futures::TryStreamExt;
 use rustix::fs::FileType;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Client, DaemonTarget, locate};
 use crate::error::{Error, Result};
-use crate::output::{human, terminal};
+use crate::output::{archive, human, terminal};
 use crate::stdio::read_chunk;
 use paths::CopyInfo;
 
@@ -173,16 +173,10 @@ fn forward_chunks(mut stream: tonic::Streaming<api::files::CopyFromResponse>) ->
     receiver
 }
 
-async fn to_stdout(mut chunks: mpsc::Receiver<io::Result<Vec<u8>>>) -> Result<u64> {
-    let failed = |source| Error::Terminal { action: "write the archive", source };
-    let mut stdout = tokio::io::stdout();
+async fn to_stdout(chunks: mpsc::Receiver<io::Result<Vec<u8>>>) -> Result<u64> {
     let mut bytes = 0;
-    while let Some(chunk) = chunks.recv().await {
-        let chunk = chunk.map_err(failed)?;
-        bytes += chunk.len() as u64;
-        stdout.write_all(&chunk).await.map_err(failed)?;
-    }
-    stdout.flush().await.map_err(failed)?;
+    let chunks = ReceiverStream::new(chunks).inspect_ok(|chunk| bytes += chunk.len() as u64);
+    archive::write_to_stdout(chunks.map_err(|source| Error::Terminal { action: "write the archive", source })).await?;
     Ok(bytes)
 }
 
