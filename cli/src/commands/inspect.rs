@@ -3,6 +3,7 @@
 use api::swarm::GetSwarmRequest;
 use api::types::NodeRole;
 use clap::Args;
+use client::containers::Describer;
 use serde_json::Value as Json;
 
 use crate::client::{Client, DaemonTarget};
@@ -40,9 +41,10 @@ const NODE: &str = "node";
 pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let kind = args.kind.as_deref().filter(|kind| !kind.is_empty()).map(parse_kind).transpose()?;
     let mut client = Client::connect(host).await?;
+    let mut local = Describer::default();
     print_all(args.format.as_deref(), &args.names, async |name| match kind {
-        Some(kind) => find(&mut client, kind, name, &args).await,
-        None => search(&mut client, name, &args).await,
+        Some(kind) => find(&mut client, &mut local, kind, name, &args).await,
+        None => search(&mut client, &mut local, name, &args).await,
     })
     .await
 }
@@ -65,10 +67,10 @@ async fn available_cluster_kinds(client: &mut Client) -> Result<Vec<&'static str
 }
 
 /// Returns the first object of any type that has this name.
-async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<Json> {
+async fn search(client: &mut Client, local: &mut Describer, name: &str, args: &InspectArgs) -> Result<Json> {
     let mut missing = Error::NotFound { kind: "object", name: name.to_owned() };
     for kind in LOCAL_KINDS {
-        match find(client, kind, name, args).await {
+        match find(client, local, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
             Ok(container) if kind == "container" && matched_by_task_id(&container, name) => {}
             // Keep searching and report this error only if nothing else matches. The container's node may be down while
@@ -79,7 +81,7 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
     }
 
     for kind in available_cluster_kinds(client).await? {
-        match find(client, kind, name, args).await {
+        match find(client, local, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
             found => return found,
         }
@@ -97,9 +99,15 @@ fn matched_by_task_id(container: &Json, name: &str) -> bool {
 }
 
 /// Looks up an object of the type `kind`, such as `"image"`, and returns its Docker inspect object.
-pub async fn find(client: &mut Client, kind: &'static str, name: &str, args: &InspectArgs) -> Result<Json> {
+async fn find(
+    client: &mut Client,
+    local: &mut Describer,
+    kind: &'static str,
+    name: &str,
+    args: &InspectArgs,
+) -> Result<Json> {
     let found = match kind {
-        "container" => container::inspect::find(client, name, args.size).await,
+        "container" => container::inspect::find(client, local, name, args.size).await,
         "image" => image::find(client, name).await,
         "network" => network::find(client, name).await,
         "volume" => volume::find(client, name).await,

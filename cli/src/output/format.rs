@@ -230,7 +230,7 @@ pub fn print(format: &Format, ids: Option<Vec<String>>, rows: Vec<Json>, table: 
 }
 
 /// Prints a JSON value indented by four spaces, as Docker does.
-pub fn print_json(value: &Json) -> Result<()> {
+pub fn print_json(value: &(impl serde::Serialize + ?Sized)) -> Result<()> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
@@ -249,7 +249,7 @@ pub fn validate_template(format: Option<&str>) -> Result<()> {
 /// exit code as in Docker.
 pub fn print_inspected(format: Option<&str>, found: &[Json]) -> Result<()> {
     match format.map(|format| format.trim_matches(' ')) {
-        None | Some("") => print_json(&Json::Array(found.to_vec())),
+        None | Some("") => print_json(found),
         Some("json") => {
             let sorted: Json = found.iter().map(|object| Value::from(object).to_json()).collect();
             write(&format!("{sorted}\n"))

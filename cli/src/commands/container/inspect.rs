@@ -2,8 +2,9 @@
 
 use api::node::InspectContainerRequest;
 use clap::Args;
-use client::containers::describe;
+use client::containers::{Describer, describe};
 use serde_json::{Value as Json, json};
+use tonic::Code;
 
 use crate::client::{Client, DaemonTarget, locate};
 use crate::error::Result;
@@ -27,11 +28,19 @@ pub struct InspectArgs {
 pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let InspectArgs { format, size, containers } = args;
-    format::print_all(format.as_deref(), &containers, async |name| find(&mut client, name, size).await).await
+    let mut local = Describer::default();
+    format::print_all(format.as_deref(), &containers, async |name| find(&mut client, &mut local, name, size).await)
+        .await
 }
 
-/// Looks up a container by name or ID and returns its Docker inspect object.
-pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
+/// Looks up a container by name or ID and returns its Docker inspect object. `local` serves the client's own node.
+pub async fn find(client: &mut Client, local: &mut Describer, name: &str, size: bool) -> Result<Json> {
+    match client.node.inspect_container(InspectContainerRequest { container: name.into(), size }).await {
+        Ok(found) => return Ok(json!(local.describe(client, found.get_ref()).await?)),
+        Err(status) if status.code() == Code::NotFound => {}
+        Err(status) => return Err(status.into()),
+    }
+
     let (mut client, container) = locate::find(client, name).await?;
     let request = InspectContainerRequest { container, size };
     let container = client.node.inspect_container(request).await?.into_inner();

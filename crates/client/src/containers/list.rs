@@ -1,9 +1,12 @@
 //! Reads the containers of a node.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use api::client::Connection;
-use api::node::{Container, InspectContainerRequest, InspectImageRequest, ListContainersRequest, ListImagesRequest};
+use api::node::{
+    Container, Image, InspectContainerRequest, InspectImageRequest, ListContainersRequest, ListImagesRequest,
+};
 use docker_types::container::{ContainerInspect, container_inspect};
 use docker_types::convert::human::display_id;
 use tonic::Status;
@@ -21,9 +24,32 @@ pub async fn inspect(client: &mut Connection, name: &str) -> Result<Container, S
 /// # Errors
 /// Fails if the container cannot be decoded.
 pub async fn describe(client: &mut Connection, container: &Container) -> Result<ContainerInspect, api::Error> {
-    // The image may have been removed by force.
-    let image = client.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
-    container_inspect(container, &image.map(tonic::Response::into_inner).unwrap_or_default())
+    Describer::default().describe(client, container).await
+}
+
+/// Describes several containers of one node, and asks for each of their images once.
+#[derive(Default)]
+pub struct Describer {
+    images: BTreeMap<String, Image>,
+}
+
+impl Describer {
+    /// Like [`describe`].
+    pub async fn describe(
+        &mut self,
+        client: &mut Connection,
+        container: &Container,
+    ) -> Result<ContainerInspect, api::Error> {
+        let image = match self.images.entry(container.image_id.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                // The image may have been removed by force.
+                let found = client.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
+                unknown.insert(found.map(tonic::Response::into_inner).unwrap_or_default())
+            }
+        };
+        container_inspect(container, image)
+    }
 }
 
 /// Returns the selected containers, newest first. With `size`, measures their writable layers.

@@ -13,6 +13,6 @@ pub use change::{
     unpause, update,
 };
 pub use holds::Holds;
-pub use list::{describe, inspect, list, replace_moved_images};
+pub use list::{Describer, describe, inspect, list, replace_moved_images};
 pub use prune::{PruneFilter, Pruned, prune};
 pub use selection::{FILTER_KEYS, Selection};
