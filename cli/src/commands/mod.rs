@@ -317,7 +317,7 @@ type Augment = fn(clap::Command) -> clap::Command;
 
 /// The commands that are parsed without building the whole tree, which takes longer than the rest of `orca ps`.
 /// clap's `defer` does not work here, because deferred flags cannot be given Docker's syntax.
-const FREQUENT_COMMANDS: [(&str, Augment); 14] = [
+const FREQUENT_COMMANDS: &[(&str, Augment)] = &[
     ("up", Up::augment_args),
     ("down", Down::augment_args),
     ("compose", compose::ComposeArgs::augment_args),
@@ -331,14 +331,38 @@ const FREQUENT_COMMANDS: [(&str, Augment); 14] = [
     ("inspect", inspect::InspectArgs::augment_args),
     ("build", build::BuildArgs::augment_args),
     ("images", image::ListArgs::augment_args),
-    ("service", |it| service::Command::augment_subcommands(it).subcommand_required(true).arg_required_else_help(true)),
+    ("restart", container::stop::StopArgs::augment_args),
+    ("stats", container::stats::StatsArgs::augment_args),
+    ("cp", container::copy::CopyArgs::augment_args),
+    ("export", container::export::ExportArgs::augment_args),
+    ("commit", container::commit::CommitArgs::augment_args),
+    ("load", image::LoadArgs::augment_args),
+    ("save", image::SaveArgs::augment_args),
+    ("pull", image::PullArgs::augment_args),
+    ("push", image::PushArgs::augment_args),
+    ("tag", image::TagArgs::augment_args),
+    ("rmi", image::RemoveArgs::augment_args),
+    ("events", system::events::EventsArgs::augment_args),
+    ("container", group::<ContainerCommand>),
+    ("image", group::<ImageCommand>),
+    ("volume", group::<VolumeCommand>),
+    ("network", |network| group::<network::Command>(network).alias("net")),
+    ("backup", group::<backup::Command>),
+    ("node", group::<node::Command>),
+    ("service", group::<service::Command>),
+    ("stack", group::<stack::Command>),
+    ("system", group::<SystemCommand>),
 ];
+
+fn group<T: Subcommand>(command: clap::Command) -> clap::Command {
+    T::augment_subcommands(command).subcommand_required(true).arg_required_else_help(true)
+}
 
 /// Returns as much of [`command`] as is needed to parse `args`.
 fn command_for(args: &[OsString]) -> clap::Command {
     let root = GlobalArgs::command();
     let word = compat::word_after_flags(&root, args);
-    match FREQUENT_COMMANDS.into_iter().find(|(name, _)| word.as_deref() == Some(*name)) {
+    match FREQUENT_COMMANDS.iter().copied().find(|(name, _)| word.as_deref() == Some(*name)) {
         Some((name, augment)) => with_compatibility(root.subcommand(augment(clap::Command::new(name)))),
         None => command(),
     }
@@ -662,7 +686,7 @@ mod tests {
     #[test]
     fn frequent_commands_have_the_same_definition_as_in_the_whole_tree() {
         let whole = command();
-        for (name, _) in FREQUENT_COMMANDS {
+        for &(name, _) in FREQUENT_COMMANDS {
             // Descriptions and their order appear only in help, which is rendered from the whole tree.
             let definition = |root: &clap::Command| {
                 format!("{:?}", root.find_subcommand(name).unwrap().clone().about("").long_about("").display_order(0))
@@ -680,7 +704,7 @@ mod tests {
         for line in ["ps -a", "-c run ps", "--context=run --debug ps"] {
             assert_eq!(names(line), ["ps"], "{line}");
         }
-        for line in ["stack ps", "-c ps info", "--help ps", "pss"] {
+        for line in ["route ps", "-c ps info", "--help ps", "pss"] {
             assert!(names(line).len() > FREQUENT_COMMANDS.len(), "{line}");
         }
     }

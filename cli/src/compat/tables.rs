@@ -1,6 +1,8 @@
 //! Loads `docker-cli.tsv`, which lists Docker's commands and flags, and `refused.tsv`, which explains the unsupported
 //! ones.
 
+use std::collections::BTreeSet;
+
 /// A Docker command, or one flag of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
@@ -53,12 +55,25 @@ const RULES: &str = include_str!("refused.tsv");
 
 /// Returns all of Docker's commands and flags.
 pub fn entries() -> impl Iterator<Item = Entry> {
-    DOCKER_CLI.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
-        let mut fields = line.split('\t').skip(1);
-        let mut next = || fields.next().unwrap_or_default();
-        let entry = Entry { command: next(), flag: next(), short: next(), value: next() };
-        (!entry.command.is_empty() || !entry.flag.is_empty()).then_some(entry)
-    })
+    DOCKER_CLI.lines().filter_map(parse_entry)
+}
+
+/// Returns the entries of `flag`. This parses only their lines, because it runs at every start of the CLI.
+fn entries_with(flag: &'static str) -> impl Iterator<Item = Entry> {
+    let lines = memchr::memmem::find_iter(DOCKER_CLI.as_bytes(), flag).filter_map(|position| {
+        let start = DOCKER_CLI[..position].rfind('\n').map_or(0, |newline| newline + 1);
+        DOCKER_CLI[start..].lines().next()
+    });
+    lines.filter_map(parse_entry).filter(move |entry| entry.flag == flag)
+}
+
+fn parse_entry(line: &'static str) -> Option<Entry> {
+    let mut fields = line.split('\t').skip(1);
+    let mut next = || fields.next().unwrap_or_default();
+    let entry = Entry { command: next(), flag: next(), short: next(), value: next() };
+
+    let is_empty = entry.command.is_empty() && entry.flag.is_empty();
+    (!is_empty && !line.starts_with('#')).then_some(entry)
 }
 
 /// Returns all rules, in file order.
@@ -93,9 +108,8 @@ pub fn noop_flags() -> impl Iterator<Item = (Entry, Option<&'static str>)> {
         })
         .collect();
 
-    // This runs at every CLI start, so filter by flag name before matching against the rules.
-    let flags: Vec<&str> = rules.iter().flat_map(|(rule, _)| rule.flags.split(',')).collect();
-    entries().filter(move |entry| flags.contains(&entry.flag)).filter_map(move |entry| {
+    let flags: BTreeSet<&str> = rules.iter().flat_map(|(rule, _)| rule.flags.split(',')).collect();
+    flags.into_iter().filter(|flag| flag.starts_with("--")).flat_map(entries_with).filter_map(move |entry| {
         let (_, value) = rules.iter().find(|(rule, _)| rule.matches(entry.command, entry.flag))?;
         Some((entry, *value))
     })
@@ -123,6 +137,14 @@ mod tests {
         assert_eq!(entries().count(), lines(DOCKER_CLI));
         assert_eq!(rules().count(), lines(RULES));
         assert!(rules().all(|rule| !rule.reason.is_empty() && !rule.reason.ends_with('.')));
+    }
+
+    #[test]
+    fn searching_for_a_flag_finds_each_of_its_entries_once() {
+        for flag in BTreeSet::from_iter(noop_flags().map(|(entry, _)| entry.flag)) {
+            let expected = Vec::from_iter(entries().filter(|entry| entry.flag == flag));
+            assert_eq!(Vec::from_iter(entries_with(flag)), expected);
+        }
     }
 
     #[test]
