@@ -31,7 +31,7 @@ PROFILE := release
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients test-conformance record-docker test-all sim sim-scale \
-	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-matrix bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -216,6 +216,10 @@ bench-engine: bench-peers build ## Benchmark one node against Docker, Podman and
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
 	@tools/benches/run engine $(ORCA) $(ARGS)
+
+bench-matrix: bench-peers build ## Time every everyday operation through each interface, at two sizes (needs root): make bench-matrix [ARGS=matrix_images]
+	@tools/scripts/need $(TEST_PACKAGES)
+	@tools/benches/run matrix $(ORCA) $(ARGS)
 
 bench-host: bench-peers build ## Benchmark boot time and memory against Docker in a systemd guest (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) e2fsprogs

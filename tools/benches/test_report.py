@@ -62,6 +62,18 @@ class Tests(unittest.TestCase):
         ]:
             self.assertIn(expected, tables.not_ahead(compared(record)))
 
+    def test_matrix_shows_losses_beside_wins_and_needs_three_rounds(self):
+        def record(rounds):
+            def side(ms):
+                return {"wall_ms": ms, "cpu_ms": 2 * ms, "daemon_ms": ms, "daemon_mib": 50, "rounds": rounds}
+
+            sizes = [{"orca": side(ours), "docker": side(theirs)} for ours, theirs in [(1, 10), (13, 20)]]
+            return {"bench": "matrix_images", "sizes": [1, 10], "unit": "images", "cells": {"ls": sizes}}
+
+        row = "| ls | 10 ms, 20 ms | 10%, **65%** | 10%, **65%** |  |  |  | **13** | 50, 50 |"
+        self.assertIn(row, tables.summary(merged(run("1", record(3)))))
+        self.assertEqual(merged(run("1", record(2))), {})
+
     def test_missed_targets_are_marked(self):
         self.assertIn("| yes |", tables.targets(compared(line("ps"))))
         self.assertIn("| **no** |", tables.targets(compared(line("ps", [2, 3, 4]))))

@@ -9,9 +9,9 @@ from pathlib import Path
 from . import environment, peers
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
-from .suites import data, engine, host, images, net, scale, servers, swarm, tenants
+from .suites import data, engine, host, images, matrix, net, scale, servers, swarm, tenants
 
-SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "servers": servers, "tenants": tenants, "data": data}
+SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "servers": servers, "tenants": tenants, "data": data, "matrix": matrix}
 RESULTS = Path(__file__).resolve().parents[3] / "target/bench/results.jsonl"
 # Timeout for one measurement, in seconds.
 MEASUREMENT_TIMEOUT = 1800
@@ -77,7 +77,7 @@ def main():
     # These suites need no private copy of a peer.
     if suite not in ("scale", "servers", "tenants", "data"):
         try:
-            peers.install(only_docker=suite == "host")
+            peers.install(only_docker=suite in ("host", "matrix"))
         except Failed as error:
             sys.exit(f"bench: {error}")
     # The kernel may still be removing the namespaces of the previous suite.

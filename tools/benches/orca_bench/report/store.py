@@ -3,6 +3,7 @@
 import json
 from typing import NamedTuple
 
+from . import matrix
 from .rows import COMPARISONS, field
 
 MIN_ROUNDS = 3
@@ -24,7 +25,8 @@ def objection(record):
     if record.get("failed"):
         return "it failed"
     paths = [metric.path for metric in COMPARISONS if metric.line == record["bench"]]
-    if any((field(record, f"{path}.orca.rounds") or 0) < MIN_ROUNDS for path in paths):
+    rounds = [matrix.rounds(record)] if "cells" in record else [field(record, f"{path}.orca.rounds") or 0 for path in paths]
+    if any(count < MIN_ROUNDS for count in rounds):
         return f"a comparison needs at least {MIN_ROUNDS} rounds"
     return None
 

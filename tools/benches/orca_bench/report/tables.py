@@ -2,7 +2,7 @@
 
 import textwrap
 
-from . import rows
+from . import matrix, rows
 from .rows import BEHIND, EQUAL, field, is_rate, percent
 from .store import group
 
@@ -144,6 +144,16 @@ def clusters(results, runs):
     return blocks(note, table(header, body))
 
 
+def matrix_section(results):
+    """Returns the matrix section of docs/benchmarks.md."""
+    runs, lines = Runs(), [result for name, result in results.items() if name.startswith("matrix_")]
+    for _, run in lines:
+        runs.cite(run, "Docker")
+        runs.cite(run, "restic")
+    measured = (wrap(f"Measured on {text}") for text in runs.descriptions())
+    return blocks(lines and wrap(matrix.LEGEND), matrix.table(record for record, _ in lines), *measured)
+
+
 def details(results):
     """Returns the results section of tools/benches/README.md."""
     runs, compared = Runs(), rows.comparisons(results)
@@ -172,4 +182,5 @@ def summary(results):
         table(COMPARISON_HEADER, [comparison_cells(row) for row in compared if row.metric.target]),
         not_ahead(compared),
         *(wrap(f"Measured on {text}") for text in runs.descriptions()),
+        section("Every operation, at two sizes", matrix_section(results)),
     )
