@@ -98,14 +98,14 @@ struct Calls {
 }
 
 impl Calls {
-    fn start(&mut self, done: ReplySender) -> Result<u64, Error> {
+    fn start(&mut self, reply: Reply, done: ReplySender) -> Result<u64, Error> {
         if self.has_ended {
             return Err(disconnected());
         }
 
         self.waiting.retain(|_, (_, done)| !done.is_closed());
         self.last_id += 1;
-        self.waiting.insert(self.last_id, (Reply::default(), done));
+        self.waiting.insert(self.last_id, (reply, done));
         Ok(self.last_id)
     }
 
@@ -142,8 +142,15 @@ impl<M: Send + 'static> Client<M> {
     }
 
     async fn call(&self, operation: Operation, data: Bytes) -> Result<Reply, Error> {
+        // A growing buffer would copy the data again. A larger range only states a limit.
+        let expected = match &operation {
+            Operation::Read(ReadFile { range: Some(range), .. }) => range.end.saturating_sub(range.start),
+            _ => 0,
+        };
+        let buffer = Vec::with_capacity(if expected <= READ_BYTES { expected as usize } else { 0 });
+
         let (done, reply) = oneshot::channel();
-        let id = self.calls.lock().start(done)?;
+        let id = self.calls.lock().start(Reply { data: buffer, ..Reply::default() }, done)?;
 
         tokio::select! {
             Err(error) = self.send(id, operation, data) => Err(error),

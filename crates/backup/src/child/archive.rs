@@ -332,7 +332,9 @@ impl<'a> Archiver<'a> {
         let tree = std::mem::take(&mut self.current.tree);
         self.current.path_bytes = self.current.path_bytes.max(tree.bytes() + self.current.bytes_below);
 
-        let id = self.store(BlobKind::Tree, tree.finish())?;
+        let json = tree.finish();
+        let id = self.current.old.as_ref().and_then(|old| old.id_of(&json)).unwrap_or_else(|| Id::of(&json));
+        self.store_as((BlobKind::Tree, id), json)?;
         self.current.parts.push(id);
         Ok(())
     }
@@ -503,7 +505,7 @@ impl<'a> Archiver<'a> {
         let mut part = Read::take(source, size);
         while let Some(chunk) = self.chunker.next_chunk(&mut part)? {
             self.files.advance(0, chunk.len() as u64);
-            content.blobs.push(self.store(BlobKind::Data, chunk)?);
+            content.blobs.push(self.store(chunk)?);
         }
         Ok(size - part.limit())
     }
@@ -518,7 +520,7 @@ impl<'a> Archiver<'a> {
         self.hole_bytes_left = left;
         content.blobs.extend(std::iter::repeat_n(HOLE, (size / HOLE_BYTES) as usize));
         if !self.has((BlobKind::Data, HOLE)) {
-            self.store(BlobKind::Data, vec![0; HOLE_BYTES as usize])?;
+            self.store(vec![0; HOLE_BYTES as usize])?;
         }
         Ok(())
     }
@@ -527,19 +529,23 @@ impl<'a> Archiver<'a> {
         self.added.contains(&name) || (self.index.has(name) && !self.reader.unreadable.contains(&name))
     }
 
-    /// Uploads a blob unless the repository has it.
-    fn store(&mut self, kind: BlobKind, data: Vec<u8>) -> Result<Id, Error> {
+    /// Uploads a piece of a file unless the repository has it.
+    fn store(&mut self, data: Vec<u8>) -> Result<Id, Error> {
         let id = Id::of(&data);
-        if !self.has((kind, id)) {
-            self.added.insert((kind, id));
+        self.store_as((BlobKind::Data, id), data).map(|()| id)
+    }
+
+    fn store_as(&mut self, name: BlobName, data: Vec<u8>) -> Result<(), Error> {
+        if !self.has(name) {
+            self.added.insert(name);
             self.batch_bytes += data.len() + ITEM_BYTES;
-            self.batch.push(((kind, id), data));
+            self.batch.push((name, data));
         }
 
         if self.batch_bytes >= BATCH_BYTES {
             self.send_batch()?;
         }
-        Ok(id)
+        Ok(())
     }
 
     fn send_batch(&mut self) -> Result<(), Error> {

@@ -10,6 +10,7 @@ use crate::job::ROOT;
 ///
 /// Names must ascend and no part may be empty. Otherwise, a few forged trees could repeat each other almost forever.
 pub struct Listing {
+    id: Id,
     /// The directory's tree, followed by the unfinished parts.
     open: Vec<Tree>,
     last_name: Vec<u8>,
@@ -19,7 +20,7 @@ pub struct Listing {
 
 impl Listing {
     pub fn new(reader: &mut Reader<'_>, tree: Id) -> Result<Self, Error> {
-        Ok(Self { open: vec![reader.tree(tree)?], last_name: Vec::new(), ahead: None })
+        Ok(Self { id: tree, open: vec![reader.tree(tree)?], last_name: Vec::new(), ahead: None })
     }
 
     /// Returns the next file. After a part that cannot be read, the next call continues with the following part.
@@ -40,6 +41,7 @@ impl Listing {
                     return if previous < self.last_name { Ok(Some(node)) } else { Err(malformed()) };
                 }
                 None if is_new_part => return Err(malformed()),
+                None if self.open.len() == 1 => break,
                 None => drop(self.open.pop()),
             }
         }
@@ -65,6 +67,11 @@ impl Listing {
     /// Makes the latest node the next one again.
     pub fn put_back(&mut self, node: Node) {
         self.ahead = Some(node);
+    }
+
+    /// Returns the ID of `json` without hashing it, if that is the directory's tree.
+    pub fn id_of(&self, json: &[u8]) -> Option<Id> {
+        self.open.first().filter(|tree| tree.json() == json).map(|_| self.id)
     }
 
     /// Returns the name of the latest node.

@@ -271,6 +271,10 @@ impl Tree {
         Ok(Some(node))
     }
 
+    pub fn json(&self) -> &[u8] {
+        &self.json
+    }
+
     /// Returns the encoding of the node that was just parsed.
     pub fn last_json(&self) -> &[u8] {
         &self.json[self.start..self.position]

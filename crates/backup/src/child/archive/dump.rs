@@ -9,7 +9,6 @@ use super::{Archiver, Content, Input, MAX_FILE_PIECES, snapshot};
 use crate::error::Error;
 use crate::job::{BackupDump, DUMP_FILE, ROOT, Saved};
 use crate::link;
-use crate::repository::pack::BlobKind;
 use crate::repository::tree::Node;
 use crate::repository::{Files, Repository};
 
@@ -35,7 +34,7 @@ fn read_to_end(archiver: &mut Archiver<'_>, input: &mut Input<'_>) -> io::Result
 
         size += chunk.len() as u64;
         archiver.files.advance(0, chunk.len() as u64);
-        content.blobs.push(archiver.store(BlobKind::Data, chunk)?);
+        content.blobs.push(archiver.store(chunk)?);
     }
     Ok((content, size))
 }
