@@ -1,6 +1,7 @@
 //! The access log. Each I/O thread collects lines in a batch, and one other thread writes the batches.
 
 use std::cell::RefCell;
+use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -12,13 +13,14 @@ use tokio::sync::Notify;
 use crate::counts::{Counter, Gauge, GaugeGuard};
 
 const BATCH_BYTES: usize = 32 << 10;
+const USUAL_LINE_BYTES: usize = 1 << 10;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 const QUEUED_BATCHES_MAX: usize = 128;
 
 /// One line of the log. It has no query string or header values, because those may contain credentials.
 #[derive(Serialize)]
 pub struct Entry<'a> {
-    pub time: String,
+    pub time: &'a str,
     pub client: &'a str,
     pub scheme: &'a str,
     pub protocol: &'a str,
@@ -39,10 +41,27 @@ pub struct Entry<'a> {
     pub error: Option<String>,
 }
 
-/// Returns the current time in RFC 3339 format.
-pub fn timestamp() -> String {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    model::rfc3339::format_utc(now.as_secs().cast_signed(), now.subsec_nanos())
+/// Formats times in RFC 3339. It formats the date and the whole seconds only when they change.
+#[derive(Default)]
+struct Clock {
+    second: Option<u64>,
+    text: String,
+    whole_bytes: usize,
+}
+
+impl Clock {
+    fn format(&mut self, since_epoch: Duration) -> &str {
+        let second = since_epoch.as_secs();
+        if self.second.replace(second) != Some(second) {
+            self.text = model::rfc3339::format_utc(second.cast_signed(), 0);
+            self.whole_bytes = self.text.len() - "Z".len();
+        }
+
+        self.text.truncate(self.whole_bytes);
+        // Writing to a string cannot fail.
+        let _ = write!(self.text, ".{:09}Z", since_epoch.subsec_nanos());
+        &self.text
+    }
 }
 
 struct Batch {
@@ -85,22 +104,30 @@ pub struct LogBuffer {
     queue: LogQueue,
     batch: RefCell<Option<Batch>>,
     started: Notify,
+    clock: RefCell<Clock>,
 }
 
 impl LogBuffer {
     pub fn new(queue: LogQueue) -> Self {
-        Self { queue, batch: RefCell::default(), started: Notify::new() }
+        Self { queue, batch: RefCell::default(), started: Notify::new(), clock: RefCell::default() }
     }
 
-    pub fn push(&self, entry: &Entry<'_>) {
+    /// Adds a line with the current time, in place of the entry's.
+    pub fn push(&self, entry: Entry<'_>) {
+        let mut clock = self.clock.borrow_mut();
+        let entry = Entry { time: clock.format(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()), ..entry };
+
         let mut slot = self.batch.borrow_mut();
         let batch = slot.get_or_insert_with(|| {
             self.started.notify_one();
-            Batch { text: Vec::new(), _unwritten: self.queue.unwritten_batches.enter() }
+            Batch {
+                text: Vec::with_capacity(BATCH_BYTES + USUAL_LINE_BYTES),
+                _unwritten: self.queue.unwritten_batches.enter(),
+            }
         });
 
         // Writing strings and numbers to a vector cannot fail.
-        let _ = serde_json::to_writer(&mut batch.text, entry);
+        let _ = serde_json::to_writer(&mut batch.text, &entry);
         batch.text.push(b'\n');
         if batch.text.len() >= BATCH_BYTES {
             drop(slot);
@@ -130,5 +157,19 @@ impl LogBuffer {
 impl Drop for LogBuffer {
     fn drop(&mut self) {
         self.flush();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_follows_every_change_of_the_time() {
+        let mut clock = Clock::default();
+        for (seconds, nanos) in [(0, 1), (0, 999_999_999), (86_400, 20), (86_399, 20)] {
+            let expected = model::rfc3339::format_utc(seconds, nanos);
+            assert_eq!(clock.format(Duration::new(seconds.cast_unsigned(), nanos)), expected);
+        }
     }
 }

@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, StatusCode, Uri, Version, request};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use tokio::time::Instant;
 
-use crate::access_log::{self, Entry};
+use crate::access_log::Entry;
 use crate::balancer::Backend;
 use crate::compress::{BodyError, Compressed, Preference};
 use crate::counts::GaugeGuard;
@@ -106,9 +106,7 @@ impl Exchange {
         let activity = &self.client.activity;
         activity.blocked.update(|count| count + u32::from(is_blocked) - u32::from(self.is_blocked));
         self.is_blocked = is_blocked;
-        if is_blocked {
-            activity.last_progress.set(Some(Instant::now()));
-        } else {
+        if !is_blocked {
             self.set_response_bytes(0);
         }
     }
@@ -128,7 +126,7 @@ impl Exchange {
     /// Ends the use of a task whose response was for the proxy. `is_complete` says whether all of it was read.
     pub fn end_subrequest(&mut self, is_complete: bool) {
         if is_complete {
-            self.release_upstream();
+            self.release_upstream(Instant::now());
         }
         self.end(End::Delivered);
         self.lease = None;
@@ -136,11 +134,11 @@ impl Exchange {
     }
 
     /// Returns the connection to the pool. The task's response must be complete.
-    fn release_upstream(&mut self) {
+    fn release_upstream(&mut self, now: Instant) {
         if let Some(lease) = &mut self.lease
             && let Some(upstream) = lease.upstream.take()
         {
-            self.client.local.pool.release(&lease.backend, upstream, Instant::now());
+            self.client.local.pool.release(&lease.backend, upstream, now);
         }
     }
 
@@ -149,7 +147,7 @@ impl Exchange {
             &text[..text.floor_char_boundary(LOGGED_TEXT_MAX)]
         }
         Entry {
-            time: access_log::timestamp(),
+            time: "",
             client: self.client.address_field.to_str().unwrap_or_default(),
             scheme: self.client.scheme.as_str(),
             protocol: match self.version {
@@ -189,7 +187,7 @@ impl Drop for Exchange {
         if let Some(log) = &self.client.local.log
             && self.uri.path() != HEALTH_PATH
         {
-            log.push(&self.log_entry(now));
+            log.push(self.log_entry(now));
         }
     }
 }
@@ -224,10 +222,12 @@ impl ResponseBody {
 
     fn advance(&mut self, bytes: usize, is_complete: bool) {
         let Some(exchange) = &mut self.exchange else { return };
+        let now = Instant::now();
         exchange.sent_bytes += bytes as u64;
         exchange.set_blocked(true);
+        exchange.client.activity.last_progress.set(Some(now));
         if is_complete {
-            exchange.release_upstream();
+            exchange.release_upstream(now);
             exchange.end(End::Delivered);
         }
 

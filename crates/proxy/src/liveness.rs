@@ -118,6 +118,11 @@ impl AsyncWrite for TaskStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // Most requests are only a header. Unlike writev(2), send(2) bypasses the kernel's file layer.
+        if let [only] = slices {
+            return self.poll_write(context, only);
+        }
+
         self.get_mut()
             .poll(context, |stream, context| stream.poll_write_vectored(context, slices))
             .map(|result| ignore_closed(result, slices))

@@ -197,7 +197,7 @@ impl Pool {
 }
 
 fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
-    last_used.is_some_and(|time| time.elapsed() < max_idle)
+    last_used.is_some_and(|time| max_idle == Duration::MAX || time.elapsed() < max_idle)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the proxy pools its own connections to backends")]
