@@ -91,13 +91,20 @@ fn live_backup_has_no_shadow_and_tolerates_changing_files() {
 }
 
 #[test]
-fn manual_backup_has_quiet_files_as_they_are_at_its_moment() {
-    let node = start();
-    up(&node, SLEEPER, "before: 'test ! -e /change || { rm -f /d/removed; echo new >/d/changed; }'");
-    shell(&node, "cd /d; echo old | tee quiet changed removed; sleep 2.1; touch /change");
+fn manual_backup_needs_no_space_for_quiet_files_and_misses_no_change() {
+    let mut node = Node::prepare(&[]);
+    node.mount_ext4_disk("200m");
+    node.start_daemon();
+    let node = node.with_busybox();
+    create_target(&node);
+    up(&node, SLEEPER, "max_pause: 5m, before: 'test ! -e /change || { rm -f /d/removed; echo new >/d/changed; }'");
+
+    let free_kib: u64 = shell(&node, "df -Pk /d | awk 'END {print $4}'").parse().unwrap();
+    shell(&node, &format!("dd if=/dev/zero of=/d/large bs=4k count={}", free_kib / 4 * 55 / 100));
+    shell(&node, "cd /d; echo old | tee quiet changed removed; sleep 3; touch /change");
     ok(&node, "backup create shop_data");
 
-    assert_eq!(restored_files(&node), "./changed\n./quiet\n");
+    assert_eq!(restored_files(&node), "./changed\n./large\n./quiet\n");
     assert_eq!(ok(&node, "run --rm -v copy:/d busybox cat /d/changed /d/quiet"), "new\nold");
 }
 
@@ -122,11 +129,6 @@ fn volume_that_outgrows_its_disk_is_reported_before_it_fails_and_exclusions_help
     assert!(why.contains("`exclude`"), "{why}");
 
     fill("b", 10);
-    node.wait_for("quiet files need no copy", || node.orca(&words("backup create shop_data")).status.success());
-    assert!(ok(&node, "why shop_data").contains("needed a shadow copy"), "a scheduled backup would still fail");
-
-    // Files with several names are always copied.
-    shell(&node, "cd /d/cache; ln a a2; ln b b2");
     fails(&node, "backup create shop_data", "`pause: false`");
 
     up(&node, SLEEPER, "max_pause: 5m, exclude: [cache]");
