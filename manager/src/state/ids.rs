@@ -55,7 +55,8 @@ pub(crate) fn ids_with_prefix<K: Copy + Ord + Display + FromStr, V>(
     prefix: &str,
 ) -> impl Iterator<Item = K> {
     // IDs have a fixed width, so their text sorts like their value.
-    let first = format!("{prefix:0<width$}", width = model::OBJECT_ID_LEN).parse::<K>().ok();
+    let padding = "0".repeat(model::OBJECT_ID_LEN.saturating_sub(prefix.len()));
+    let first = format!("{prefix}{padding}").parse::<K>().ok();
     let ids = first.into_iter().flat_map(|first| objects.range(first..)).map(|(id, _)| *id);
     ids.take_while(move |id| id.to_string().starts_with(prefix))
 }

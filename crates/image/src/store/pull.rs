@@ -92,8 +92,8 @@ impl Store {
                 if let Some(unpacked) = unpacked? {
                     return Ok(unpacked.bytes);
                 }
-                // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be trusted
-                // to have this diff ID from now on.
+                // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be
+                // trusted to have this diff ID from now on.
                 let info = self.layer_info(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
                 oci::verify(
                     &format!("layer {} uncompressed", blob.digest),

@@ -414,8 +414,8 @@ impl Volumes {
         names
     }
 
-    /// Deletes the files of detached volumes, and returns the result for each. If that fails for a volume, it is restored
-    /// under its name, unless the name has been reused.
+    /// Deletes the files of detached volumes, and returns the result for each. If that fails for a volume, it is
+    /// restored under its name, unless the name has been reused.
     pub async fn discard(&self, detached: Vec<DetachedVolume>) -> Vec<Result<()>> {
         let files = detached.clone();
         let results = tokio::task::spawn_blocking(move || {
