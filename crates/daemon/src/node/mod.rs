@@ -527,6 +527,12 @@ impl ClusterNode {
     /// Gracefully stops the managers that are running.
     pub async fn shutdown(&self) {
         let mut running = self.running.lock().await;
+
+        // The cluster port must still be open, because the next leader may need this manager's vote.
+        if let Some(manager) = &running.manager {
+            manager.store().raft().step_down().await;
+        }
+
         self.stop_manager(&mut running).await;
         self.stop_project_manager(&mut running).await;
     }
