@@ -190,7 +190,7 @@ fn containers_and_tasks_fill_an_attachable_network_beyond_their_nodes_first_bloc
     let (manager, worker) = (cluster.host(1), cluster.host(2));
 
     // The subnet has eight blocks of eight addresses. Each node starts with one, and VIPs with two.
-    run(manager, "network create -d overlay --attachable --subnet 10.77.0.0/26 open");
+    run(manager, "network create -d overlay --attachable --subnet 10.123.0.0/26 open");
     cluster.wait_for("the worker has the network", || run(worker, "network ls").contains("open"));
     let project = |replicas: usize| {
         format!(

@@ -65,7 +65,9 @@ fn secret_and_config_commands_match_docker() {
     // Errors name the offending object or argument.
     assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key already exists"));
     assert!(host.fails(&["secret", "create", "none", "/dev/null"]).contains("larger than 0 bytes"));
-    assert!(host.fails(&["config", "create", "zeros", "/dev/zero"]).contains("at most 1024000 are allowed"));
+    assert!(host.fails(&["config", "create", "zeros", "/dev/zero"]).contains("larger than 16 MiB"));
+    let large = host.orca_with(&["config", "create", "large", "-"], &"x".repeat(2 << 20));
+    assert!(String::from_utf8_lossy(&large.stderr).contains("at most 1024000 are allowed"), "{large:?}");
     assert!(host.fails(&["secret", "create", "x", "/nonexistent"]).contains("/nonexistent"));
     assert!(host.fails(&["secret", "create", "--environment", "NOT_THERE", "x"]).contains("NOT_THERE"));
     assert!(host.fails(&["secret", "inspect", "nope"]).contains("No such secret: nope"));
