@@ -23,7 +23,7 @@ impl NextChange {
         Self(WATCHER.as_ref().and_then(|watcher| watcher.subscribe(directory)))
     }
 
-    /// Waits for the change. Returns at once if the kernel has granted no watch.
+    /// Waits for the change. Returns immediately if the watch could not be created.
     pub async fn wait(self) {
         if let Some(mut receiver) = self.0 {
             // The sender is dropped at the change.

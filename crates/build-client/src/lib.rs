@@ -2,7 +2,7 @@
 //!
 //! - `input`: finds the Dockerfile and the main context
 //! - `context`: context files from a directory or an archive
-//! - `stamp`: tells the daemon which files are unchanged
+//! - `stamp`: identifies unchanged files by their metadata
 //! - `remote`: repositories and URLs, which a [`Fetcher`] downloads
 //! - `images`: external build caches and OCI layouts
 //! - `outputs`: the options of outputs and external caches

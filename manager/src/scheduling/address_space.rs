@@ -1,7 +1,7 @@
 //! How a subnet is divided between nodes and VIPs, and which parts of it are free. Pure.
 //!
-//! VIPs start in a block of their own, and nodes lease the rest. Each side continues in the other's part once its own
-//! is full, except in the first block there, so that neither can shut the other out.
+//! VIPs have a separate part, and nodes lease the rest. When one part is full, its side uses the other part too,
+//! except for the first block there, so that nodes and VIPs always keep some addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

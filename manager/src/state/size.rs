@@ -24,7 +24,7 @@ pub(crate) struct ServiceSizes {
 }
 
 /// Remembers the [`ServiceSizes`], because computing them encodes every spec. The versions of the state share an entry
-/// until its service, or the spec of one of its tasks, changes. It is no part of the state's value.
+/// until its service, or the spec of one of its tasks, changes. Comparisons of states ignore it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownSizes(OrdMap<ServiceId, Arc<OnceLock<ServiceSizes>>>);
 

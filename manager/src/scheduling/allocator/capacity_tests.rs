@@ -43,7 +43,7 @@ impl World {
         self.settle();
     }
 
-    /// Starts or stops containers on a node, all at once, until it has `count`.
+    /// Starts or stops containers on a node in one step, until it has `count`.
     fn scale(&mut self, number: u128, count: usize) {
         self.wanted.insert(node(number), count);
         self.settle();

@@ -21,7 +21,7 @@ const SPARE_ADDRESSES: u128 = 8;
 struct Demand {
     /// The tasks that have not terminated.
     tasks: u128,
-    /// The terminated tasks, whose addresses are better not reused at once.
+    /// The terminated tasks, whose addresses should not be reused immediately.
     history: u128,
     containers: u128,
     has_pinned_service: bool,
@@ -154,7 +154,7 @@ fn grow_on_lan<'a>(
 }
 
 /// Returns how many more addresses of `subnet` a node with these blocks needs for this number of containers. They can
-/// use any subnet of the family, but the node needs an address of its own in each.
+/// use any subnet of the family, but the node itself needs one address in each.
 fn missing_addresses(
     network: &Network,
     subnet: IpSubnet,
