@@ -39,6 +39,8 @@ pub struct Fixture {
     pub first: Arc<Mutex<Observed>>,
     pub second: Arc<Mutex<Observed>>,
     pub target: u16,
+    /// Keeps the kernel from giving backend 3's port to another test. It does not listen, so this test still can.
+    _third: TcpSocket,
 }
 
 impl Fixture {
@@ -51,11 +53,13 @@ impl Fixture {
     }
 
     pub async fn with_options(options: Options) -> Self {
-        let (first, second, target) = loop {
+        let (first, second, third, target) = loop {
             let first = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let port = first.local_addr().unwrap().port();
-            if let Ok(second) = tokio::net::TcpListener::bind(("127.0.0.2", port)).await {
-                break (backend::start(1, first), backend::start(2, second), port);
+            if let Ok(second) = tokio::net::TcpListener::bind(("127.0.0.2", port)).await
+                && let Ok(third) = reserve(([127, 0, 0, 3], port).into())
+            {
+                break (backend::start(1, first), backend::start(2, second), third, port);
             }
         };
 
@@ -66,7 +70,8 @@ impl Fixture {
             listener
         });
 
-        let mut fixture = Self { proxy, config: ProxyConfig::default(), http, https, first, second, target };
+        let mut fixture =
+            Self { proxy, config: ProxyConfig::default(), http, https, first, second, target, _third: third };
         fixture.add("a.test", "", 1);
         fixture.apply();
         fixture
@@ -159,12 +164,16 @@ pub async fn connect(listener: &TcpListener) -> TcpStream {
     stream
 }
 
+fn reserve(address: SocketAddr) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
 /// Occupies an address that neither accepts nor refuses connections. Linux ignores them while the backlog is full.
 pub async fn black_hole(address: SocketAddr) -> (tokio::net::TcpListener, TcpStream) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(address).unwrap();
-    let listener = socket.listen(0).unwrap();
+    let listener = reserve(address).unwrap().listen(0).unwrap();
 
     let queued = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     rustix::event::poll(&mut [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)], None).unwrap();
