@@ -29,7 +29,9 @@ impl Catalog {
     /// Remembers which images are needed, so that they count as released once they no longer are.
     pub(crate) fn mark_needed(&mut self) {
         for id in self.needed_ids() {
-            self.images.entry(id).and_modify(|record| record.was_needed = true);
+            if let Some(record) = self.images.get_mut(&id).filter(|record| !record.was_needed) {
+                record.was_needed = true;
+            }
         }
     }
 

@@ -242,3 +242,17 @@ fn needed_index_outlives_its_tag() {
         assert_eq!(catalog.prune(&users, false, |_| true), [Removal::Deleted(id(2))]);
     }
 }
+
+#[test]
+fn change_after_a_save_is_in_the_next_save() {
+    let mut catalog = catalog();
+    let earlier = catalog.clone();
+    let saved = catalog.to_bytes().unwrap();
+
+    catalog.tag(&name("app:v2"), &id(1), NOW).unwrap();
+    catalog.to_bytes().unwrap();
+    catalog.tag(&name("app:v3"), &id(1), NOW).unwrap();
+
+    assert_eq!(Catalog::parse("index.json".as_ref(), &catalog.to_bytes().unwrap()).unwrap(), catalog);
+    assert_eq!(earlier.to_bytes().unwrap(), saved);
+}
