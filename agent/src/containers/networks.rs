@@ -304,10 +304,9 @@ impl ContainerManager {
 
     /// Returns the running containers on a network, including their addresses.
     pub fn endpoints(&self, view: &NetworkView) -> Vec<ContainerView> {
-        let on = |container: &ContainerView| {
-            container.is_up() && container.attachments.iter().any(|attachment| attachment.network_id == view.network.id)
-        };
-        self.list().into_iter().filter(on).collect()
+        let state = self.shared.state.lock();
+        let attached = state.entries.values().filter(|entry| is_attached(&entry.record, view));
+        attached.map(|entry| self.view(&state, entry)).filter(ContainerView::is_up).collect()
     }
 }
 
