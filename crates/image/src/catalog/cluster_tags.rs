@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use oci::Digest;
-use oci::reference::{CLUSTER_DOMAIN, Reference};
+use oci::reference::CLUSTER_DOMAIN;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Origin, Writer};
@@ -66,7 +66,7 @@ impl Catalog {
     /// Returns the digest of the top-level (all-platform) manifest or index that is retained for the image reference
     /// `text`. The reference may have a tag or a digest.
     pub fn top_digest(&self, text: &str) -> Option<Digest> {
-        let name = text.parse::<Reference>().ok()?.with_default_tag();
+        let name = self.as_name(text)?;
         let tag = name.to_string();
         let repository = format!("{}:", name.name());
         let is_match = |(local, digest): &(&String, &Digest)| match name.digest() {
@@ -154,7 +154,7 @@ mod tests {
     fn each_tag_has_separate_top_digest() {
         let image = Digest::sha256(b"image");
         let top = [Digest::sha256(b"first"), Digest::sha256(b"second")];
-        let name = |tag: &str| format!("registry.orca/app:{tag}").parse::<Reference>().unwrap();
+        let name = |tag: &str| format!("registry.orca/app:{tag}").parse::<oci::Reference>().unwrap();
         let mut catalog = Catalog::default();
         catalog.add(image, Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"manifest"), 1), vec![1], 0);
 

@@ -282,8 +282,16 @@ impl Catalog {
         by_id
     }
 
+    /// Parses `text` as a name. An image's full ID has the form of one, but is never searched for among the names.
+    fn as_name(&self, text: &str) -> Option<Reference> {
+        if text.parse().is_ok_and(|id: Digest| self.images.contains_key(&id)) {
+            return None;
+        }
+        text.parse().ok().map(Reference::with_default_tag)
+    }
+
     pub(super) fn by_name(&self, text: &str) -> Option<Digest> {
-        let reference = text.parse::<Reference>().ok()?.with_default_tag();
+        let reference = self.as_name(text)?;
         let found = match reference.digest() {
             Some(digest) => {
                 let name = reference.at_digest(*digest).to_string();

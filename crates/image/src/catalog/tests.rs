@@ -256,3 +256,12 @@ fn change_after_a_save_is_in_the_next_save() {
     assert_eq!(Catalog::parse("index.json".as_ref(), &catalog.to_bytes().unwrap()).unwrap(), catalog);
     assert_eq!(earlier.to_bytes().unwrap(), saved);
 }
+
+#[test]
+fn full_id_never_means_a_tag() {
+    let mut catalog = catalog();
+    let lookalike = format!("docker.io/library/{}", id(1));
+    catalog.images.get_mut(&id(2)).unwrap().tags.insert(lookalike);
+
+    assert_eq!(catalog.resolve(&id(1).to_string()).unwrap(), id(1));
+}
