@@ -12,6 +12,9 @@ use crate::archive::Decoder;
 use crate::content::StagedBlob;
 use crate::error::{Error, Result};
 
+/// On programs and libraries, this takes 70% of the time of the default level 6, and its output is 3% larger.
+const GZIP_LEVEL: Compression = Compression::new(4);
+
 impl Store {
     /// Compresses the uncompressed layers of the image `id` and gives the image a new manifest. The old manifest and
     /// its layers are retained, because services may reference them. Compression is deterministic, so a layer that was
@@ -49,7 +52,7 @@ impl Store {
         let failed = |error| Error::io("compress", format!("layer {}", layer.digest), error);
         // The media type does not prove that the layer is uncompressed.
         let mut content = Decoder::detect(self.content.open_verified(&layer.digest, layer.size)?).map_err(failed)?;
-        let mut encoder = GzEncoder::new(io::BufWriter::new(self.content.writer()?), Compression::default());
+        let mut encoder = GzEncoder::new(io::BufWriter::new(self.content.writer()?), GZIP_LEVEL);
         io::copy(&mut content, &mut encoder).map_err(failed)?;
         let mut writer = encoder.finish().map_err(failed)?;
         writer.flush().map_err(failed)?;
