@@ -1,5 +1,6 @@
 //! Implements `--format` for list commands: a table, JSON lines, or a Go template per row.
 
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 
 pub use docker_types::convert::human::natural_key;
@@ -7,7 +8,7 @@ use serde_json::Value as Json;
 use template::{FunctionMode, MissingField, Template, Value};
 
 use super::human;
-use super::safe::{SafeText, is_plain};
+use super::safe::{SafeText, has_control, is_plain};
 use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
@@ -102,14 +103,13 @@ impl Listing<'_> {
         let header = template
             .execute(&header, MissingField::Field(self.kind), FunctionMode::Headers)
             .map_err(Error::template)?;
-        let visible: Vec<Value> = rows.iter().map(|row| map_text(row, printable)).collect();
+        let visible = Vec::from_iter(rows.iter().map(printable_row));
         Ok(SafeText::trusted(align(&lines(std::iter::once(header).chain(self.fill(columns, &visible)?)))))
     }
 
-    fn fill(&self, template: &str, rows: &[Value]) -> Result<Vec<String>> {
+    fn fill(&self, template: &str, rows: &[impl Borrow<Value>]) -> Result<Vec<String>> {
         let template = Template::parse(template).map_err(Error::template)?;
-        let fill = |row| execute(&template, row, MissingField::Field(self.kind));
-        rows.iter().map(fill).collect()
+        rows.iter().map(|row| execute(&template, row.borrow(), MissingField::Field(self.kind))).collect()
     }
 }
 
@@ -191,6 +191,18 @@ fn execute(template: &Template, data: &Value, missing: MissingField) -> Result<S
     // `text` instead: there, functions such as `json` saw the real values.
     let styled = run(&map_text(data, escape))?;
     Ok(if is_plain(&styled) { escape(&text) } else { styled })
+}
+
+/// Replaces the control characters of a table's row. Most rows have only text and none of them, and need no copy.
+fn printable_row(row: &Value) -> Cow<'_, Value> {
+    let is_printable = |(_, value): &(String, Value)| matches!(value, Value::Text(text) if !has_control(text));
+    if let Value::Struct(record) = row
+        && record.fields.iter().all(is_printable)
+        && !record.labels.iter().flat_map(BTreeMap::values).any(|label| has_control(label))
+    {
+        return Cow::Borrowed(row);
+    }
+    Cow::Owned(map_text(row, printable))
 }
 
 /// Applies `change` to every string in the value.

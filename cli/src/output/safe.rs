@@ -13,13 +13,23 @@ pub fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Returns whether `text` has a character for which [`is_control`] holds.
+pub fn has_control(text: &str) -> bool {
+    after_printable_ascii(text).contains(is_control)
+}
+
+/// Skips the leading printable ASCII and so most of any text, which is faster than decoding it.
+fn after_printable_ascii(text: &str) -> &str {
+    &text[text.bytes().position(|byte| !matches!(byte, b' '..=b'~')).unwrap_or(text.len())..]
+}
+
 fn needs_escape(c: char) -> bool {
     is_control(c) && c != '\n' && c != '\t'
 }
 
 /// Returns whether `text` has no control characters other than newlines and tabs.
 pub fn is_plain(text: &str) -> bool {
-    !text.contains(needs_escape)
+    !text.split('\n').any(|line| after_printable_ascii(line).contains(needs_escape))
 }
 
 /// Text that is safe to print to a terminal, because untrusted control characters have been escaped.

@@ -66,7 +66,8 @@ fn line(cells: &[&str], widths: &[usize]) -> String {
     let mut text = String::new();
     for (index, cell) in cells.iter().enumerate() {
         let width = widths.get(index).copied().unwrap_or(0);
-        text.push_str(&pad(cell, width));
+        text.push_str(cell);
+        text.extend(padding(cell, width));
     }
     text.truncate(text.trim_end().len());
     text.push('\n');
@@ -75,8 +76,11 @@ fn line(cells: &[&str], widths: &[usize]) -> String {
 
 /// Appends up to [`SPACES_MAX`] spaces to make `text` `width` characters long. `format!` panics on a large width.
 pub fn pad(text: &str, width: usize) -> String {
-    let spaces = width.saturating_sub(text.chars().count()).min(SPACES_MAX);
-    format!("{text}{}", " ".repeat(spaces))
+    text.chars().chain(padding(text, width)).collect()
+}
+
+fn padding(text: &str, width: usize) -> impl Iterator<Item = char> {
+    std::iter::repeat_n(' ', width.saturating_sub(text.chars().count()).min(SPACES_MAX))
 }
 
 /// Replaces control characters with `?`. Names and labels are untrusted and must not move the cursor.

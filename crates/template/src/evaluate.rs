@@ -267,17 +267,17 @@ impl<'a> Evaluator<'a> {
     fn command(&mut self, command: &Command, dot: &Value, last: Option<Value>) -> Result<Value, Error> {
         let Some((first, args)) = command.args.split_first() else { return Ok(Value::None) };
         match &first.kind {
-            OperandKind::Field(names) => self.fields(first, dot.clone(), names, args, last, dot),
+            OperandKind::Field(names) => self.fields(first, dot, names, args, last, dot),
             OperandKind::Variable(names) => {
                 let value = self.variable(&names[0]);
                 if names.len() == 1 {
                     self.not_a_function(first, args, last.as_ref())?;
                 }
-                self.fields(first, value, &names[1..], args, last, dot)
+                self.fields(first, &value, &names[1..], args, last, dot)
             }
             OperandKind::Chain(operand, names) => {
                 let value = self.operand(operand, dot)?;
-                self.fields(first, value, names, args, last, dot)
+                self.fields(first, &value, names, args, last, dot)
             }
             OperandKind::Function(name) => self.function(command, first, name, args, dot, last),
             OperandKind::Nil => self.error(first.at, &command.to_string(), "nil is not a command"),
@@ -307,11 +307,13 @@ impl<'a> Evaluator<'a> {
             OperandKind::Nil => Ok(Value::None),
             OperandKind::Constant(value, _) => Ok(value.clone()),
             OperandKind::Pipe(pipe) => self.pipe(pipe, dot),
-            OperandKind::Field(names) => self.fields(operand, dot.clone(), names, &[], None, dot),
-            OperandKind::Variable(names) => self.fields(operand, self.variable(&names[0]), &names[1..], &[], None, dot),
+            OperandKind::Field(names) => self.fields(operand, dot, names, &[], None, dot),
+            OperandKind::Variable(names) => {
+                self.fields(operand, &self.variable(&names[0]), &names[1..], &[], None, dot)
+            }
             OperandKind::Chain(inner, names) => {
                 let value = self.operand(inner, dot)?;
-                self.fields(operand, value, names, &[], None, dot)
+                self.fields(operand, &value, names, &[], None, dot)
             }
             OperandKind::Function(name) => {
                 let command = Command { at: operand.at, args: vec![operand.clone()] };
@@ -400,20 +402,21 @@ impl<'a> Evaluator<'a> {
     fn fields(
         &mut self,
         operand: &Operand,
-        receiver: Value,
+        receiver: &Value,
         names: &[String],
         args: &[Operand],
         last: Option<Value>,
         dot: &Value,
     ) -> Result<Value, Error> {
-        let Some((final_name, before)) = names.split_last() else { return Ok(receiver) };
+        let Some((final_name, before)) = names.split_last() else { return Ok(receiver.clone()) };
         self.budget.steps += receiver.size() / BYTES_PER_STEP;
-        let mut value = receiver;
+        let mut inner = None;
         for name in before {
-            value = self.field(operand, value, name, false)?;
+            inner = Some(self.field(operand, inner.as_ref().unwrap_or(receiver), name, false)?);
         }
 
-        if let Value::Struct(record) = &value
+        let value = inner.as_ref().unwrap_or(receiver);
+        if let Value::Struct(record) = value
             && (record.labels.is_some() || record.is_header)
             && final_name == "Label"
         {
@@ -438,11 +441,11 @@ impl<'a> Evaluator<'a> {
         self.field(operand, value, final_name, !args.is_empty() || last.is_some())
     }
 
-    fn field(&self, operand: &Operand, value: Value, name: &str, has_args: bool) -> Result<Value, Error> {
-        let header = matches!(&value, Value::Struct(record) if record.is_header);
+    fn field(&self, operand: &Operand, value: &Value, name: &str, has_args: bool) -> Result<Value, Error> {
+        let header = matches!(value, Value::Struct(record) if record.is_header);
         let reason = match value {
             Value::None => return Ok(Value::None),
-            Value::Struct(record) => match take_field(*record, name) {
+            Value::Struct(record) => match struct_field(record, name) {
                 Some(_) if has_args => format!("{name} has arguments but cannot be invoked as function"),
                 Some(value) => return Ok(value),
                 None if header => return Ok(Value::Text(field_header(name))),
@@ -452,7 +455,7 @@ impl<'a> Evaluator<'a> {
                 },
             },
             Value::Map(_) if has_args => format!("{name} is not a method but has arguments"),
-            Value::Map(mut map) => return Ok(map.remove(name).unwrap_or(Value::None)),
+            Value::Map(map) => return Ok(map.get(name).cloned().unwrap_or(Value::None)),
             Value::Null(NilKind::Map) => return Ok(Value::None),
             Value::Null(_) if self.missing == MissingField::Key => {
                 format!("nil data; no entry for key {}", quote(name))
@@ -467,11 +470,11 @@ impl<'a> Evaluator<'a> {
 
 /// Returns the struct field `name`. Falls back to a case-insensitive match, because Docker's templates accept both Go
 /// field names (`.ID`) and JSON names (`Id`).
-fn take_field(mut record: StructValue, name: &str) -> Option<Value> {
+fn struct_field(record: &StructValue, name: &str) -> Option<Value> {
     let fields = &record.fields;
     let exact = fields.iter().position(|(candidate, _)| candidate == name);
     let at = exact.or_else(|| fields.iter().position(|(candidate, _)| candidate.eq_ignore_ascii_case(name)));
-    at.map(|at| record.fields.swap_remove(at).1).or_else(|| record.omitted_field(name))
+    at.map(|at| fields[at].1.clone()).or_else(|| record.omitted_field(name))
 }
 
 /// Derives the default column header for a field: `CreatedAt` becomes `CREATED AT`.
