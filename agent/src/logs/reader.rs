@@ -134,6 +134,11 @@ impl Reader {
         let mut files = open_all(&self.path)?;
         let known =
             self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is_same_as(position.id)));
+        if self.current.is_some() && known.is_none() && !files.is_empty() {
+            let path = self.path.live.display();
+            tracing::warn!(%path, "a log rotates faster than a client reads it, so that client may miss lines");
+        }
+
         self.next = files.into_iter().skip(known.map_or(0, |index| index + 1)).collect();
         self.enter_next()
     }
