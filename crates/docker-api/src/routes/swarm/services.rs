@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::control::UpdateServiceRequest;
+use api::control::{UpdateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use client::networks::{self, PREDEFINED};
@@ -12,7 +12,7 @@ use docker_types::json::from_value;
 use docker_types::types::{ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use docker_types::{round_trip, select};
 use model::access::Role;
-use model::{EndpointMode, Network, backoff};
+use model::{EndpointMode, Network};
 use serde_json::{Value, json};
 
 use super::image::{credentials_to_store, prepare_image};
@@ -22,8 +22,6 @@ use crate::registry_auth;
 
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it waits before the first check.
-const ALLOCATION_DELAY: Duration = Duration::from_millis(2);
 /// The maximum number of networks in a request. Each may need a lookup.
 const MAX_NETWORKS: usize = 1024;
 
@@ -88,7 +86,7 @@ pub async fn create(
 
     let id = created.id;
     // The service exists even if no address or port is left for it.
-    let _ = tokio::time::timeout(ALLOCATION_TIMEOUT, allocated(&mut engine, &id)).await;
+    let _ = tokio::time::timeout(ALLOCATION_TIMEOUT, allocated(&mut engine, id.clone())).await;
     Ok((StatusCode::CREATED, Json(SwarmObjectCreated { id, warnings })))
 }
 
@@ -101,14 +99,13 @@ fn needs_endpoint(spec: &model::ServiceSpec) -> bool {
 
 /// Waits until a new service has its VIPs and ports. The allocation changes the service's version, which would fail an
 /// update that follows immediately.
-///
-/// The leader needs a few milliseconds. A watch would wait several times as long, because it coalesces its messages.
-async fn allocated(engine: &mut Engine, id: &str) -> Result<()> {
-    for attempt in 0.. {
-        tokio::time::sleep(backoff::exponential(ALLOCATION_DELAY, state::POLL_INTERVAL, attempt)).await;
-
-        let service = client::services::fetch(engine, id).await?;
-        if !needs_endpoint(&service.spec) || service.endpoint != model::Endpoint::default() {
+async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
+    let is_pending = |it: &model::Service| needs_endpoint(&it.spec) && it.endpoint == model::Endpoint::default();
+    let request = WatchStackRequest { stack: String::new(), services: vec![id] };
+    let mut updates = engine.control.watch_stack(request).await?.into_inner();
+    while let Some(update) = updates.message().await? {
+        let services: Vec<model::Service> = state::decode(update.services)?;
+        if !update.delta.is_some_and(|delta| delta.same_services) && !services.iter().any(is_pending) {
             break;
         }
     }
