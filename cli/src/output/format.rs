@@ -193,7 +193,7 @@ fn execute(template: &Template, data: &Value, missing: MissingField) -> Result<S
     Ok(if is_plain(&styled) { escape(&text) } else { styled })
 }
 
-/// Replaces the control characters of a table's row. Most rows have only text and none of them, and need no copy.
+/// Replaces the control characters in a table row. A row of plain text is borrowed, not copied.
 fn printable_row(row: &Value) -> Cow<'_, Value> {
     let is_printable = |(_, value): &(String, Value)| matches!(value, Value::Text(text) if !has_control(text));
     if let Value::Struct(record) = row

@@ -18,7 +18,7 @@ pub fn has_control(text: &str) -> bool {
     after_printable_ascii(text).contains(is_control)
 }
 
-/// Skips the leading printable ASCII and so most of any text, which is faster than decoding it.
+/// Returns `text` without its leading printable ASCII. Comparing bytes is faster than decoding characters.
 fn after_printable_ascii(text: &str) -> &str {
     &text[text.bytes().position(|byte| !matches!(byte, b' '..=b'~')).unwrap_or(text.len())..]
 }

@@ -282,7 +282,7 @@ impl Catalog {
         by_id
     }
 
-    /// Parses `text` as a name. An image's full ID has the form of one, but is never searched for among the names.
+    /// Parses `text` as a name, unless it is the ID of a stored image. `sha256:HEX` would also parse as `NAME:TAG`.
     fn as_name(&self, text: &str) -> Option<Reference> {
         if text.parse().is_ok_and(|id: Digest| self.images.contains_key(&id)) {
             return None;
